@@ -13,6 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -22,7 +23,8 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from kubernetes_server import ApiServer, CannotBuild, alone_in, cache_folder, compile_program, end_with_parent
+from kubernetes_server import ApiServer, cache_folder, end_with_parent
+from tool_cache import CannotBuild, alone_in, last_line
 
 from wingbeat.apps.local.ports import free_port
 
@@ -64,6 +66,24 @@ def build(programs: Sequence[str] = PROGRAMS) -> Path:
                     module = "net-kourier" if name == "kourier" else "serving"
                     compile_program(MODULE, f"knative.dev/{module}/cmd/{name}", folder / name)
     return folder
+
+
+def compile_program(module: Path, package: str, target: Path, flags: str = "-s -w") -> None:
+    """Build a program of a module that the folder `module` requires. Raises CannotBuild."""
+    if shutil.which("go") is None:
+        raise CannotBuild(f"there is no Go here to build {target.name} with")
+    new = target.with_name(f"{target.name}.new")
+    result = subprocess.run(
+        ["go", "build", "-trimpath", "-buildvcs=false", "-ldflags", flags, "-o", new, package],
+        cwd=module,
+        # The compiler spends a quarter of its time on memory that it could just keep.
+        env={"GOGC": "400", **os.environ, "CGO_ENABLED": "0"},
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    if result.returncode:
+        raise CannotBuild(f"{target.name} could not be built: {last_line(result.stderr)}")
+    new.rename(target)
 
 
 def source(module: str) -> Path:

@@ -1,6 +1,6 @@
 """A real node for the test cluster: containerd and a kubelet, in namespaces of their own on this computer.
 
-    python scripts/kubernetes_node.py build        # all of the cluster's programs (many minutes the first time)
+    python scripts/kubernetes_node.py build        # all of the cluster's programs
     python scripts/kubernetes_node.py up FOLDER    # a cluster with one node, until Ctrl-C
 
 A node is one tree of processes with its own mounts, network and process numbers, and its own /run, /var/lib and

@@ -1,110 +1,105 @@
-"""The custom resource definitions of the operators that tasks may need, for the API server of tests.
+"""The CRDs of the operators that tasks may need, for the API server of tests. None is kept in this repository.
 
-They are those that the operators' makers publish. None is kept in this repository: Go and pip fetch the packages.
+They are read from the folder that `WINGBEAT_OPERATOR_CRDS` names (NAME.yaml or NAME.yaml.gz). Without that setting
+they are downloaded from each operator's release tag and cached. Dask publishes its CRD in a wheel, which is used
+unless the folder has the file.
 
-    python scripts/operator_definitions.py     # fetches them, and says where they are
+    python scripts/operator_definitions.py     # print their paths, downloading what is missing
 """
 
 from __future__ import annotations
 
+import gzip
 import hashlib
-import json
-import subprocess
+import http.client
+import os
 import sys
-import tempfile
-import zipfile
+import urllib.request
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import yaml
-from kubernetes_server import ApiServer, CannotBuild, _last_line, alone_in, cache_folder
+from kubernetes_server import ApiServer
+from tool_cache import NOT_RUN, CannotBuild, alone_in, cached, wheel_file
 
-
-class Module(NamedTuple):
-    """A Go module, with the checksum that Go gives it."""
-
-    name: str
-    sum: str
-    files: tuple[str, ...]
-
-
-MODULES = (
-    Module(
-        "github.com/ray-project/kuberay/ray-operator@v1.5.1",
-        "h1:7FJYmB8oM+cnjv1VYCj/TfzRZG4XHvvt5Ayn5pZ5A1c=",
-        ("config/crd/bases/ray.io_rayjobs.yaml", "config/crd/bases/ray.io_rayclusters.yaml"),
+SETTING = "WINGBEAT_OPERATOR_CRDS"
+RELEASES = "https://raw.githubusercontent.com"
+FILES = {
+    "ray-project/kuberay/v1.5.1/ray-operator/config/crd/bases/ray.io_rayjobs.yaml": (
+        "7825ddddb04eb775d6cf6c2fd4ad4d8eeff3cb7122dac95218ca1525fd85c91f"
     ),
-    Module(
-        "github.com/kubeflow/spark-operator/v2@v2.3.0",
-        "h1:cYN/331gwkdZ0S/ai72JQoUv7UK52O2OQOWFpl8XhPc=",
-        ("config/crd/bases/sparkoperator.k8s.io_sparkapplications.yaml",),
+    "ray-project/kuberay/v1.5.1/ray-operator/config/crd/bases/ray.io_rayclusters.yaml": (
+        "9b5ada939fdfd0edb5a6cf48f24a63bd792254c264967dd0930155a3941c2557"
     ),
-    Module(
-        "github.com/kubeflow/training-operator@v1.9.3",
-        "h1:aaSHqskOtCY8Dn8sVd+l9p5XAczW6O0nYMPjVLAw/lc=",
-        tuple(f"manifests/base/crds/kubeflow.org_{name}.yaml" for name in ("pytorchjobs", "mpijobs", "tfjobs")),
+    "kubeflow/spark-operator/v2.3.0/config/crd/bases/sparkoperator.k8s.io_sparkapplications.yaml": (
+        "50d3eeb2d5a58e162ed06e9a6d849227ed3522b0887a51b705dc1af8a0d53371"
     ),
-    Module(
-        "sigs.k8s.io/jobset@v0.11.0",
-        "h1:1r2uTNQmylnqG/WCSSDADgNkHryvyUaCNCOgvSPWpN8=",
-        ("config/components/crd/bases/jobset.x-k8s.io_jobsets.yaml",),
+    "kubeflow/trainer/v1.9.3/manifests/base/crds/kubeflow.org_pytorchjobs.yaml": (
+        "eb80e57a984cdc7ceefaaf3fc561e21b673c30cbb58589f2389528d2b2760d22"
     ),
-)
+    "kubeflow/trainer/v1.9.3/manifests/base/crds/kubeflow.org_mpijobs.yaml": (
+        "477375d6759b1e173f3ac546ce8ee59ee3491ccb71cfa1df85243c29640870bf"
+    ),
+    "kubeflow/trainer/v1.9.3/manifests/base/crds/kubeflow.org_tfjobs.yaml": (
+        "1fea6d2d9d3fec4697db322d4490be67b0d616478f42566e4c48ae865130a8c8"
+    ),
+    "kubernetes-sigs/jobset/v0.11.0/config/components/crd/bases/jobset.x-k8s.io_jobsets.yaml": (
+        "2217e8cdd9fc17d358ab3aaa41ce1ac67a03b13ddcbd0a4e9dfaecb64638b6ed"
+    ),
+}
+"""Paths below `RELEASES`, with their SHA-256."""
 DASK = "dask-kubernetes==2026.3.0 --hash=sha256:5cf138e03cb1851063b82b74e9fd4679251238e3867fcae1e3682aada6410728"
-"""The wheel with Dask's definition, and its checksum."""
 DASK_FILE = "dask_kubernetes/operator/deployment/helm/dask-kubernetes-operator/crds/daskjob.yaml"
 
 
-def _module(module: Module) -> list[Path]:
-    """Its files, where Go keeps them. Raises CannotBuild."""
-    try:
-        command = ["go", "mod", "download", "-json", module.name]
-        found = json.loads(subprocess.run(command, capture_output=True, text=True, cwd="/").stdout)
-    except (OSError, ValueError) as error:
-        raise CannotBuild(f"the Go module {module.name} cannot be had: {error}") from error
-    if found.get("Error"):
-        raise CannotBuild(f"the Go module {module.name} cannot be had: {found['Error']}")
-    if found["Sum"] != module.sum:
-        raise CannotBuild(f"the Go module {module.name} has the checksum {found['Sum']}, not {module.sum}")
-    return [Path(found["Dir"]) / name for name in module.files]
+def _local(file: str) -> Path | None:
+    if not (folder := os.environ.get(SETTING)):
+        return None
+    candidates = (Path(folder, Path(file).name + suffix) for suffix in ("", ".gz"))
+    return next((path for path in candidates if path.exists()), None)
 
 
-def _dask() -> Path:
-    """Its file, kept beside the programs of the API server. Raises CannotBuild."""
-    kept = cache_folder().parent / f"dask-{hashlib.sha256(DASK.encode()).hexdigest()[:12]}" / "daskjob.yaml"
-    if not kept.exists():
-        with alone_in(kept.parent):
-            if not kept.exists():
-                _fetch_dask(kept)
+def _download(file: str) -> Path:
+    url, kept = f"{RELEASES}/{file}", cached("crd", FILES[file]) / Path(file).name
+    with alone_in(kept.parent):
+        if not kept.exists():
+            try:
+                with urllib.request.urlopen(url, timeout=60) as response:
+                    content = response.read()
+            except (OSError, http.client.HTTPException) as error:
+                raise CannotBuild(f"cannot download {url}: {error}; set {SETTING} to a folder of CRDs") from error
+            if hashlib.sha256(content).hexdigest() != FILES[file]:
+                raise CannotBuild(f"{url} does not have the expected checksum {FILES[file]}")
+            partial = kept.with_suffix(".new")
+            partial.write_bytes(content)
+            partial.rename(kept)
     return kept
 
 
-def _fetch_dask(kept: Path) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        wanted = Path(folder) / "wanted.txt"
-        wanted.write_text(DASK)
-        command = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "--only-binary=:all:"]
-        result = subprocess.run(
-            [*command, "--require-hashes", "-r", wanted, "-d", folder], capture_output=True, text=True
-        )
-        if result.returncode:
-            raise CannotBuild(f"Dask's definition cannot be had: {_last_line(result.stderr)}")
-        (wheel,) = Path(folder).glob("*.whl")
-        new = kept.with_suffix(".new")
-        new.write_bytes(zipfile.ZipFile(wheel).read(DASK_FILE))
-        new.rename(kept)
+def locate(file: str) -> Path:
+    """One of `FILES` on this machine. Raises CannotBuild."""
+    if not os.environ.get(SETTING):
+        return _download(file)
+    if (found := _local(file)) is None:
+        raise CannotBuild(f"{os.environ[SETTING]} ({SETTING}) has no {Path(file).name}; add it from {RELEASES}/{file}")
+    return found
 
 
 def paths() -> list[Path]:
     """Of all definitions, fetched where they are not there yet. Raises CannotBuild."""
-    return [*(path for module in MODULES for path in _module(module)), _dask()]
+    return [*map(locate, FILES), _local(DASK_FILE) or wheel_file(DASK, DASK_FILE)]
+
+
+def read(path: Path) -> Any:
+    content = gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
+    return yaml.load(content, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
 
 
 def define(server: ApiServer) -> None:
     """Have the API server know them all, each in the version that is stored. Raises CannotBuild."""
     definitions: list[Any] = []
     for path in paths():
-        definition = yaml.load(path.read_text(), Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+        definition = read(path)
         versions = definition["spec"]["versions"]
         definition["spec"]["versions"] = [version for version in versions if version["storage"]]
         definitions.append(definition)
@@ -117,7 +112,7 @@ def main() -> int:
             print(path)
     except CannotBuild as error:
         print(error)
-        return 77
+        return NOT_RUN
     return 0
 
 
