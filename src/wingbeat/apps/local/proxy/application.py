@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
 from wingbeat.apps.local.proxy.directory import Directory, Found, Refused
-from wingbeat.apps.local.proxy.upstream import Headers, Http1, Http2, Reset
+from wingbeat.apps.local.proxy.upstream import BODYLESS_STATUSES, Headers, Http1, Http2, Reset, is_bodyless
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE, NOBODY, stopped_text
 
 Scope = MutableMapping[str, Any]
@@ -329,11 +329,15 @@ class _Exchange:
             if event == "head":
                 self._status, headers = value
                 headers = [item for item in headers if item[0] not in HOP_BY_HOP or self._status == 101]
+                if self._status in BODYLESS_STATUSES:
+                    # uvicorn and some HTTP/2 clients would treat the missing body as a truncated one.
+                    headers = [item for item in headers if item[0] != b"content-length"]
                 headers += self._cookies
                 if found.prefix:
                     headers = moved(headers, found.prefix, dict(self._scope["headers"]).get(b"host", b""))
                 kind = dict(headers).get(b"content-type", b"")
-                trailers = kind.startswith(b"application/grpc")
+                bodyless = is_bodyless(self._scope["method"].encode(), self._status)
+                trailers = kind.startswith(b"application/grpc") and not bodyless
                 if trailers and upstream.complete:
                     # An error, said in the head alone. Here it follows an empty body.
                     early = [item for item in headers if item[0].startswith(b"grpc-")]

@@ -14,6 +14,13 @@ import httptools
 
 Headers = list[tuple[bytes, bytes]]
 PART = 64 * 1024
+BODYLESS_STATUSES = frozenset({204, 304})
+FRAME_HEADER_SIZE = 9
+
+
+def is_bodyless(method: bytes, status: int) -> bool:
+    """Whether a final response ends with its headers, whatever Content-Length or Transfer-Encoding say."""
+    return method == b"HEAD" or status in BODYLESS_STATUSES
 
 
 class Reset(Exception):
@@ -32,8 +39,11 @@ class Http1:
         self._events: list[tuple[str, Any]] = []
         self._parser: Any = httptools.HttpResponseParser(self)
         self._headers: Headers = []
+        self._method = b""
+        self._interim = self._final = self._ended = False
 
     async def begin(self, method: bytes, target: bytes, headers: Headers, *, body: bool) -> None:
+        self._method = method
         names = {name for name, _ in headers}
         self._chunked = body and b"content-length" not in names
         head = [method + b" " + target + b" HTTP/1.1", *(name + b": " + value for name, value in headers)]
@@ -59,7 +69,7 @@ class Http1:
             data = await self.reader.read(PART)
             try:
                 if data:
-                    self._parser.feed_data(data)
+                    self._feed(data)
                 elif self._until_close:
                     self._events.append(("end", []))
                 else:
@@ -72,6 +82,18 @@ class Http1:
             for event in events:
                 yield event
                 ended = event[0] == "end"
+
+    def _feed(self, data: bytes) -> None:
+        """Parse headers line by line, to stop where they end: httptools cannot be told that no body follows."""
+        start = 0
+        while start < len(data) and not self._ended:
+            end = len(data) if self._final else (data.find(b"\n", start) + 1 or len(data))
+            self._parser.feed_data(data[start:end])
+            start = end
+            if self._interim:
+                # The framing and Connection headers of a 1xx response must not affect the next response.
+                self._parser = httptools.HttpResponseParser(self)
+                self._interim = False
 
     def close(self) -> None:
         self.writer.close()
@@ -90,12 +112,18 @@ class Http1:
         if status >= 200 or status == 101:
             self._until_close = not names & {b"content-length", b"transfer-encoding"}
             self._events.append(("head", (status, headers)))
+            self._final = True
+            if is_bodyless(self._method, status):
+                self.on_message_complete()
+        else:
+            self._interim = True
 
     def on_body(self, data: bytes) -> None:
         self._events.append(("body", data))
 
     def on_message_complete(self) -> None:
-        if self._events or not self._until_close:
+        if self._final and not self._ended:
+            self._ended = True
             self._events.append(("end", self._headers))
 
 
@@ -108,10 +136,12 @@ class Http2:
             h2.config.H2Configuration(header_encoding=None, validate_outbound_headers=False)
         )
         self._stream = 1
+        self._method = b""
         self._room = asyncio.Event()
         self.complete = False
 
     async def begin(self, method: bytes, target: bytes, headers: Headers, *, body: bool) -> None:
+        self._method = method
         host = next((value for name, value in headers if name == b"host"), b"")
         pseudo = [(b":method", method), (b":path", target), (b":scheme", b"http"), (b":authority", host)]
         self._h2.initiate_connection()
@@ -136,8 +166,11 @@ class Http2:
     async def events(self) -> AsyncIterator[tuple[str, Any]]:
         """As those of `Http1`."""
         trailers: Headers = []
+        status = 0
         while True:
-            data = await self.reader.read(PART)
+            # One frame at a time up to the final headers: h2 rejects the empty DATA frame that may end
+            # a 304 with a Content-Length, and drops the events of all frames passed along with it.
+            data = await (self.reader.read(PART) if status else self._read_frame())
             if not data:
                 raise Reset
             for event in self._h2.receive_data(data):
@@ -146,6 +179,9 @@ class Http2:
                     self.complete = event.stream_ended is not None
                     status = int(headers[b":status"])
                     yield "head", (status, [item for item in event.headers if not item[0].startswith(b":")])
+                    if is_bodyless(self._method, status):
+                        yield "end", []
+                        return
                 elif isinstance(event, h2.events.DataReceived):
                     yield "body", event.data
                     self._h2.acknowledge_received_data(event.flow_controlled_length, self._stream)
@@ -159,6 +195,16 @@ class Http2:
                 elif isinstance(event, h2.events.WindowUpdated | h2.events.RemoteSettingsChanged):
                     self._room.set()
             await self._flush()
+
+    async def _read_frame(self) -> bytes:
+        try:
+            header = await self.reader.readexactly(FRAME_HEADER_SIZE)
+            length = int.from_bytes(header[:3], "big")
+            if length > self._h2.max_inbound_frame_size:
+                raise Reset
+            return header + await self.reader.readexactly(length)
+        except asyncio.IncompleteReadError as error:
+            raise Reset from error
 
     async def _flush(self) -> None:
         self.writer.write(self._h2.data_to_send())
