@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -84,13 +85,15 @@ async def test_a_write_that_returned_is_seen_by_every_later_read(db: Database) -
         assert f"{n:02}" in await names(db)
 
 
-async def test_jobs_that_wait_together_share_a_commit_and_all_are_done_r20_8(db: Database) -> None:
+async def test_jobs_that_wait_together_share_a_commit_and_all_are_done_r20_8(db: GroupDatabase) -> None:
     release = threading.Event()
     first = asyncio.ensure_future(db.write(lambda c: release.wait(10)))
     rest = [asyncio.ensure_future(db.write(insert(f"{n:03}"))) for n in range(300)]
     await asyncio.sleep(0)
-    release.set()
-    await asyncio.gather(first, *rest)
+    with patch.object(db._session, "commit", wraps=db._session.commit) as commit:
+        release.set()
+        await asyncio.gather(first, *rest)
+    assert commit.call_count == 2, "301 jobs are one full group and the remainder"
     assert len(await names(db)) == 300
 
 
