@@ -392,3 +392,18 @@ async def test_whatever_becomes_of_serialized_attempts_one_runs_at_a_time_and_no
     await world.until(free, "no reservation is left")
     for id in ids:
         assert (await world.records.get(id)).phase.terminal
+
+
+async def test_the_key_from_submission_is_used_unchanged_by_every_attempt_r21_21(world):
+    async def keys(table: str) -> list[str]:
+        return [key for (key,) in await world.database.read(lambda c: c.query(f"SELECT cache_key FROM {table}"))]
+
+    await world.task("first", key="submitted", retries=1, cache_serializable=True)
+    await world.phase("first", ActionPhase.RUNNING)
+    assert await keys("cache_reservations") == ["submitted"]
+    await world.fails("first")
+    await world.ends("first", attempt=2)
+    assert (await world.phase("first", ActionPhase.SUCCEEDED)).attempts == 2
+    assert await keys("cached_outputs") == ["submitted"]
+    await world.task("second", key="submitted")
+    assert (await world.phase("second", ActionPhase.SUCCEEDED)).cache_status is CacheStatus.HIT

@@ -99,7 +99,7 @@ def test_a_back_off_delays_the_launch_but_not_what_is_launched_r21_2():
     assert plan(action(), state=launched) is Step.HANDLE
 
 
-def test_the_catalog_is_asked_once_and_never_after_a_launch_r5_1_r21_21():
+def test_the_catalog_is_asked_once_and_never_after_a_launch_r5_1():
     act = action()
     act.spec.cache_key = "k"
     facts = TaskFacts(discoverable=True)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from flyteidl2.task.common_pb2 import Inputs
 
+from wingbeat.control import remote_cache
 from wingbeat.control.remote_cache import RemoteCatalog
 from wingbeat.engine import task_facts, utc_now
 from wingbeat.resources import CacheStatus, RunId, TaskAction
@@ -67,3 +69,36 @@ async def test_one_at_a_time_has_a_key_reserved(catalog: RemoteCatalog, storage:
     assert await catalog.extend([one, same], 30) == [same.id]
     await catalog.release(one)
     assert await catalog.reserve(same, 30) is None
+
+
+@pytest.mark.parametrize("root", [True, False], ids=["root", "child"])
+async def test_a_key_is_computed_at_most_once_r21_21(catalog: RemoteCatalog, storage: Storage, root: bool) -> None:
+    """A child brings its key along; that of a root is computed on first use."""
+    action = task_action(storage=storage, cache_key="k", parent=None if root else task_action("p", storage=storage))
+    action.metadata.uid = "one"
+    await storage.put(storage.join("from", "outputs.pb"), b"made")
+    with (
+        patch.object(remote_cache, "read_inputs", wraps=remote_cache.read_inputs) as read,
+        patch.object(remote_cache, "root_cache_key", wraps=remote_cache.root_cache_key) as compute,
+    ):
+        assert await status(catalog, action, storage) is CacheStatus.MISS
+        assert await catalog.reserve(action, 30) is None
+        assert await catalog.extend([action], 30) == []
+        await catalog.put(action, storage.join("from"))
+        await catalog.release(action)
+        assert await status(catalog, action, storage) is CacheStatus.HIT
+    assert (read.call_count, compute.call_count) == ((1, 1) if root else (0, 0))
+
+
+async def test_root_keys_are_kept_by_uid_up_to_a_limit(catalog: RemoteCatalog, storage: Storage) -> None:
+    action = task_action(storage=storage, cache_key="k")
+    counts = []
+    with (
+        patch.object(remote_cache, "MAX_ROOT_KEYS", 2),
+        patch.object(remote_cache, "root_cache_key", wraps=remote_cache.root_cache_key) as compute,
+    ):
+        for uid in "abacab":
+            action.metadata.uid = uid
+            await status(catalog, action, storage)
+            counts.append(compute.call_count)
+    assert counts == [1, 2, 2, 3, 3, 4]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import hashlib
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -27,6 +28,8 @@ TIMEOUT_MS = 10_000
 EXPIRES_AFTER = 3
 """Heartbeats after which the service lets another one have a reservation."""
 MADE_BY = "made-by"
+MAX_ROOT_KEYS = 16_384
+"""Keys of root actions kept in memory. The least recently used one is evicted, and recomputed if needed."""
 
 
 class RemoteCatalog:
@@ -36,6 +39,7 @@ class RemoteCatalog:
         self._client = CacheServiceClient(address)
         self._storage = storage
         self._clock = clock
+        self._root_keys: OrderedDict[str, str] = OrderedDict()
 
     async def close(self) -> None:
         await self._client.close()
@@ -100,9 +104,22 @@ class RemoteCatalog:
         """The client's key covers all that counts for a child, and for the root of a run maybe only the version."""
         key = action.spec.cache_key
         if action.parent_id is None:
-            inputs = await read_inputs(self._storage, action.spec.input_uri)
-            key += root_cache_key(parse_template(action.spec.task_template), inputs)
+            key += await self._root_key(action)
         return f"wingbeat-{hashlib.sha256(key.encode()).hexdigest()}"
+
+    async def _root_key(self, action: TaskAction) -> str:
+        """Read and hash the inputs once per stored action. A name can be reused with other inputs; a UID cannot."""
+        uid = action.metadata.uid
+        if uid in self._root_keys:
+            self._root_keys.move_to_end(uid)
+            return self._root_keys[uid]
+        inputs = await read_inputs(self._storage, action.spec.input_uri)
+        key = root_cache_key(parse_template(action.spec.task_template), inputs)
+        if uid:
+            self._root_keys[uid] = key
+            if len(self._root_keys) > MAX_ROOT_KEYS:
+                self._root_keys.popitem(last=False)
+        return key
 
 
 def _place(action: TaskAction) -> Any:
