@@ -23,7 +23,7 @@ def custom(**how: Any) -> clustered_pb2.ClusteredTaskSpec:
     return ParseDict(environment.to_custom_dict(), clustered_pb2.ClusteredTaskSpec())
 
 
-def test_all_workers_run_the_task_and_know_what_the_launcher_of_the_sdk_asks_for_r20_24():
+def test_all_workers_run_the_task_and_know_what_the_launcher_of_the_sdk_asks_for():
     made = build(JOBSET, task(JOBSET, custom(runtime=TorchRun(rdzv_backend="c10d")), version=1))
     (workers,) = made["spec"]["replicatedJobs"]
     job = workers["template"]["spec"]

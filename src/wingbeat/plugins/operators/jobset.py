@@ -123,4 +123,5 @@ JOBSET = Kind(
     longest_name=41,
     build=build,
     judge=judge,
+    restarts_pods=True,
 )

@@ -31,6 +31,8 @@ from wingbeat.resources import ErrorKind, PluginPhase, Reason
 LOOK_AGAIN = 30.0
 """Seconds until a job is looked at again of which there is no news."""
 _SAME_LAUNCH = (LABEL_ATTEMPT, LABEL_GENERATION)
+_LOG_SOURCE = "log"
+"""State key, set once a job with `restarts_pods` has run: the pod and container last reported to have its log."""
 
 
 class OperatorPlugin(KubernetesPlugin[JobObject]):
@@ -87,11 +89,30 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         if transition.phase is not PluginPhase.RUNNING or not state:
             return transition
         job = self.cache.get(state[self.kind])
+        if self._kind.restarts_pods:
+            transition = self._track_log_source(context, transition, job)
+            state = transition.state or state
         page = self._kind.page(job.status) if job is not None else ""
         if not page or page == state.get("page"):
             return transition
         reasons = (*transition.reasons, Reason(page, context.now))
         return msgspec.structs.replace(transition, reasons=reasons, state={**state, "page": page})
+
+    def _track_log_source(
+        self, context: TaskExecutionContext, transition: Transition, job: JobObject | None
+    ) -> Transition:
+        """A restart changes no phase, so add a reason: its event points the attempt's log links at the new pod."""
+        state, pod = transition.state or context.state or {}, transition.pod
+        source = f"{pod.uid}/{pod.container_id}" if pod else ""
+        reasons = transition.reasons
+        if _LOG_SOURCE in state:
+            restarting = job is not None and self._kind.judge(job.status).phase is not PluginPhase.RUNNING
+            if pod is None or restarting or source == state[_LOG_SOURCE]:
+                return transition
+            reasons = (*reasons, Reason(f"the task now runs in pod {pod.name}", context.now))
+        return msgspec.structs.replace(
+            transition, reasons=reasons, state={**state, _LOG_SOURCE: source}, can_wait=False
+        )
 
     async def abort(self, context: TaskExecutionContext) -> None:
         """Ask for the end of every job of this action; a later launch waits for its pods."""
@@ -170,7 +191,10 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         if found.metadata.deletion_timestamp is not None and not verdict.ended:
             message = f"{self.kind} {found.metadata.name} was deleted, and not by this engine"
             return failed(message, code="UnexpectedObjectDeletion", kind=ErrorKind.SYSTEM)
+        restarting = verdict.phase is PluginPhase.INITIALIZING and _LOG_SOURCE in (context.state or {})
         verdict = with_pods(verdict, self._pods(found), self._settings, context.now)
+        if restarting and verdict.error is None:
+            verdict = Verdict(phase=PluginPhase.RUNNING, reason=verdict.reason, recheck=verdict.recheck, logs=True)
         return msgspec.structs.replace(verdict, recheck=min(verdict.recheck or LOOK_AGAIN, LOOK_AGAIN))
 
     def _telling(self, found: JobObject) -> Pod | None:
