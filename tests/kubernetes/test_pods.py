@@ -6,6 +6,8 @@ import asyncio
 import itertools
 import json
 import re
+from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -13,7 +15,7 @@ from flyteidl2.core import execution_pb2
 
 from wingbeat.engine import Policy
 from wingbeat.execution.flyte_state import KubernetesState, read_kubernetes_state
-from wingbeat.kubernetes import ApiError
+from wingbeat.kubernetes import ApiError, Client, load_credentials
 from wingbeat.plugins.pod import PodSettings
 from wingbeat.resources import ActionPhase, RunId, TaskAction, copy
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, LABEL_TERMINATION_STATUS
@@ -211,7 +213,7 @@ async def test_a_pod_that_waits_for_the_engine_may_go_once_its_task_has_ended(cl
     await cluster.until(lambda: _no_pods(cluster), "the pod is gone")
 
 
-async def test_pods_may_be_elsewhere_than_their_actions_r21_37(cluster: World, api_server: ApiServer) -> None:
+async def test_pods_may_be_elsewhere_than_their_actions(cluster: World, api_server: ApiServer) -> None:
     """In another cluster or, as here, namespace, where an owner that is not there would have them collected."""
     await cluster.stop()
     cluster.namespace = f"{cluster.namespace}-pods"
@@ -225,6 +227,43 @@ async def test_pods_may_be_elsewhere_than_their_actions_r21_37(cluster: World, a
     await cluster.phase(ActionPhase.RUNNING)
     await cluster.store.delete(action.id)
     await cluster.until(lambda: _no_pods(cluster), "the pod is gone")
+
+
+@pytest.fixture
+def second_api_server(api_server: ApiServer, namespace: str, tmp_path: Path) -> Iterator[ApiServer]:
+    """Another cluster, with the same namespace and without the TaskAction CRD."""
+    from kubernetes_server import ApiServer
+
+    with ApiServer(tmp_path / "second", api_server.programs) as server:
+        server.request("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
+        yield server
+
+
+async def test_a_plugin_runs_pods_in_another_cluster_than_the_store_r21_37(
+    second_api_server: ApiServer, cluster: World, api_server: ApiServer
+) -> None:
+    def count_in_first_cluster(path: str) -> int:
+        return len(json.loads(api_server.request("GET", path.format(cluster.namespace)))["items"])
+
+    await cluster.stop()
+    async with Client(load_credentials(second_api_server.kubeconfig)) as second:
+        cluster.own = cluster.client = second  # The store keeps its client of the first cluster.
+        cluster.new_engine(PodSettings(disable_inject_owner_references=True))
+        await cluster.start()
+        try:
+            action = await cluster.create()
+            assert "ownerReferences" not in (await cluster.pod())["metadata"]
+            await cluster.runs()
+            await cluster.phase(ActionPhase.RUNNING)
+            assert count_in_first_cluster("/apis/flyte.org/v1/namespaces/{}/taskactions") == 1
+            assert count_in_first_cluster("/api/v1/namespaces/{}/pods") == 0
+            await cluster.writes_outputs()
+            await cluster.ends()
+            await cluster.phase(ActionPhase.SUCCEEDED)
+            await cluster.store.delete(action.id)
+            await cluster.until(lambda: _no_pods(cluster), "the pod is gone")
+        finally:
+            await cluster.stop()
 
 
 async def test_plugins_share_what_they_are_told_of_a_cluster_r21_28(cluster: World, api_server: ApiServer) -> None:
