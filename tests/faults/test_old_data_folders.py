@@ -6,7 +6,7 @@ The folders are made by make_fixture.py, once for each version.
 from __future__ import annotations
 
 import shutil
-import tarfile
+import subprocess
 
 import pytest
 from faults_support import check_nothing_left, stamps, starts, until
@@ -19,8 +19,7 @@ FOLDERS = sorted(path.name for path in FIXTURES.glob("data-*.tar.gz"))
 def old(request, make_server):
     shutil.rmtree(PLACE, ignore_errors=True)
     PLACE.mkdir()
-    with tarfile.open(FIXTURES / request.param) as archive:
-        archive.extractall(PLACE, filter="tar")
+    subprocess.run(["tar", "-xf", FIXTURES / request.param, "-C", PLACE], check=True)
     yield make_server(PLACE / "data")
     shutil.rmtree(PLACE)
 

@@ -174,6 +174,15 @@ def test_of_commands__a_secret_is_a_file_or_a_variable_of_theirs_alone(builds):
     assert "sesame" not in builds.log
 
 
+@needs_sandbox
+def test_of_commands__a_secret_file_larger_than_a_pipe_buffer_needs_no_memfd(builds, monkeypatch):
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    file = Secret(key="token", mount_requirement=Secret.MountType.FILE)
+    commands = Commands(cmd=["wc -c < /etc/flyte/secrets/token >> /root/seen"] * 2, secret_mounts=[file])
+    made = builds.build(spec(layer(commands=commands)), secrets={"token": "x" * 100_000})
+    assert (builds.store.directory(made.digest) / "tree/root/seen").read_text() == "100000\n" * 2
+
+
 def test_of_commands__without_a_sandbox_they_are_refused_with_the_reason(builds, monkeypatch):
     monkeypatch.setattr(sandbox, "works", lambda: "bubblewrap is not installed (apt-get install bubblewrap)")
     with pytest.raises(BuildFailed, match="apt-get install bubblewrap") as caught:

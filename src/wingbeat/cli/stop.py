@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 from typing import Any
@@ -13,6 +12,7 @@ from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import setting_options, settings_of
 from wingbeat.cli.running import wait_until
+from wingbeat.machine.processes import signal_process
 from wingbeat.server.folder import DataFolder, StopRequest
 
 
@@ -36,15 +36,7 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
         sys.exit(EXIT_NOT_RUNNING)
     folder.request_stop(StopRequest(keep_tasks=keep_tasks))
     try:
-        # By a handle of the process: a pid may have been given to another one meanwhile.
-        handle = os.pidfd_open(info.pid)
-        try:
-            if info.is_alive():
-                signal.pidfd_send_signal(handle, signal.SIGTERM)
-        finally:
-            os.close(handle)
-    except ProcessLookupError:
-        pass
+        signal_process(info.pid, info.started, signal.SIGTERM)
     except PermissionError:
         raise CliError(
             f"the server (pid {info.pid}) belongs to another user",

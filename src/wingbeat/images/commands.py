@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from wingbeat.images import sandbox
@@ -117,15 +118,25 @@ class CommandRunner:
             for secret in layer.secrets:
                 if secret.file:
                     # In memory only, and on no command line.
-                    descriptor = os.memfd_create("secret", 0)
+                    descriptor = _pipe_of(self._tools.value(secret.handed_in, secret.key).encode())
                     opened.append(descriptor)
-                    os.write(descriptor, self._tools.value(secret.handed_in, secret.key).encode())
-                    os.lseek(descriptor, 0, os.SEEK_SET)
                     files.append((secret.file, descriptor))
             yield files
         finally:
             for descriptor in opened:
                 os.close(descriptor)
+
+
+def _pipe_of(content: bytes) -> int:
+    """The read end of a pipe that yields `content`. A thread writes it, because it may exceed the pipe's buffer."""
+    reader, writer = os.pipe()
+
+    def write() -> None:
+        with suppress(BrokenPipeError), open(writer, "wb") as file:
+            file.write(content)
+
+    threading.Thread(target=write, daemon=True).start()
+    return reader
 
 
 def _shown(path: Path, entries: Sequence[tuple[str, str]]) -> bool:

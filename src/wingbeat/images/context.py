@@ -5,13 +5,18 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
-import tarfile
+import sys
 import zlib
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 
 from wingbeat.images.failures import BadSpec
 from wingbeat.images.limits import DEFAULTS, MIB, Limits, size_text
+
+if TYPE_CHECKING or sys.version_info >= (3, 11, 4):
+    import tarfile
+else:  # no extraction filters in the standard library; Debian 12 has 3.11.2
+    from backports import tarfile
 
 _CHUNK = 1 << 20
 _LONGEST_HEADER = MIB

@@ -7,7 +7,7 @@ import functools
 import os
 import signal
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -162,27 +162,44 @@ def cgroup_members(folder: str) -> list[int]:
         return []
 
 
+@contextlib.contextmanager
+def pidfd(pid: int) -> Iterator[int | None]:
+    """A pidfd of the process, or None: the process is gone, the kernel is older than 5.3, a seccomp profile forbids
+    the call, or Python was built without it (conda's is)."""
+    handle = None
+    if hasattr(os, "pidfd_open") and hasattr(signal, "pidfd_send_signal"):
+        with contextlib.suppress(OSError):
+            handle = os.pidfd_open(pid)
+    try:
+        yield handle
+    finally:
+        if handle is not None:
+            os.close(handle)
+
+
+def signal_process(pid: int, start: int, number: signal.Signals) -> bool:
+    """Signal the process with this pid and start time. False when it is gone. Raises PermissionError.
+
+    Without a pidfd, the pid could be reused in the moment between the check and the signal."""
+    with pidfd(pid) as handle:
+        if start_time(pid) != start:
+            return False
+        try:
+            if handle is None:
+                os.kill(pid, number)
+            else:
+                signal.pidfd_send_signal(handle, number)
+        except ProcessLookupError:
+            return False
+    return True
+
+
 def send(process: Process, number: signal.Signals) -> bool:
     """Signal exactly this process, never another that was given its number. False when it is gone."""
     try:
-        handle = os.pidfd_open(process.pid)
-    except ProcessLookupError:
+        return signal_process(process.pid, process.start, number)
+    except PermissionError:
         return False
-    except OSError:
-        handle = -1  # an old kernel: the start time alone guards, with a moment left between check and signal
-    try:
-        if start_time(process.pid) != process.start:
-            return False
-        if handle >= 0:
-            signal.pidfd_send_signal(handle, number)
-        else:
-            os.kill(process.pid, number)
-    except (ProcessLookupError, PermissionError):
-        return False
-    finally:
-        if handle >= 0:
-            os.close(handle)
-    return True
 
 
 def memory(processes: Iterable[Process], enough: int) -> int:

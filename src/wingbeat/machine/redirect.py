@@ -29,7 +29,7 @@ _NEW_LISTENER, _SPEC_ALLOW, _KILLABLE = 8, 4, 32
 _RECEIVE, _SEND = 0xC0502100, 0xC0182101
 _GO_ON = 1
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
-_PIDFD_GETFD = 438
+_PIDFD_OPEN, _PIDFD_GETFD = 434, 438
 # Architecture, then the numbers of seccomp, bind, listen and connect.
 _MACHINES = {"x86_64": (0xC000003E, 317, 49, 50, 42), "aarch64": (0xC00000B7, 277, 200, 201, 203)}
 
@@ -156,9 +156,12 @@ def _loopback(process: int, descriptor: int, host: bytes) -> bytes:
 
 def _only_version_6(process: int, descriptor: int) -> bool:
     """Would this socket, at the address `::`, get no connections of IPv4?"""
-    handle = os.pidfd_open(_leader(process))
+    syscall = ctypes.CDLL(None, use_errno=True).syscall
+    handle = syscall(_PIDFD_OPEN, _leader(process), 0)  # not every Python is built with os.pidfd_open
+    if handle < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open failed")
     try:
-        copy = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_GETFD, handle, ctypes.c_int(descriptor), 0)
+        copy = syscall(_PIDFD_GETFD, handle, ctypes.c_int(descriptor), 0)
     finally:
         os.close(handle)
     if copy < 0:

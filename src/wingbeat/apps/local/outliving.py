@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import os
 import resource
 import signal
 import subprocess
@@ -13,7 +12,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
 
-from wingbeat.machine.processes import DATA_VARIABLE, Process, is_alive, send, start_time
+from wingbeat.machine.processes import DATA_VARIABLE, Process, is_alive, pidfd, send, start_time
+
+POLL_SECONDS = 0.2
 
 
 class OutlivingProcess:
@@ -74,19 +75,19 @@ class OutlivingProcess:
     async def ended(self) -> None:
         """Wait for its end."""
         loop = asyncio.get_running_loop()
-        try:
-            handle = os.pidfd_open(self.pid)
-        except OSError:
-            return
-        try:
-            gone = asyncio.Event()
-            loop.add_reader(handle, gone.set)
-            if self.alive():
-                await gone.wait()
-        finally:
-            loop.remove_reader(handle)
-            os.close(handle)
-            self.alive()
+        with pidfd(self.pid) as handle:
+            if handle is None:
+                while self.alive():  # noqa: ASYNC110 - without a pidfd there is no event to wait for
+                    await asyncio.sleep(POLL_SECONDS)
+                return
+            try:
+                gone = asyncio.Event()
+                loop.add_reader(handle, gone.set)
+                if self.alive():
+                    await gone.wait()
+            finally:
+                loop.remove_reader(handle)
+                self.alive()
 
     async def end(self) -> None:
         """End it: with a signal that it may follow within five seconds, then with one that it has to."""
