@@ -87,6 +87,19 @@ def test_a_running_server_is_found_and_its_port_is_no_problem(cli: Cli) -> None:
     findings = {finding["check"]: finding for finding in json.loads(cli("doctor", "-o", "json").out)}
     assert "ready at" in findings["server"]["detail"]
     assert "port" not in findings
+    assert findings["RPC"]["level"] == "OK"
+    assert findings["app proxy"]["detail"].startswith("Envoy 1.")
+
+
+def test_a_server_that_is_ready_but_fails_rpcs_is_reported_with_its_own_proxy(cli, tmp_path):
+    # Only the server's process gets the broken library, and lacks Envoy.
+    (tmp_path / "sitecustomize.py").write_text(
+        "import sys, connectrpc.method\nconnectrpc.method.MethodInfo.__init__ = None\nsys.modules['envoy'] = None\n"
+    )
+    assert "built-in fallback" in cli("up", "--detach", PYTHONPATH=str(tmp_path)).out
+    result = cli("doctor", "-o", "json")
+    levels = {finding["check"]: finding["level"] for finding in json.loads(result.out)}
+    assert (result.code, levels["server"], levels["RPC"], levels["app proxy"]) == (1, "OK", "FAIL", "WARN")
 
 
 def test_the_file_system_is_that_of_the_nearest_folder_that_exists() -> None:

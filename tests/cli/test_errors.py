@@ -16,6 +16,7 @@ from wingbeat.server.settings import load_settings
 
 from .conftest import Cli, Result
 
+CHECKOUT = Path(__file__).parents[2]
 Golden = Callable[[str, Result, dict[str, object]], None]
 
 
@@ -106,7 +107,7 @@ def test_a_data_folder_of_a_newer_version(cli: Cli, golden: Golden) -> None:
     cli.folder.prepare()
     (cli.data / "layout").write_text("99\n")
     before = contents(cli.data)
-    golden("newer-folder", cli("up"), {"home": cli.home, "python": sys.executable})
+    golden("newer-folder", cli("up"), {"home": cli.home, "python": sys.executable, "checkout": CHECKOUT})
     assert contents(cli.data) == before
 
 
@@ -118,7 +119,7 @@ def test_a_database_of_a_newer_version(cli: Cli, golden: Golden) -> None:
     connection.close()
     result = cli("up")
     result.err = re.sub(r"knows up to \d+", "knows up to N", result.err)
-    golden("newer-database", result, {"home": cli.home, "python": sys.executable})
+    golden("newer-database", result, {"home": cli.home, "python": sys.executable, "checkout": CHECKOUT})
 
 
 def test_a_corrupt_database(cli: Cli, golden: Golden) -> None:
@@ -150,7 +151,7 @@ def test_a_start_in_the_background_that_fails_shows_the_end_of_the_log(cli: Cli,
 
 def test_a_python_without_the_sdk(cli: Cli, golden: Golden) -> None:
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", cli.home / "bare"], check=True)
-    golden("python-without-sdk", cli("up", "--python", cli.home / "bare"), {"home": cli.home})
+    golden("python-without-sdk", cli("up", "--python", cli.home / "bare"), {"home": cli.home, "python": sys.executable})
 
 
 def test_a_certificate_that_is_not_there(cli: Cli, golden: Golden) -> None:

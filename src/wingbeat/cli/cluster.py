@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib.util
 import os
 import socket
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,8 +12,9 @@ from typing import Any
 
 import rich_click as click
 
-from wingbeat.cli.errors import EXIT_USAGE, CliError, command
+from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
 from wingbeat.cli.options import Decorator
+from wingbeat.installation import extra_command
 
 
 def option(name: str, **how: Any) -> Decorator:
@@ -57,7 +57,7 @@ def check_packages() -> None:
     if importlib.util.find_spec("aiohttp") is None:
         raise CliError(
             "the packages for Kubernetes are not installed",
-            command(sys.executable, "-m", "pip", "install", "wingbeat[kubernetes]"),
+            extra_command("kubernetes"),
         )
 
 
@@ -65,6 +65,7 @@ def check_packages() -> None:
 def on_cluster(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """The options as fields of `ClusterSettings`, with logs set up; errors of what is done with them are explained."""
     check_packages()
+    check_database_driver(values.get("database") or "")
     from wingbeat.kubernetes import CredentialsError, Unreachable, load_credentials
 
     usage = command("wingbeat", click.get_current_context().command.name or "", "--help")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import importlib.util
 import shlex
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -43,7 +43,17 @@ def command(*words: str | Path) -> str:
 def pasted(line: str, *options: str | Path) -> str:
     """A command line with its program as this shell finds it, and `options` for the program itself."""
     name, _, others = line.partition(" ")
+    if name.startswith("'"):  # a quoted path, which must not be quoted again
+        return line
     return " ".join(filter(None, (command(name, *options), others)))
+
+
+def check_database_driver(database: str) -> None:
+    """Raises CliError for a PostgreSQL URL when the extra `postgresql` is not installed."""
+    if database.startswith(("postgresql://", "postgres://")) and importlib.util.find_spec("psycopg") is None:
+        from wingbeat.installation import extra_command
+
+        raise CliError("the packages for PostgreSQL are not installed", extra_command("postgresql"))
 
 
 @contextmanager
@@ -62,16 +72,16 @@ def explained(data_dir: Path) -> Iterator[None]:
 
 def _explain(error: Exception, data_dir: Path) -> CliError | None:
     """The one table of what to do next for each kind of error."""
+    from wingbeat.installation import upgrade_command
     from wingbeat.server.folder import AddressUnusable, FolderError, FolderFull, FolderNotWritable, NewerFolder
     from wingbeat.server.settings import SettingsError
 
-    upgrade = command(sys.executable, "-m", "pip", "install", "--upgrade", "wingbeat")
     elsewhere = command("wingbeat", "up", "--data-dir", other_folder(data_dir))
     doctor = command("wingbeat", "doctor", "--data-dir", data_dir)
     if isinstance(error, SettingsError):
         return CliError(str(error), "wingbeat up --help", EXIT_USAGE)
     if isinstance(error, NewerFolder):
-        return CliError(str(error), upgrade)
+        return CliError(str(error), upgrade_command())
     if isinstance(error, FolderFull):
         return CliError(str(error), command("df", "-h", existing(data_dir)))
     if isinstance(error, (FolderNotWritable, FolderError)):
@@ -88,7 +98,7 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
     from wingbeat.storage.keyfile import KeyDamaged
 
     if isinstance(error, NewerDatabase):
-        return CliError(str(error), upgrade)
+        return CliError(str(error), upgrade_command())
     if isinstance(error, CorruptDatabase):
         return CliError(str(error), doctor)
     if isinstance(error, StorageFull):

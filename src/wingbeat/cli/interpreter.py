@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 
+from wingbeat.installation import extra_command
+
 _PROGRAM = """
 import json, platform
 from importlib import metadata
@@ -70,6 +72,6 @@ def look_at(path: Path) -> TaskPython:
             path,
             version,
             problem=f"the Python that tasks run in, {path}, does not have the package flyte",
-            remedy=f"{path} -m pip install flyte",
+            remedy=extra_command("tasks", path),
         )
     return TaskPython(path, version, sdk)

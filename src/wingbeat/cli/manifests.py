@@ -11,7 +11,7 @@ from wingbeat.cli.errors import command
 
 
 @click.command()
-@click.option("--image", required=True, help="An image in which `wingbeat[kubernetes]` is installed.")
+@click.option("--image", required=True, help="An image with Wingbeat and its extra `kubernetes`.")
 @click.option("--storage", required=True, metavar="URI", help="Where data lives, e.g. s3://bucket/prefix.")
 @click.option("--endpoint", required=True, metavar="URL", help="The control plane, as tasks in pods reach it.")
 @click.option("--namespace", default="flyte", show_default=True, help="Namespace of the TaskActions and their pods.")

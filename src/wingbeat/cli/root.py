@@ -10,6 +10,7 @@ from wingbeat import __version__
 
 COMMANDS = (
     "up",
+    "init",
     "status",
     "apps",
     "why",

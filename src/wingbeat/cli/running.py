@@ -9,7 +9,9 @@ from urllib.parse import urlsplit
 
 import rich_click as click
 
+from wingbeat.cli.errors import command
 from wingbeat.server.folder import DataFolder, ServerInfo
+from wingbeat.server.settings import default_data_dir
 
 PAUSE = 0.05
 """Seconds between two looks."""
@@ -23,9 +25,18 @@ def endpoint_url(host: str, port: int) -> str:
 
 def readiness(endpoint: str, timeout: float = 5.0) -> tuple[bool, str]:
     """Whether the server can do work, and in its own words why not."""
+    return _probe(endpoint, "/readyz", None, timeout)
+
+
+def try_rpc(endpoint: str, timeout: float = 10.0) -> tuple[bool, str]:
+    """Whether the RPC behind `flyte get project` succeeds, and the error if not. `/readyz` bypasses the RPC stack."""
+    return _probe(endpoint, "/flyteidl2.project.ProjectService/ListProjects", b'{"limit": 1}', timeout)
+
+
+def _probe(endpoint: str, path: str, body: bytes | None, timeout: float) -> tuple[bool, str]:
     connection = http.client.HTTPConnection(urlsplit(endpoint).netloc, timeout=timeout)
     try:
-        connection.request("GET", "/readyz")
+        connection.request("POST" if body else "GET", path, body, {"Content-Type": "application/json"} if body else {})
         answer = connection.getresponse()
         text = answer.read(4096).decode(errors="replace").strip()
         return answer.status == 200, "" if answer.status == 200 else text or f"HTTP {answer.status}"
@@ -47,6 +58,11 @@ def wait_until(condition: Callable[[], bool], seconds: float) -> bool:
     return True
 
 
+def data_dir_option(folder: DataFolder) -> tuple[str, ...]:
+    """The arguments that select `folder` in a suggested command; none for the default folder."""
+    return () if folder.path == default_data_dir().resolve() else ("--data-dir", str(folder.path))
+
+
 def describe(folder: DataFolder, info: ServerInfo) -> str:
     """The lines that one needs to begin."""
     versions = f" (Python {info.python_version}, flyte {info.sdk_version})" if info.sdk_version else ""
@@ -57,9 +73,14 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
         "Task Python": f"{info.python}{versions}",
         "Client config": str(folder.client_config),
     }
+    if info.app_proxy:
+        lines["App proxy"] = info.app_proxy
     if info.log:
         lines["Log"] = info.log
     first = folder.first_command
+    init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)
     rows = [f"  {click.style(f'{name:<{width}}', bold=True)}  {value}" for name, value in lines.items()]
-    return "\n".join([*rows, "", "Run a first workflow:", f"  {first}"])
+    return "\n".join(
+        [*rows, "", "Run a first workflow:", f"  {first}", "", "Set up your own project, in its folder:", f"  {init}"]
+    )

@@ -11,8 +11,7 @@ import rich_click as click
 
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, command
 from wingbeat.cli.options import folder_of, output_option, setting_options
-from wingbeat.cli.running import describe, readiness
-from wingbeat.server.settings import default_data_dir
+from wingbeat.cli.running import data_dir_option, describe, readiness
 
 
 @click.command()
@@ -26,7 +25,7 @@ def status(output: str, **values: Any) -> None:
     if info is None:
         starting = folder.is_served()
         state = "starting" if starting else "stopped"
-        here = () if folder.path == default_data_dir().resolve() else ("--data-dir", folder.path)
+        here = data_dir_option(folder)
         facts: dict[str, Any] = {"state": state, "data_dir": str(folder.path)}
         text = f"Wingbeat is {'starting' if starting else 'not running'} (data folder {folder.path})." + (
             "" if starting else f"\nStart it:\n  {command('wingbeat', 'up', '--detach', *here)}"
@@ -46,6 +45,7 @@ def status(output: str, **values: Any) -> None:
             "python_version": info.python_version,
             "sdk_version": info.sdk_version,
             "log": info.log,
+            "app_proxy": info.app_proxy,
         }
         what = "ready" if ready else f"running, but not ready: {why}"
         since = _duration(time.time() - info.started_at)

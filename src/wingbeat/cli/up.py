@@ -19,10 +19,11 @@ import rich_click as click
 
 from wingbeat import __version__
 from wingbeat.cli.disk import check_disk
-from wingbeat.cli.errors import CliError, command, explained
+from wingbeat.cli.errors import CliError, check_database_driver, command, explained
 from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
+from wingbeat.installation import app_proxy
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 from wingbeat.server.settings import DEFAULT_PORT, Settings
@@ -59,6 +60,7 @@ def up(detach: bool, **values: Any) -> None:
 def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
     _check_host(settings)
     check_disk(settings)
+    check_database_driver(settings.database)
     folder.prepare()
     held = _lock_or_find(folder)
     if isinstance(held, ServerInfo):
@@ -86,6 +88,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             python_version=python.version,
             sdk_version=python.sdk,
             log=os.environ.pop(_LOG_VARIABLE, ""),
+            app_proxy=app_proxy(),
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)
@@ -224,6 +227,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     # What would fail later fails here, in this terminal.
     _check_host(settings)
     check_disk(settings)
+    check_database_driver(settings.database)
     folder.prepare()
     running = folder.server()
     if running is not None:

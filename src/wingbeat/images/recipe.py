@@ -22,6 +22,7 @@ from wingbeat.images.failures import BadSpec
 from wingbeat.images.limits import DEFAULTS, Limits, size_text
 from wingbeat.images.options import PipOptions, read_pip_options, refuse_control_characters
 from wingbeat.images.resolve import Base, Here, resolve
+from wingbeat.installation import upgrade_command
 
 SECRET_FOLDER = "/etc/flyte/secrets"
 """Where the SDK has secrets as files."""
@@ -296,7 +297,7 @@ def read_spec(data: bytes, *, sdk: str, platform: str, limits: Limits = DEFAULTS
 
 def _layer(message: Any, kind: str | None, limits: Limits) -> AnyLayer:
     if kind is None:
-        raise BadSpec("its kind is not known here; a newer server may know it: pip install --upgrade wingbeat")
+        raise BadSpec(f"its kind is not known here; a newer server may know it: {upgrade_command()}")
     part = getattr(message, kind)
     secrets = _secrets(getattr(part, "secret_mounts", ()), limits)
     if kind == "pip_packages":

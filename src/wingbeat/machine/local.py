@@ -21,6 +21,7 @@ import msgspec
 import structlog
 
 from wingbeat.crashpoints import crash_point
+from wingbeat.installation import extra_command
 from wingbeat.machine import limits, logs
 from wingbeat.machine.budget import Budget, BudgetSettings, size
 from wingbeat.machine.facts import TOKEN, Exit, Facts, all_tokens
@@ -294,7 +295,7 @@ class LocalMachine:
                 "MissingPackage",
                 f"The package flyte is not usable in {spec.interpreter}: "
                 f"{zygote.hello.get('why') or 'it is not installed'}. "
-                f"Install it: {spec.interpreter} -m pip install flyte",
+                f"Install it: {extra_command('tasks', spec.interpreter)}",
             )
         if spec.secret_files and (problem := await self._why_unseen(SECRETS_FOLDER)):
             raise LaunchError(

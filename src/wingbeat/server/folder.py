@@ -24,6 +24,7 @@ import socket
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import yaml  # type: ignore[import-untyped]
@@ -74,6 +75,8 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     sdk_version: str = ""
     log: str = ""
     """Where its log is; empty when it runs in a terminal."""
+    app_proxy: str = ""
+    """The proxy in front of its apps; empty for a server of an older version."""
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""
@@ -219,12 +222,7 @@ class DataFolder:
 
     def write_client_config(self, endpoint: str, *, org: str, project: str, domain: str) -> None:
         """`flyte --config` of it works as it stands. Mode 0600."""
-        content = {
-            "admin": {"endpoint": endpoint, "insecure": True},
-            # Images are this server's business: the client must not look for Docker.
-            "image": {"builder": "remote"},
-            "task": {"org": org, "project": project, "domain": domain},
-        }
+        content = client_settings(endpoint, org=org, project=project, domain=domain)
         head = "# Written by `wingbeat up` each time it starts. Use: flyte --config <this file> ...\n"
         self._write("flyte.yaml", head + yaml.safe_dump(content))
 
@@ -263,6 +261,16 @@ class DataFolder:
             except BaseException:
                 Path(temporary).unlink(missing_ok=True)
                 raise
+
+
+def client_settings(endpoint: str, *, org: str, project: str, domain: str) -> dict[str, Any]:
+    """The content of a configuration file for the `flyte` command."""
+    return {
+        "admin": {"endpoint": endpoint, "insecure": True},
+        # Images are this server's business: the client must not look for Docker.
+        "image": {"builder": "remote"},
+        "task": {"org": org, "project": project, "domain": domain},
+    }
 
 
 def process_start(pid: int) -> int:

@@ -20,6 +20,7 @@ import yaml  # type: ignore[import-untyped]
 from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
+from wingbeat.installation import extra_command
 from wingbeat.server.quantities import (
     parse_addresses,
     parse_deliveries,
@@ -147,7 +148,7 @@ class Settings(BaseSettings):
     traces: str = Field(
         "",
         description="Where OpenTelemetry traces go, by OTLP over HTTP, e.g. http://127.0.0.1:4318. "
-        "Needs `wingbeat[tracing]`.",
+        "Needs the extra `tracing`.",
     )
     allow_remote: bool = Field(False, description="Accept clients from other computers. Whoever reaches it runs code.")
     allow_other_users: bool = Field(False, description="Accept other users of this computer. They run code as you.")
@@ -285,7 +286,7 @@ class Settings(BaseSettings):
             if url and not importlib.util.find_spec("opentelemetry.exporter.otlp.proto.http"):
                 raise ModuleNotFoundError
         except ModuleNotFoundError:
-            raise ValueError("traces need more packages: pip install 'wingbeat[tracing]'") from None
+            raise ValueError(f"traces need more packages: {extra_command('tracing')}") from None
         return url
 
     @field_validator("apps_namespace")

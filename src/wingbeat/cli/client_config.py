@@ -1,0 +1,27 @@
+"""The configuration files that the `flyte` command finds in a project."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import yaml  # type: ignore[import-untyped]
+
+PROJECT_CONFIG = Path(".flyte", "config.yaml")
+SHADOWING_CONFIG = Path("config.yaml")
+"""The SDK prefers a file of this name to `PROJECT_CONFIG`, whatever it contains."""
+
+
+def read_config(path: Path) -> dict[str, Any]:
+    """The settings in a client configuration file; empty when it is missing or is not a YAML mapping."""
+    try:
+        content = yaml.safe_load(path.read_bytes())  # from bytes, PyYAML detects a BOM and UTF-16
+    except (OSError, ValueError, yaml.YAMLError):
+        return {}
+    return content if isinstance(content, dict) else {}
+
+
+def configured_endpoint(path: Path) -> str:
+    """The endpoint that a client configuration file names; empty when it names none."""
+    admin = read_config(path).get("admin")
+    return str(admin.get("endpoint") or "") if isinstance(admin, dict) else ""

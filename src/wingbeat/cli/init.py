@@ -1,0 +1,72 @@
+"""`wingbeat init`."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import rich_click as click
+import yaml  # type: ignore[import-untyped]
+
+from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, read_config
+from wingbeat.cli.errors import CliError, command, existing, explained
+from wingbeat.cli.options import as_arguments, setting_options, settings_of
+from wingbeat.cli.running import endpoint_url
+from wingbeat.resources import DEFAULT_ORG
+from wingbeat.server.folder import DataFolder, client_settings, listen_near
+from wingbeat.server.settings import DEFAULT_PORT, Settings
+
+
+@click.command()
+@setting_options("data_dir")
+@click.option("--force", is_flag=True, help="Replace an existing .flyte/config.yaml.")
+def init(force: bool, **values: Any) -> None:
+    """Write .flyte/config.yaml in the current folder, so that `flyte run` needs no --config."""
+    settings = settings_of(values)
+    folder = DataFolder(settings.data_dir)
+    running = folder.server() is not None
+    with explained(folder.path):
+        # A running server may have been started with flags that this command has not been given.
+        wanted = (running and read_config(folder.client_config)) or _for_next_start(settings, folder)
+    target, endpoint = PROJECT_CONFIG.absolute(), wanted["admin"]["endpoint"]
+    if read_config(target) == wanted and not force:
+        click.echo(f"{target} already points to {endpoint}.")
+    elif os.path.lexists(target) and not force:
+        raise CliError(
+            f"{target} exists with different settings and was not changed; --force replaces it",
+            command("wingbeat", "init", "--force", *as_arguments(values)),
+        )
+    else:
+        _write(target, "# Written by `wingbeat init`.\n" + yaml.safe_dump(wanted))
+        click.echo(f"Wrote {target} for {endpoint}.")
+    if not running:
+        click.echo(f"\nStart the server:\n  {command('wingbeat', 'up', '--detach', *as_arguments(values))}")
+    explicit = ("--config", PROJECT_CONFIG) if SHADOWING_CONFIG.exists() else ()
+    if explicit:
+        click.echo(f"\nWarning: flyte reads ./{SHADOWING_CONFIG} first. Rename that file, or pass --config.", err=True)
+    click.echo(f"\nRun a task:\n  {command('flyte', *explicit, 'run', 'FILE.py', 'TASK')}")
+
+
+def _for_next_start(settings: Settings, folder: DataFolder) -> dict[str, Any]:
+    port = settings.port or folder.kept_port()
+    if port is None:
+        with listen_near(settings.host, DEFAULT_PORT) as listener:
+            port = int(listener.getsockname()[1])
+    endpoint = endpoint_url(settings.host, port)
+    return client_settings(endpoint, org=DEFAULT_ORG, project=settings.project, domain=settings.domains[0])
+
+
+def _write(target: Path, text: str) -> None:
+    """By renaming: a failure keeps the old file, and a symlink is replaced instead of the file it points to."""
+    partial = target.with_name(f".{target.name}.{os.getpid()}")
+    try:
+        target.parent.mkdir(exist_ok=True)
+        try:
+            partial.write_text(text, encoding="utf-8")
+            partial.replace(target)
+        finally:
+            partial.unlink(missing_ok=True)
+    except OSError as error:
+        reason = f"{target.parent} is not a folder" if isinstance(error, FileExistsError) else error.strerror
+        raise CliError(f"cannot write {target}: {reason}", command("ls", "-ld", existing(target))) from error
