@@ -1,45 +1,28 @@
-"""A real S3 server for tests: versitygw, from PATH or `.tools/`, else built once with Go and kept in
-`~/.cache/wingbeat-tests`.
-"""
+"""A real S3 server for tests: MinIO, from conda-forge."""
 
 from __future__ import annotations
 
 import os
 import pathlib
 import secrets
-import shutil
-import socket
 import subprocess
 import threading
 import time
 
+import httpx
 from kubernetes_server import end_with_parent
+from obstore.store import S3Store
+from tool_cache import conda_program
 
-HERE = pathlib.Path(__file__).parent
-SERVER = "versitygw"
-MODULE = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
-KEPT = pathlib.Path.home() / ".cache" / "wingbeat-tests"
+from wingbeat.apps.local.ports import free_port
+
+PACKAGE = "minio-server=2025.01.20.14.49.07"
 BUCKET = "shelf"
 
 
-class NoServer(Exception):
-    """Says why no S3 server can be had."""
-
-
 def find_server() -> str:
-    """The path of the program. Raises NoServer."""
-    tools = HERE.parents[1] / ".tools"
-    if found := shutil.which(SERVER, path=os.pathsep.join([os.environ["PATH"], str(tools), str(KEPT)])):
-        return found
-    if not shutil.which("go"):
-        raise NoServer(f"no S3 server: there is no {SERVER} in PATH, {tools} or {KEPT}, and no `go` to build it with")
-    KEPT.mkdir(parents=True, exist_ok=True)
-    built = subprocess.run(
-        ["go", "install", MODULE], env={**os.environ, "GOBIN": str(KEPT)}, capture_output=True, text=True
-    )
-    if built.returncode:
-        raise NoServer(f"no S3 server: {MODULE} cannot be built: {' '.join(built.stderr.split())[-300:]}")
-    return str(KEPT / SERVER)
+    """The path of the program. Raises CannotBuild."""
+    return str(conda_program(PACKAGE, "minio"))
 
 
 class S3:
@@ -50,9 +33,7 @@ class S3:
         self.root = root / "s3"
         (self.root / BUCKET).mkdir(parents=True)
         self.access_key, self.secret_key = "KEYOFTESTS", secrets.token_hex(16)
-        with socket.socket() as probe:
-            probe.bind((host, 0))
-            self.port = int(probe.getsockname()[1])
+        self.port = free_port()
         self.variables = {
             "FLYTE_AWS_ENDPOINT": f"http://{host}:{self.port}",
             "FLYTE_AWS_ACCESS_KEY_ID": self.access_key,
@@ -64,8 +45,16 @@ class S3:
 
     def start(self, binary: str) -> None:
         self._process = subprocess.Popen(
-            [binary, "--quiet", "--port", f"{self.host}:{self.port}", "posix", str(self.root)],
-            env={"PATH": os.environ["PATH"], "ROOT_ACCESS_KEY": self.access_key, "ROOT_SECRET_KEY": self.secret_key},
+            [binary, "server", "--quiet", "--address", f"{self.host}:{self.port}", str(self.root)],
+            env={
+                "PATH": os.environ["PATH"],
+                "HOME": str(self.root.parent),
+                "MINIO_ROOT_USER": self.access_key,
+                "MINIO_ROOT_PASSWORD": self.secret_key,
+                # No second port for a console, and no request to the outside for a newer version.
+                "MINIO_BROWSER": "off",
+                "MINIO_UPDATE": "off",
+            },
             stdout=self._log,
             stderr=self._log,
             preexec_fn=end_with_parent,
@@ -73,9 +62,9 @@ class S3:
         end = time.monotonic() + 30
         while True:
             try:
-                socket.create_connection((self.host, self.port), 1).close()
+                httpx.get(f"http://{self.host}:{self.port}/minio/health/cluster", trust_env=False).raise_for_status()
                 return
-            except OSError:
+            except httpx.HTTPError:
                 assert self._process.poll() is None and time.monotonic() < end, "the S3 server did not start"
                 threading.Event().wait(0.05)
 
@@ -87,5 +76,12 @@ class S3:
 
     def keys(self, prefix: str) -> list[str]:
         """The keys of all objects below `prefix`."""
-        bucket = self.root / BUCKET
-        return sorted(str(f.relative_to(bucket)) for f in (bucket / prefix).rglob("*") if f.is_file())
+        store = S3Store(
+            BUCKET,
+            endpoint=self.variables["FLYTE_AWS_ENDPOINT"],
+            region=self.variables["AWS_REGION"],
+            access_key_id=self.access_key,
+            secret_access_key=self.secret_key,
+            client_options={"allow_http": True},
+        )
+        return sorted(each["path"] for each in store.list(prefix).collect())

@@ -19,12 +19,11 @@ from wingbeat.storage.objects import MARKER
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
-from s3_server import BUCKET, S3, NoServer, find_server
-from tests.conformance.reader import told_code
+from s3_server import BUCKET, S3, find_server
 
 from wingbeat.apps.local.ports import free_port
 
-# The first one of them may have to build the server.
+# The first one of them may have to install the server.
 pytestmark = [pytest.mark.s3, pytest.mark.timeout(900)]
 
 HERE = pathlib.Path(__file__).parent
@@ -35,12 +34,8 @@ CACHE_HIT, CACHE_POPULATED = 2, 3
 
 @pytest.fixture(scope="session")
 def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3]:
-    try:
-        binary = find_server()
-    except NoServer as error:
-        pytest.skip(str(error))
     it = S3(tmp_path_factory.mktemp("s3"))
-    it.start(binary)
+    it.start(find_server())
     yield it
     it.stop()
 
@@ -101,7 +96,7 @@ async def test_the_variables_of_the_cloud_do_as_well_as_those_of_the_sdk(
     ("variable", "value", "uri", "words"),
     [
         ("FLYTE_AWS_SECRET_ACCESS_KEY", "wrong", f"s3://{BUCKET}/x", "SignatureDoesNotMatch"),
-        ("FLYTE_AWS_ACCESS_KEY_ID", "nobody", f"s3://{BUCKET}/x", "access key ID"),
+        ("FLYTE_AWS_ACCESS_KEY_ID", "nobody", f"s3://{BUCKET}/x", "InvalidAccessKeyId"),
         ("AWS_REGION", "us-east-1", "s3://no-such-bucket/x", "NoSuchBucket"),
         ("FLYTE_AWS_ENDPOINT", "http://127.0.0.1:9", f"s3://{BUCKET}/x", "cannot be used: .*127.0.0.1:9"),
     ],
@@ -179,7 +174,7 @@ class Wingbeat:
         if check:
             log = self.data / "server.log"
             told = f"{command}\n{done.stdout}{done.stderr}\n{log.exists() and log.read_text()}"
-            assert told_code(command, done.returncode, done.stdout) == 0, told
+            assert done.returncode == 0, told
         return done.stdout + done.stderr
 
     def up(self, *options: str) -> str:
