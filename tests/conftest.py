@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
 import os
 import pwd
@@ -25,7 +26,13 @@ if TYPE_CHECKING:
 _numbers = itertools.count(1)
 
 # How long one example takes says something of the machine, and nothing of the code.
-hypothesis.settings.register_profile("wingbeat", hypothesis.settings.default, deadline=None)
+hypothesis.settings.register_profile(
+    "wingbeat",
+    hypothesis.settings.default,
+    deadline=None,
+    derandomize=True,
+    suppress_health_check=[hypothesis.HealthCheck.too_slow],
+)
 hypothesis.settings.load_profile("wingbeat")
 
 # The default draws every traceback with all variables in it, which takes longer than many a test.
@@ -35,6 +42,19 @@ structlog.configure(
         structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback),
     ]
 )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if "knative_resources" in item.fixturenames:
+            item.add_marker(pytest.mark.knative)
+
+
+def pytest_collection_finish():
+    # Otherwise every full garbage collection walks all imported modules and collected tests.
+    gc.freeze()
+    gc.set_threshold(20_000, 20, 20)
 
 
 def _binaries() -> Path:
@@ -102,7 +122,7 @@ def postgresql_url(postgresql_server: str) -> str:
 
 @pytest.fixture(scope="session")
 def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """An API server that knows TaskActions. Its programs are never built here: that takes minutes of both cores."""
+    """An API server that knows TaskActions. `scripts/kubernetes_server.py build` installs it."""
     from kubernetes_server import ApiServer, built
 
     from wingbeat.resources.crd import definition

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.commands import run_command
 
 from wingbeat.apps.local.ports import free_port
 from wingbeat.server.folder import DataFolder
@@ -49,14 +50,7 @@ class Cli:
         return {**kept, **more}
 
     def __call__(self, *arguments: str | Path, answer: str = "", **environment: str) -> Result:
-        done = subprocess.run(
-            [sys.executable, "-m", "wingbeat.cli", *map(str, arguments)],
-            capture_output=True,
-            text=True,
-            input=answer,
-            env=self.environment(**environment),
-            timeout=90,
-        )
+        done = run_command(["wingbeat", *arguments], input=answer, env=self.environment(**environment), timeout=90)
         return Result(done.returncode, done.stdout, done.stderr)
 
     def start(self, *arguments: str, **environment: str) -> subprocess.Popen[str]:

@@ -11,7 +11,6 @@ import dataclasses
 import os
 import pathlib
 import re
-import subprocess
 import sys
 import threading
 import time
@@ -19,7 +18,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from tests.conformance.reader import Reader, told_code
+from tests.commands import run_command
+from tests.conformance.reader import Reader
 
 from wingbeat.apps.local.ports import free_port
 
@@ -84,16 +84,8 @@ class Server:
     def run(
         self, *command: str, timeout: float = 120, check: bool = True, cwd: pathlib.Path | None = None, **variables: str
     ) -> Result:
-        done = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            env={**self.env, **variables},
-            timeout=timeout,
-            cwd=cwd or PROGRAMS,
-            stdin=subprocess.DEVNULL,
-        )
-        result = Result(told_code(command, done.returncode, done.stdout), done.stdout, done.stderr)
+        done = run_command(command, env={**self.env, **variables}, timeout=timeout, cwd=cwd or PROGRAMS)
+        result = Result(done.returncode, done.stdout, done.stderr)
         if check and result.code != 0:
             raise AssertionError(
                 f"{command} ended with {result.code}\n{result.text}\n--- server log\n{self.log_tail()}"

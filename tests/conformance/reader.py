@@ -6,28 +6,12 @@ import concurrent.futures
 import itertools
 import json
 import pathlib
-import signal
 import subprocess
 import sys
 import threading
-import warnings
-from collections.abc import Sequence
 from typing import Any
 
 READBACK = pathlib.Path(__file__).with_name("readback.py")
-
-
-def told_code(command: Sequence[str], code: int, out: str) -> int:
-    """The exit code of a command, 0 for a client that has aborted only after its work was done and told.
-
-    The SDK's HTTP client (pyqwest, seen with 0.12) wakes Python from a thread of its own, and that thread aborts the
-    process when it wants the interpreter back while that is shutting down: one command in a hundred.
-    """
-    if code == -signal.SIGABRT and command[0] != "wingbeat" and (out or "create" in command):
-        # What it did is checked by the tests all the same. `create` says nothing when all is well.
-        warnings.warn(f"{command[:4]} aborted at its very end", stacklevel=3)
-        return 0
-    return code
 
 
 class Reader:

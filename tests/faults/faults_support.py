@@ -21,7 +21,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from tests.conformance.reader import Reader, told_code
+from tests.conformance.reader import Reader
 
 HERE = pathlib.Path(__file__).parent
 PROGRAMS = HERE / "programs"
@@ -139,7 +139,6 @@ class Server:
             cwd=PROGRAMS,
             stdin=subprocess.DEVNULL,
         )
-        done.returncode = told_code(command, done.returncode, done.stdout)
         if check and done.returncode != 0:
             raise AssertionError(
                 f"{command} ended with {done.returncode}\n{done.stdout}{done.stderr}\n--- log\n{self.log()[-5000:]}"

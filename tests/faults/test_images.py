@@ -12,7 +12,6 @@ import tempfile
 
 import pytest
 from faults_support import PROGRAMS, until
-from tests.conformance.reader import told_code
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "images"))
 
@@ -58,7 +57,7 @@ def test_a_build_that_is_killed_begins_anew(server, gate):
     until(lambda: builders(server) not in ([], [first]), 60, "another builder")
     gate.touch()
     out, err = client.communicate(timeout=200)
-    assert told_code(client.args, client.returncode, out) == 0, out + err
+    assert client.returncode == 0, out + err
     assert outputs(server, out) == [["begun", "done"]]
 
 

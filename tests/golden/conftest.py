@@ -13,7 +13,6 @@ import pathlib
 import re
 import signal
 import sqlite3
-import subprocess
 import sys
 import threading
 import time
@@ -26,6 +25,7 @@ from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
 from flyteidl2.common.phase_pb2 import ActionPhase
 from flyteidl2.workflow.run_service_connect import RunServiceClientSync
 from flyteidl2.workflow.run_service_pb2 import WatchActionDetailsRequest
+from tests.commands import run_command
 
 from wingbeat.apps.local.ports import free_port
 
@@ -72,10 +72,10 @@ class Server:
             "TERM": "xterm",
             "NO_COLOR": "1",
         }
-        self._flyte: subprocess.Popen[str] | None = None
 
     def wingbeat(self, *arguments: str, check: bool = True) -> None:
-        subprocess.run(["wingbeat", *arguments], env=self.env, check=check, capture_output=True, timeout=60)
+        done = run_command(["wingbeat", *arguments], env=self.env, timeout=60)
+        assert done.returncode == 0 or not check, done.stderr
 
     def up(self) -> None:
         self.wingbeat("up", "--detach", "--port", str(self.port), "--log-format", "json")
@@ -86,32 +86,11 @@ class Server:
 
     def stop(self) -> None:
         self.wingbeat("stop", check=False)
-        if self._flyte:
-            assert self._flyte.stdin
-            self._flyte.stdin.close()
-            self._flyte.wait(10)
 
     def flyte(self, *arguments: str) -> Result:
-        if self._flyte is None:
-            self._flyte = subprocess.Popen(
-                [sys.executable, str(HERE / "flyte_process.py")],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                text=True,
-                env=self.env,
-                cwd=PROGRAMS,
-            )
-        assert self._flyte.stdin and self._flyte.stdout
-        output = self.root / "output"
-        ask = {
-            "args": ["--config", str(self.data / "flyte.yaml"), *arguments],
-            "cwd": str(PROGRAMS),
-            "output": str(output),
-        }
-        self._flyte.stdin.write(json.dumps(ask) + "\n")
-        self._flyte.stdin.flush()
-        code = int(self._flyte.stdout.readline())
-        return Result(code, _ANSI.sub("", output.read_text()))
+        command = ["flyte", "--config", self.data / "flyte.yaml", *arguments]
+        done = run_command(command, env=self.env, cwd=PROGRAMS, merge_output=True)
+        return Result(done.returncode, _ANSI.sub("", done.stdout))
 
     def rows(self) -> Counter[str]:
         """How many rows each table of the database has."""

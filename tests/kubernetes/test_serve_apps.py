@@ -14,7 +14,6 @@ from typing import Any
 import httpx
 import pytest
 import yaml
-from tests.conformance.reader import told_code
 
 from wingbeat.kubernetes import Client
 from wingbeat.server.manifests import KNATIVE, back_end
@@ -83,7 +82,7 @@ async def flyte_command(
         done = await asyncio.to_thread(
             subprocess.run, command, cwd=tmp_path, capture_output=True, text=True, env=environment, timeout=200
         )
-        assert told_code(program, done.returncode, done.stdout) == 0, done.stdout + done.stderr + log.read_text()
+        assert done.returncode == 0, done.stdout + done.stderr + log.read_text()
         return str(done.stdout)
 
     async with AsyncExitStack() as stack:
