@@ -57,6 +57,19 @@ def pytest_collection_finish():
     gc.set_threshold(20_000, 20, 20)
 
 
+@pytest.fixture(scope="session")
+def unused_tcp_port_factory():
+    """Replaces pytest-asyncio's, whose ephemeral ports any outgoing connection can take before the test binds them."""
+    from wingbeat.apps.local.ports import free_port
+
+    return free_port
+
+
+@pytest.fixture
+def unused_tcp_port(unused_tcp_port_factory):
+    return unused_tcp_port_factory()
+
+
 def _binaries() -> Path:
     found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), key=lambda p: int(p.parts[-3]))
     if not found:

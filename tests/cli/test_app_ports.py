@@ -1,6 +1,8 @@
 """The ports of apps, from one start of a server to the next."""
 
 import socket
+import subprocess
+import sys
 
 import pytest
 
@@ -43,3 +45,17 @@ def test_the_url_for_programs_leads_where_apps_answer(host, shown):
     found = addresses(Ingress(host=host, port=30081, internal_port=1), by_host=False)
     app = AppId("local", "default", "development", "web")
     assert found.public(app, "web-default-development") == f"http://{shown}:30081/_app/default/development/web"
+
+
+def test_servers_that_start_together_choose_different_ports_before_either_listens(tmp_path):
+    program = """
+import pathlib, sys
+from wingbeat.server.apps import DataFolder, Settings, ingress
+data = pathlib.Path(sys.argv[1])
+found = ingress(Settings(data_dir=data), DataFolder(data))
+print(found.port, found.internal_port)
+"""
+    first = ingress(Settings(data_dir=tmp_path), DataFolder(tmp_path))
+    (tmp_path / "second").mkdir()
+    second = subprocess.check_output([sys.executable, "-c", program, tmp_path / "second"]).split()
+    assert len({first.port, first.internal_port, *map(int, second)}) == 4

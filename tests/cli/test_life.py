@@ -25,7 +25,7 @@ def wait(condition: Callable[[], object], seconds: float = 30) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, "it did not come true in time"
-        os.sched_yield()
+        time.sleep(0.01)
 
 
 def server(cli: Cli) -> ServerInfo:
@@ -246,9 +246,12 @@ def test_a_record_with_the_pid_of_another_process_is_not_believed(tmp_path: Path
 
 def test_in_the_foreground_it_says_where_it_is_and_what_ctrl_c_does(cli: Cli) -> None:
     process = cli.start()
-    wait(lambda: ready(cli) and (cli.data / "port").exists())
+    out = ""
+    while "Ctrl-C twice" not in out and (line := process.stdout.readline()):
+        out += line
+    assert ready(cli)
     process.send_signal(signal.SIGINT)
-    out, err = process.communicate(timeout=30)
+    _, err = process.communicate(timeout=30)
     assert process.returncode == 0, err
     assert "Ctrl-C once" in out
     assert "Ctrl-C twice" in out

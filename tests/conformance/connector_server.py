@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -44,12 +43,9 @@ def main(port: str, module: str) -> None:
         made.add_insecure_port = lambda address: add(address.replace("[::]", "127.0.0.1"))
         return made
 
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        metrics = probe.getsockname()[1]
     grpc.aio.server = server
-    prometheus_client.start_http_server = lambda port: publish(port, addr="127.0.0.1")
-    c0(["--port", port, "--prometheus_port", str(metrics), "--modules", module])
+    prometheus_client.start_http_server = lambda port: publish(0, addr="127.0.0.1")
+    c0(["--port", port, "--modules", module])
 
 
 if __name__ == "__main__":

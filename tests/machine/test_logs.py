@@ -13,10 +13,14 @@ from wingbeat.machine import LogLine, append_note, follow_log, log_files, read_l
 async def test_lines_come_with_the_time_at_which_they_were_written(folders: Folders) -> None:
     async with folders.running() as machine:
         before = dt.datetime.now(dt.UTC)
-        await machine.launch(folders.spec("t1", "sh", "-c", "echo one; sleep 0.3; echo two"))
+        script = 'echo one; until [ -e "$0" ]; do sleep 0.01; done; echo two'
+        await machine.launch(folders.spec("t1", "sh", "-c", script, str(folders.logs / "go")))
+        await until(lambda: folders.output("t1"))
+        between = dt.datetime.now(dt.UTC)
+        (folders.logs / "go").touch()
         await ended(machine, "t1")
         one, two = [line for line in read_log(folders.logs / "t1.log") if line.originator == "user"]
-        assert before <= one.timestamp and dt.timedelta(seconds=0.25) < two.timestamp - one.timestamp
+        assert before <= one.timestamp <= between <= two.timestamp
 
 
 async def test_a_line_that_has_not_ended_is_shown_after_a_while_and_goes_on(folders: Folders) -> None:

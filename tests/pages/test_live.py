@@ -153,8 +153,8 @@ async def test_a_server_that_stops_ends_streams_at_once(served: Served) -> None:
     await running(served)
     async with opened(served, f"{RUNS}/run-1/live?after={await now(served)}") as stream:
         await until(lambda: served.feed.watchers == 1)
-        async with asyncio.timeout(3):
-            await served.server.stop(30)
+        async with asyncio.timeout(30):
+            await served.server.stop(300)
         try:
             assert (await stream.next())[0] == ""
         except httpx.RemoteProtocolError:

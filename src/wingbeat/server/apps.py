@@ -14,6 +14,7 @@ from wingbeat.apps.local.backend import LocalBackend, LocalSettings
 from wingbeat.apps.local.dataplane import Ingress, machine_names
 from wingbeat.apps.local.launcher import LaunchSettings
 from wingbeat.apps.local.planes import data_plane, left_in
+from wingbeat.apps.local.ports import claim, free_port
 from wingbeat.apps.service import AppServing
 from wingbeat.apps.settings import Addresses, AppSettings
 from wingbeat.control import ControlPlane, Vault
@@ -23,7 +24,7 @@ from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.machine import Machine
 from wingbeat.plugins.process import Places
-from wingbeat.server.folder import AddressUnusable, DataFolder, listen_near, port_is_free
+from wingbeat.server.folder import AddressUnusable, DataFolder, port_is_free
 from wingbeat.server.gate import is_loopback, seen_from_here
 from wingbeat.server.settings import DEFAULT_APPS_PORT, Settings
 from wingbeat.storage import access_variables
@@ -81,10 +82,12 @@ def _file(path: str) -> Path | None:
 
 def _port(folder: DataFolder, name: str, host: str, preferred: int, held: bool, taken: int = 0) -> int:
     kept = folder.kept_port(name)
-    if kept is not None and kept != taken and (held or port_is_free(host, kept)):
+    if kept is not None and kept != taken and held:
         return kept
-    with listen_near(host, min(preferred, 65535)) as listener:
-        return int(listener.getsockname()[1])
+    for port in (kept, *range(preferred, min(preferred + 100, 65536))):
+        if port is not None and port != taken and claim(port, lambda port: port_is_free(host, port)):
+            return port
+    return free_port({taken})
 
 
 def _data_plane_folder(data: Path) -> Path:

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import random
 import socket
-from collections.abc import Container
+from collections import OrderedDict
+from collections.abc import Callable, Container
 from itertools import chain
 
 FIRST, LAST = 20000, 32767
 """Below the range that the kernel takes for outgoing connections, so that none of these is in the way."""
+MAX_CLAIMS = 32
+
+_claims: OrderedDict[int, socket.socket] = OrderedDict()
 
 
 def is_free(port: int) -> bool:
@@ -23,11 +28,33 @@ def is_free(port: int) -> bool:
     return True
 
 
+def claim(port: int, probe: Callable[[int], bool] = is_free) -> bool:
+    """Whether `port` is free. If so, other Wingbeat processes will not choose it while our child starts to listen.
+
+    The claim is an abstract Unix socket, which like a port belongs to the network namespace and ends with the process.
+    It precedes the probe, which binds the port for a moment. Only the latest claims are kept."""
+    holder = _claims.pop(port, None)
+    if holder is None:
+        holder = socket.socket(socket.AF_UNIX)
+        try:
+            holder.bind(f"\0wingbeat-port-{port}")
+        except OSError as error:  # claimed, or a system without abstract sockets
+            holder.close()
+            return error.errno != errno.EADDRINUSE and probe(port)
+    if not probe(port):
+        holder.close()
+        return False
+    _claims[port] = holder
+    if len(_claims) > MAX_CLAIMS:
+        _claims.popitem(last=False)[1].close()
+    return True
+
+
 def free_port(taken: Container[int] = ()) -> int:
     """A port that nothing listens at and that is not in `taken`. Raises OSError when there is none."""
     first = random.randrange(FIRST, LAST)
     for port in chain(range(first, LAST + 1), range(FIRST, first)):
-        if port not in taken and is_free(port):
+        if port not in taken and port not in _claims and claim(port):
             return port
     raise OSError(f"no port between {FIRST} and {LAST} is free")
 
