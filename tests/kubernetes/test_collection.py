@@ -21,7 +21,7 @@ from .world import World
 if TYPE_CHECKING:
     from kubernetes_server import ApiServer
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.kubernetes, pytest.mark.slow, pytest.mark.timeout(600)]
 
 COUNT = 10_000
 
