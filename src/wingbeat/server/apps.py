@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -84,8 +85,9 @@ def _port(folder: DataFolder, name: str, host: str, preferred: int, held: bool, 
     kept = folder.kept_port(name)
     if kept is not None and kept != taken and held:
         return kept
-    for port in (kept, *range(preferred, min(preferred + 100, 65536))):
-        if port is not None and port != taken and claim(port, lambda port: port_is_free(host, port)):
+    nearby = list(range(preferred, min(preferred + 100, 65536)))
+    for port in nearby if kept is None else [kept, *nearby]:
+        if port != taken and claim(port, partial(port_is_free, host)):
             return port
     return free_port({taken})
 
