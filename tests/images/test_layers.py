@@ -88,6 +88,12 @@ def test_of_requirements__a_file_with_others_that_it_includes(builds, wheels, tm
     assert (run(made, WREN), run(made, FLYTE)) == ("1.0", SDK)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_of_requirements__a_file_saved_on_windows_has_the_same_lines(tmp_path, encoding):
+    (tmp_path / "requirements.txt").write_bytes("\ufeffflyte==2.12.0\r\nwren\\\r\n==1.0\r\n".encode(encoding))
+    assert steps.lines_of(steps.Context(tmp_path), "requirements.txt") == ["flyte==2.12.0", "wren ==1.0"]
+
+
 @pytest.mark.parametrize("line", ["-r /etc/hostname", "-r ../../etc/hostname", "wren @ file:///srv/wren.whl"])
 def test_of_requirements__files_of_this_computer_are_not_read(builds, tmp_path, line):
     (tmp_path / "requirements.txt").write_text(line + "\n")

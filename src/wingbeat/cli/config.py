@@ -8,6 +8,7 @@ from typing import Any
 import rich_click as click
 
 from wingbeat.cli.options import output_option, setting_options, settings_of
+from wingbeat.server.quantities import describe_duration
 
 
 @click.command()
@@ -21,10 +22,18 @@ def config(output: str, **values: Any) -> None:
         facts = {name: {"value": value, "origin": origins[name]} for name, value in shown.items()}
         click.echo(json.dumps(facts, indent=2))
         return
-    texts = {name: _text(value) for name, value in shown.items()}
+    texts = {
+        name: _age(value) if value and name.startswith(("keep_", "image_ttl")) else _text(value)
+        for name, value in shown.items()
+    }
     wide, long = max(map(len, texts)), max(map(len, texts.values()))
     for name, text in texts.items():
         click.echo(f"{name:<{wide}}  {text:<{long}}  {origins[name]}")
+
+
+def _age(seconds: float) -> str:
+    number, unit = describe_duration(seconds).split()
+    return number + ("min" if unit.startswith("minute") else unit[0])
 
 
 def _text(value: Any) -> str:
@@ -32,4 +41,4 @@ def _text(value: Any) -> str:
         return ",".join(map(str, value)) or "-"
     if isinstance(value, bool):
         return str(value).lower()
-    return "-" if value is None else f"{value:g}" if isinstance(value, float) else str(value)
+    return "-" if value is None else f"{value:.15g}" if isinstance(value, float) else str(value)

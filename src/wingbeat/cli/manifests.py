@@ -8,6 +8,7 @@ import rich_click as click
 
 from wingbeat.cli.cluster import check_packages, connector_addresses, pod_settings
 from wingbeat.cli.errors import command
+from wingbeat.text import read_text
 
 
 @click.command()
@@ -59,7 +60,7 @@ def manifests(
     if pods is not None:
         check_packages()
         settings = pod_settings(pods, command("wingbeat", "manifests", "--help"))
-        objects = made.with_pod_settings(objects, pods.read_text(), settings.default_env_from_secrets)
+        objects = made.with_pod_settings(objects, read_text(pods), settings.default_env_from_secrets)
     if folder is None:
         click.echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
         return

@@ -75,6 +75,8 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
     }
     if info.app_proxy:
         lines["App proxy"] = info.app_proxy
+    if info.retention:
+        lines["Retention"] = info.retention
     if info.log:
         lines["Log"] = info.log
     first = folder.first_command

@@ -89,6 +89,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             sdk_version=python.sdk,
             log=os.environ.pop(_LOG_VARIABLE, ""),
             app_proxy=app_proxy(),
+            retention=settings.retention,
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)

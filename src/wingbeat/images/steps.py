@@ -32,6 +32,7 @@ from wingbeat.images.recipe import (
 )
 from wingbeat.images.site import Site, inside_tree
 from wingbeat.images.tools import Tools
+from wingbeat.text import read_text
 
 _INCLUDE = re.compile(r"\s*(-r|-c|-e|--requirement|--constraint|--editable)(?:[ =]+|(?=[^-\s]))(?P<path>\S+)")
 _POETRY_SELECTS = {"--only", "--with", "--without", "--extras", "-E"}
@@ -258,7 +259,7 @@ def _needed(context: Context | None, layer: Layer) -> Context:
 
 def lines_of(context: Context, name: str, seen: frozenset[str] = frozenset()) -> list[str]:
     """The lines of a requirements file and of those that it includes, none of which may be elsewhere."""
-    lines = context.file(name).read_text(errors="replace").replace("\\\n", " ").splitlines()
+    lines = read_text(context.file(name), errors="replace").replace("\\\n", " ").splitlines()
     for line in list(lines):
         match = _INCLUDE.match(line)
         if match is not None and "://" not in match["path"]:

@@ -77,6 +77,8 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """Where its log is; empty when it runs in a terminal."""
     app_proxy: str = ""
     """The proxy in front of its apps; empty for a server of an older version."""
+    retention: str = ""
+    """What it deletes by itself, in words."""
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""

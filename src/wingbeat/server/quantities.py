@@ -8,7 +8,7 @@ from typing import Any
 
 _SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 _SECONDS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
-_QUANTITY = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)\s*")
+_QUANTITY = re.compile(r"\s*([0-9]+(?:_[0-9]+)*|[0-9]*\.[0-9]+(?:[eE][-+][0-9]{1,2})?)\s*([A-Za-z]*)\s*")
 _QUEUE = re.compile(r"([^=]+)=([0-9]+)(?::(-?[0-9]+))?")
 _NEXT_LINK = re.compile(r",(?=[^,=/]+=(?:https?://|mailto:))")
 """Other commas are part of a URL."""
@@ -23,23 +23,28 @@ LINK_VARIABLES = (
 
 
 def parse_size(value: Any) -> Any:
-    """Bytes. Anything but text is given back as it is, for the type check to judge."""
-    if not isinstance(value, str):
+    """Bytes. Anything but text and booleans is given back as it is, for the type check to judge."""
+    if not isinstance(value, str | bool):
         return value
-    found = _QUANTITY.fullmatch(value)
+    found = _QUANTITY.fullmatch(str(value))
     unit = found[2].lower().removesuffix("b") if found else ""
     if not found or unit not in _SIZES:
         raise ValueError(f"{value!r} is no size: write bytes, or a number with a unit, such as 512MiB or 8GiB")
-    return int(float(found[1]) * _SIZES[unit])
+    size = float(found[1]) * _SIZES[unit]
+    if 0 < size < 1:
+        raise ValueError(f"{value!r} is less than one byte; add a unit, as in {found[1]}GiB")
+    return int(size)
 
 
 def parse_seconds(value: Any) -> Any:
-    """Seconds. Anything but text is given back as it is, for the type check to judge."""
-    if not isinstance(value, str):
+    """Seconds. Anything but text and booleans is given back as it is, for the type check to judge."""
+    if not isinstance(value, str | bool):
         return value
-    found = _QUANTITY.fullmatch(value)
+    found = _QUANTITY.fullmatch(str(value))
     if not found or found[2].lower() not in _SECONDS:
         raise ValueError(f"{value!r} is no duration: write seconds, or a number with a unit, such as 90s, 10m or 7d")
+    if found[2] == "M":
+        raise ValueError(f"{value!r} could mean minutes or months: write {found[1]}min, or days such as 180d")
     return float(found[1]) * _SECONDS[found[2].lower()]
 
 
@@ -100,6 +105,13 @@ def parse_mail_server(url: str) -> str:
     if url and not re.fullmatch(r"smtps?://([^\s:@/]+:[^\s@/]+@)?[^\s:@/]+(:\d+)?", url):
         raise ValueError("an address such as smtp://USER:PASSWORD@mail.example.com:587; `smtps` for TLS from the start")
     return url
+
+
+def describe_duration(seconds: float) -> str:
+    """In the largest unit that divides it: `30 days`, `90 seconds`."""
+    units = ((86400, "day"), (3600, "hour"), (60, "minute"))
+    size, unit = next((each for each in units if seconds and seconds % each[0] == 0), (1, "second"))
+    return f"{seconds / size:.15g} {unit}{'' if seconds == size else 's'}"
 
 
 def format_size(size: float) -> str:

@@ -17,11 +17,12 @@ from typing import Annotated, Any, Literal
 from urllib.parse import urlsplit
 
 import yaml  # type: ignore[import-untyped]
-from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, field_validator
+from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, ValidationInfo, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
 from wingbeat.installation import extra_command
 from wingbeat.server.quantities import (
+    describe_duration,
     parse_addresses,
     parse_deliveries,
     parse_links,
@@ -31,6 +32,8 @@ from wingbeat.server.quantities import (
     parse_size,
     split_links,
 )
+from wingbeat.server.settings_yaml import load_yaml, normalize
+from wingbeat.text import read_text
 
 ENV_PREFIX = "WINGBEAT_"
 CONFIG_NAME = "wingbeat.yaml"
@@ -220,6 +223,13 @@ class Settings(BaseSettings):
         # Not resolved: a virtual environment's Python is a link, and has to stay one.
         return path / "bin" / "python" if os.path.isdir(path) else path  # noqa: PTH112 (raises nothing)
 
+    @field_validator("memory", "image_max_size", "image_disk", "log_limit")
+    @classmethod
+    def _unit_not_forgotten(cls, size: int | None, info: ValidationInfo) -> int | None:
+        if size and size < (1000 if info.field_name == "log_limit" else 10**6):
+            raise ValueError(f"{size} bytes is too little; add a unit, as in {size}MiB or {size}GiB")
+        return size
+
     @field_validator("domains")
     @classmethod
     def _at_least_one(cls, domains: tuple[str, ...]) -> tuple[str, ...]:
@@ -340,6 +350,18 @@ class Settings(BaseSettings):
     def storage_uri(self) -> str:
         return self.storage or str(self.data_dir / "storage")
 
+    @property
+    def retention(self) -> str:
+        """What the server deletes by itself, in words."""
+        ages = {
+            "finished runs": self.keep_runs,
+            "run data": self.keep_data,
+            "logs": self.keep_logs,
+            "unused uploads": self.keep_uploads,
+        }
+        rules = [f"{what} after {describe_duration(age)}" for what, age in ages.items() if age is not None]
+        return f"deletes {', '.join(rules)}" if rules else "finished runs are kept until you prune them"
+
     def shown(self) -> dict[str, Any]:
         """Values for people: plain types, passwords left out."""
         values = {name: getattr(self, name) for name in type(self).model_fields}
@@ -387,8 +409,12 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
     for origin, values in layers:
         for name, value in values.items():
             if name not in merged:
-                merged[name] = value
                 origins[name] = _origin(origin, name)
+                field = Settings.model_fields.get(name)
+                try:
+                    merged[name] = normalize(name, field, value) if field else value
+                except ValueError as error:
+                    raise SettingsError(f"{name} (from {origins[name]}): {error}") from None
     try:
         settings = Settings(**merged)
     except ValidationError as error:
@@ -416,7 +442,7 @@ def _explain(item: Any, origins: dict[str, str]) -> str:
 
 def _read_yaml(path: Path, *, must_exist: bool) -> dict[str, Any]:
     try:
-        text = path.read_text()
+        text = read_text(path)
     except FileNotFoundError:
         if must_exist:
             raise SettingsError(f"there is no configuration file {path}") from None
@@ -427,10 +453,12 @@ def _read_yaml(path: Path, *, must_exist: bool) -> dict[str, Any]:
         if not must_exist and not os.access(path.parent, os.X_OK):
             return {}  # a data folder of somebody else: who opens the folder says so better
         raise SettingsError(f"the configuration file {path} cannot be read: permission denied") from None
-    except (OSError, UnicodeDecodeError) as error:
+    except UnicodeDecodeError:
+        raise SettingsError(f"the configuration file {path} is not UTF-8 or UTF-16; save it as UTF-8") from None
+    except OSError as error:
         raise SettingsError(f"the configuration file {path} cannot be read: {error}") from None
     try:
-        values = yaml.safe_load(text)
+        values = load_yaml(text)
     except yaml.YAMLError as error:
         raise SettingsError(f"{path} is no YAML: {' '.join(str(error).split())}") from None
     if values is None:

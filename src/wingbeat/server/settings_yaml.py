@@ -1,0 +1,55 @@
+"""How YAML's own types map to settings, so that a value in a file means what it means on the command line."""
+
+from __future__ import annotations
+
+from typing import Any, get_args, get_origin
+
+import yaml  # type: ignore[import-untyped]
+from pydantic.fields import FieldInfo
+
+PAIR_LISTS = ("queues", "plugin_for", "log_links", "deliveries")
+"""Lists of NAME=VALUE, which may also be written as mappings."""
+
+
+class _Loader(yaml.SafeLoader):  # type: ignore[misc]
+    def construct_mapping(self, node: Any, deep: bool = False) -> Any:
+        seen = set()
+        for key, _ in node.value if isinstance(node, yaml.MappingNode) else ():
+            if isinstance(key, yaml.ScalarNode):
+                if key.value in seen:
+                    raise yaml.YAMLError(f"`{key.value}` is set again in line {key.start_mark.line + 1}; remove one")
+                seen.add(key.value)
+                if key.tag.endswith(":bool"):  # a queue named `on`
+                    key.tag = "tag:yaml.org,2002:str"
+        return super().construct_mapping(node, deep)
+
+
+# Numbers and dates stay text. YAML 1.1 reads `010` as 8, `2:10` as 130 and `1.10` as 1.1.
+for _tag in ("int", "float", "timestamp"):
+    _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _Loader.construct_yaml_str)
+
+
+def load_yaml(text: str) -> Any:
+    """Raises yaml.YAMLError."""
+    return yaml.load(text, _Loader)
+
+
+def normalize(name: str, field: FieldInfo, value: Any) -> Any:
+    """`value` in the form that the setting's type validates. Raises ValueError."""
+    choices = get_args(field.annotation)
+    if isinstance(value, bool) and field.annotation is not bool:
+        word = "on" if value else "off"
+        if word not in choices:
+            raise ValueError("takes a value, not a boolean (yes, no, on, off); leave it out to use the default")
+        return word
+    if isinstance(value, str) and value.lower() in choices:
+        return value.lower()
+    if value is None and get_origin(field.annotation) is tuple:
+        return ()
+    if value is None and field.default == "":
+        return ""
+    if isinstance(value, dict) and name in PAIR_LISTS:
+        if not all(isinstance(each, str) for each in value.values()):
+            raise ValueError("each entry needs one value, as in `NAME: VALUE`")
+        return tuple(f"{key}={each}" for key, each in value.items())
+    return value
