@@ -77,3 +77,12 @@ def test_outputs_open_again_after_a_restart_and_new_runs_start(start_server):
     again = server.finish(run)
     assert (again["phase"], again["root"]["attempts"]) == ("SUCCEEDED", 1)
     assert server.go("hello", "mixed", "--n", "2")["outputs"] == [[4, 8]]
+
+
+@pytest.mark.submits("consumers", "main")
+def test_a_task_that_changes_its_download_does_not_change_the_stored_data(outcome):
+    lines, copy, own_file_is_not_copied = outcome.outputs
+    assert lines == [[2] * 5] * 2
+    assert own_file_is_not_copied
+    assert copy.endswith("/rows.txt")
+    outcome.server.until(outcome.run, lambda _: not pathlib.Path(copy).exists())

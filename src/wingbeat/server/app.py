@@ -52,7 +52,7 @@ from wingbeat.server.pages.application import run_pages
 from wingbeat.server.pruning import pruning
 from wingbeat.server.quantities import parse_deliveries
 from wingbeat.server.settings import Settings
-from wingbeat.server.wiring import NAMESPACE, LogFolder, TaskSecrets, context_builder
+from wingbeat.server.wiring import NAMESPACE, LogFolder, TaskSecrets, context_builder, storage_variables
 from wingbeat.storage import COPYING_SCRIPT, DataServer, access_variables, open_storage
 from wingbeat.stores import SqlStore
 
@@ -158,7 +158,7 @@ class Server:
         contract = Contract(endpoint=self.endpoint, apps_address=f"http://127.0.0.1:{where.internal_port}")
         processes = ProcessSettings(
             contract=contract,
-            storage_access=access_variables(settings.storage_uri, os.environ),
+            storage_access=storage_variables(settings.storage_uri, data),
             places=environments,
             log_path=logs.path,
             log_tail=logs.tail,

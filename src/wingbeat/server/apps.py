@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from functools import partial
 from pathlib import Path
@@ -28,7 +27,7 @@ from wingbeat.plugins.process import Places
 from wingbeat.server.folder import AddressUnusable, DataFolder, port_is_free
 from wingbeat.server.gate import is_loopback, seen_from_here
 from wingbeat.server.settings import DEFAULT_APPS_PORT, Settings
-from wingbeat.storage import access_variables
+from wingbeat.server.wiring import storage_variables
 
 log = structlog.get_logger("wingbeat.apps")
 
@@ -142,7 +141,7 @@ def app_serving(
     launch = LaunchSettings(
         interpreter=str(settings.python),
         places=places,
-        storage_access=access_variables(settings.storage_uri, os.environ),
+        storage_access=storage_variables(settings.storage_uri, data),
         log_limit=settings.log_limit,
     )
     backend = LocalBackend(

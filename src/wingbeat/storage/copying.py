@@ -5,6 +5,9 @@ copy nothing and give back the path they were called with. A file made in a temp
 reads it. On a cluster the same call uploads. This file restores that for `File` and `Dir`: it wraps the four public
 methods, copies with the system's fast copy, and lets the SDK do all the rest. See docs/decisions/0003-raw-data.md.
 
+The SDK's `download()` likewise returns a local path as it is, so a task that edits its download would edit the
+producer's output and the cache. For stored data it is wrapped to return a private copy.
+
 A `DataFrame` that came as an input is also left where it is: for a local path the SDK would copy it each time that it
 is opened or passed on, under a new name, which costs time and every cache hit behind it.
 
@@ -21,6 +24,7 @@ nothing but `flyte` is imported. It is loaded by path, in one of two ways:
 
 from __future__ import annotations
 
+import fcntl
 import functools
 import inspect
 import itertools
@@ -28,10 +32,16 @@ import os
 import shutil
 import signal
 import sys
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+STORAGE_VARIABLE = "_WINGBEAT_STORAGE"
+"""Environment variable with the storage folder; what is below it is stored data."""
+LAUNCHES_VARIABLE = "_WINGBEAT_LAUNCHES"
+"""Environment variable with the parent of each launch's own folder, which is removed with the launch."""
+_FICLONE = 0x40049409
 _MARK = "_wingbeat_copies"
 _numbers = itertools.count()
 
@@ -100,6 +110,64 @@ def _wrap(original: Callable[..., Any], *, tree: bool) -> Callable[..., Any]:
         return original(cls, **arguments)
 
     return from_local_sync
+
+
+def _clone(source: Any, target: Any) -> None:
+    """Copy a file, as a reflink where the file system has them. Like a download, the copy is writable."""
+    try:
+        with open(source, "rb") as reader, open(target, "wb") as writer:
+            fcntl.ioctl(writer, _FICLONE, reader.fileno())
+    except OSError:
+        shutil.copyfile(source, target)
+    Path(target).chmod(Path(source).stat().st_mode & 0o777 | 0o200)
+
+
+def _private_copy(path: str) -> str:
+    """A copy of `path` if that is stored data. Any other local path is the task's own, as it would be in a pod."""
+    source, storage = Path(path.removeprefix("file://")), os.environ.get(STORAGE_VARIABLE)
+    if not storage or not source.resolve().is_relative_to(storage):
+        return path
+    launch = Path(os.environ.get(LAUNCHES_VARIABLE, ""), os.environ.get("WINGBEAT_TOKEN", ""))
+    # A container does not see the launch's folder, and has a temporary folder of its own.
+    target = Path(tempfile.mkdtemp(prefix="download-", dir=launch if launch.is_dir() else None), source.name)
+    if source.is_dir():
+        shutil.copytree(source, target, copy_function=_clone, ignore_dangling_symlinks=True)
+    else:
+        _clone(source, target)
+    return str(target)
+
+
+def _copy_downloads(original: Callable[..., Any]) -> Callable[..., Any]:
+    """Around `download` and `download_sync`: where the SDK returns the source itself, return a copy."""
+
+    @functools.wraps(original)
+    async def download(self: Any, *args: Any, **kwargs: Any) -> Any:
+        import asyncio
+
+        path = await original(self, *args, **kwargs)
+        return await asyncio.to_thread(_private_copy, path) if path == self.path else path
+
+    @functools.wraps(original)
+    def download_sync(self: Any, *args: Any, **kwargs: Any) -> Any:
+        path = original(self, *args, **kwargs)
+        return _private_copy(path) if path == self.path else path
+
+    return download if inspect.iscoroutinefunction(original) else download_sync
+
+
+def _install_downloads() -> str:
+    """Returns what `install` returns."""
+    from flyte.io import Dir, File
+
+    for owner, name in itertools.product((File, Dir), ("download", "download_sync")):
+        original = owner.__dict__.get(name)
+        if not inspect.isfunction(original):
+            return f"{owner.__name__}.{name} is not a method"
+        if not getattr(original, _MARK, False):
+            wrapper = _copy_downloads(original)
+            setattr(wrapper, _MARK, True)
+            setattr(owner, name, wrapper)
+    return ""
 
 
 def _keep_frames(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -201,7 +269,7 @@ def install() -> str:
         wrapper = _wrap(function, tree=owner is Dir)
         setattr(wrapper, _MARK, True)
         setattr(owner, name, classmethod(wrapper))
-    return _install_whole() or _install_frames()
+    return _install_whole() or _install_downloads() or _install_frames()
 
 
 def main(argv: list[str]) -> None:
