@@ -10,7 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
 LISTS = ("engine-rules.md", "app-rules.md")
-ROW = re.compile(r"^\| ([ar]\d+_\d+) \| (.+?) \|(?: (\w+) \|)?$", re.MULTILINE)
+ROW = re.compile(r"^\| ([ar]\d+_\d+) \| (.+?) \|(?: ([\w ]+) \|)?$", re.MULTILINE)
 NUMBER = re.compile(r"_([ar]\d+_\d+)(?=_[ar]\d|$)")
 EXCUSED_AT_MOST = 0.1
 

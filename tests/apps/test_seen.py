@@ -57,7 +57,7 @@ async def test_the_page_of_an_app_shows_its_state_its_address_and_what_it_printe
     text = words(page)
     assert "● running" in text and "1: deployed" in text
     assert "hello from &lt;b&gt;ada&lt;/b&gt;" in page.text
-    assert "the key that the app wants is not asked for here" in text
+    assert "anyone who can reach its address: this server does not enforce requires_auth" in text
 
 
 async def test_a_failed_app_says_why_on_its_page(serving, site, make):

@@ -159,7 +159,11 @@ def _table(server: Server, found: list[Json]) -> str:
         lines.append(_line(row, widths, fg=_COLOURS.get(app["state"])))
         lines += [f"  {line}" for line in app["note"].splitlines()]
     if any(app["wants_auth"] and not app["asks_for_key"] for app in found):
-        lines += ["", "Nobody is asked for a key: only this computer reaches the apps. (wingbeat up --apps-auth on)"]
+        lines += [
+            "",
+            "Authentication is not enforced: apps with requires_auth are open to anyone who can reach their address.",
+            "To require API keys on one machine: wingbeat up --apps-auth on",
+        ]
     return "\n".join(lines)
 
 

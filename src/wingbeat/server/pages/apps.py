@@ -147,7 +147,7 @@ def _message(view: AppView) -> Html | None:
 def _facts(view: AppView, now: dt.datetime) -> list[tuple[str, Child]]:
     guard = "a key is asked for" if view.asks_for_key else ""
     if view.wants_auth and not view.asks_for_key:
-        guard = "everybody on this computer: the key that the app wants is not asked for here"
+        guard = "anyone who can reach its address: this server does not enforce requires_auth"
     return [
         ("Address", outside_link(view.browser_url)),
         ("For programs", tag("code", view.url) if view.url != view.browser_url else None),
