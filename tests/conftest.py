@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import gc
 import itertools
 import os
@@ -22,6 +23,12 @@ if TYPE_CHECKING:
     from kubernetes_server import ApiServer
 
     from wingbeat.kubernetes import Client
+
+# As in scripts/setup.sh: image builds in tests trust the system's certificate authorities.
+os.environ.setdefault("UV_SYSTEM_CERTS", "1")
+
+PROBES = {"bubblewrap": "bwrap --unshare-all --ro-bind / / true", "user namespaces": "unshare -Urm true"}
+"""What `@pytest.mark.needs` can name, and a command that succeeds where it is available."""
 
 _numbers = itertools.count(1)
 
@@ -49,6 +56,13 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if "knative_resources" in item.fixturenames:
             item.add_marker(pytest.mark.knative)
+        if (needs := item.get_closest_marker("needs")) and not _available(needs.args[0]):
+            item.add_marker(pytest.mark.skip(reason=f"NOT RUN: needs {needs.args[0]}"))
+
+
+@functools.cache
+def _available(feature):
+    return subprocess.run(PROBES[feature], shell=True, capture_output=True).returncode == 0
 
 
 def pytest_collection_finish():

@@ -104,4 +104,5 @@ def test_a_server_that_is_ready_but_fails_rpcs_is_reported_with_its_own_proxy(cl
 
 def test_the_file_system_is_that_of_the_nearest_folder_that_exists() -> None:
     assert file_system_type(Path("/proc/self/no/such/folder")) == "proc"
-    assert file_system_type(Path("/")) != "unknown"
+    root_is_mounted = "/" in [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
+    assert (file_system_type(Path("/")) != "unknown") is root_is_mounted  # in a chroot it is not

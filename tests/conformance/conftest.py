@@ -373,7 +373,9 @@ def _no_skip(report: pytest.TestReport | pytest.CollectReport) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
-    _no_skip((yield).get_result())
+    report = (yield).get_result()
+    if not item.get_closest_marker("needs"):
+        _no_skip(report)
 
 
 @pytest.hookimpl(hookwrapper=True)

@@ -4,6 +4,8 @@ import pathlib
 
 import pytest
 
+pytestmark = pytest.mark.needs("bubblewrap")
+
 
 @pytest.mark.submits("contained", "main")
 def test_a_command_finds_its_inputs_as_files_and_its_files_are_the_outputs(outcome):

@@ -54,6 +54,7 @@ def test_a_secret_of_a_project_and_domain_goes_before_the_global_one(server):
     assert server.go("secretive", "from_project")["outputs"] == [digest("only here")]
 
 
+@pytest.mark.needs("user namespaces")
 def test_secrets_are_files_where_tasks_look_for_them_and_those_of_a_group_are_its_own(server):
     value, of_owls = "feather-8Wq-under-the-moss", "talon-3Rk-in-the-hollow"
     server.flyte("create", "secret", "Nest-Key", "--value", value)

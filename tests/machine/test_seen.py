@@ -5,10 +5,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from machine_support import ended
 
 from wingbeat.machine import SECRETS_FOLDER
 from wingbeat.machine.local import SEEN
+
+pytestmark = pytest.mark.needs("user namespaces")
 
 CODE = f"import pathlib; print(pathlib.Path({SECRETS_FOLDER!r}, 'nest/key').read_text())"
 

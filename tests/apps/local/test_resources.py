@@ -6,6 +6,7 @@ import os
 import sys
 from typing import Any, ClassVar
 
+import pytest
 from local_support import SERVE, House, phase, revision, until
 
 from wingbeat.apps.backend import SecretVariable
@@ -117,6 +118,7 @@ async def test_an_app_waits_for_its_image_and_fails_with_it(house: House) -> Non
         assert (seen.revisions[0].reason, seen.revisions[0].message) == ("ImageBuildFailed", "no disk")
 
 
+@pytest.mark.needs("user namespaces")
 async def test_a_secret_can_be_a_file_that_only_the_app_sees_a17_14(house: House) -> None:
     source = SERVE.replace("os.environ.get('SAYS', 'hello')", "open(os.environ['WHERE']).read()")
     async with house.open() as backend:
