@@ -35,6 +35,8 @@ def render() -> str:
         "Lists are separated by commas. The file also takes YAML lists, and mappings for NAME=VALUE lists. It may be",
         "UTF-8, or UTF-16 with a BOM.",
         "",
+        "```yaml\nmemory: 8GiB\nkeep_runs: 90 days\nqueues:\n  gpu: 1\n```",
+        "",
         "Ambiguous values are refused: a boolean for a number or a name, `6M` for a duration, a size so small that its",
         "unit must be missing (`memory: 8`), and a setting that appears twice.",
         "",

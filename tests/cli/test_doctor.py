@@ -68,6 +68,10 @@ def test_whatever_is_not_right_comes_with_what_to_do(
     assert "localhost" not in findings["proxy"].detail
 
 
+def test_a_storage_that_is_no_absolute_path_fails(settings):
+    assert find(settings.model_copy(update={"storage": "$HOME/data"}), "storage").level is Level.FAIL
+
+
 def test_a_taken_port_fails_only_when_it_was_asked_for(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

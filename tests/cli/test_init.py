@@ -42,6 +42,7 @@ def test_the_sdk_gets_the_settings_of_the_running_server_and_doctor_notices_a_mi
     assert project_check().level is Level.OK
     CONFIG.write_text(CONFIG.read_text().replace(str(unused_port), "1"))
     assert "wingbeat init --force" in project_check().todo
+    assert "http://127.0.0.1:2345, project owls" in init("--force", "--port", "2345", "--project", "owls")
 
 
 def test_before_the_first_start_it_says_how_to_start_and_creates_no_data_folder(cli):

@@ -47,6 +47,7 @@ def test_an_ambiguous_value_is_refused(load, text, message):
     ("text", "value"),
     [
         ("keep_runs: 30", 30),
+        ("keep_runs: 30 days", 30 * 86400),
         ("keep_runs: 0100", 100),
         ("keep_runs: 2.592e+06", 30 * 86400),
         ("keep_runs:", None),

@@ -171,7 +171,7 @@ def _database(settings: Settings) -> Iterator[Finding]:
 
 
 def _storage(settings: Settings) -> Iterator[Finding]:
-    if "://" not in settings.storage_uri:
+    if settings.storage_uri.startswith("/"):
         return  # a folder: in the data folder, or told by the server itself
     import asyncio
 
@@ -180,7 +180,7 @@ def _storage(settings: Settings) -> Iterator[Finding]:
     try:
         asyncio.run(open_storage(settings.storage_uri).check())
     except StorageUnavailable as error:
-        yield Finding("storage", Level.FAIL, str(error), "set them where the server is started, then start it again")
+        yield Finding("storage", Level.FAIL, str(error), "correct --storage or its credentials, then start again")
     else:
         yield Finding("storage", Level.OK, f"{settings.storage_uri} can be written and read")
 

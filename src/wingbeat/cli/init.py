@@ -19,7 +19,7 @@ from wingbeat.server.settings import DEFAULT_PORT, Settings
 
 
 @click.command()
-@setting_options("data_dir")
+@setting_options("data_dir", "port", "project")
 @click.option("--force", is_flag=True, help="Replace an existing .flyte/config.yaml.")
 def init(force: bool, **values: Any) -> None:
     """Write .flyte/config.yaml in the current folder, so that `flyte run` needs no --config."""
@@ -29,6 +29,10 @@ def init(force: bool, **values: Any) -> None:
     with explained(folder.path):
         # A running server may have been started with flags that this command has not been given.
         wanted = (running and read_config(folder.client_config)) or _for_next_start(settings, folder)
+    if values["project"]:
+        wanted["task"]["project"] = settings.project
+    if values["port"] and settings.port:
+        wanted["admin"]["endpoint"] = endpoint_url(settings.host, settings.port)
     target, endpoint = PROJECT_CONFIG.absolute(), wanted["admin"]["endpoint"]
     if read_config(target) == wanted and not force:
         click.echo(f"{target} already points to {endpoint}.")
@@ -39,7 +43,7 @@ def init(force: bool, **values: Any) -> None:
         )
     else:
         _write(target, "# Written by `wingbeat init`.\n" + yaml.safe_dump(wanted))
-        click.echo(f"Wrote {target} for {endpoint}.")
+        click.echo(f"Wrote {target} for {endpoint}, project {wanted['task']['project']}.")
     if not running:
         click.echo(f"\nStart the server:\n  {command('wingbeat', 'up', '--detach', *as_arguments(values))}")
     explicit = ("--config", PROJECT_CONFIG) if SHADOWING_CONFIG.exists() else ()

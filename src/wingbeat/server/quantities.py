@@ -8,6 +8,7 @@ from typing import Any
 
 _SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 _SECONDS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
+_SECONDS |= {word + s: _SECONDS[word[0]] for word in ("second", "minute", "hour", "day", "week") for s in ("", "s")}
 _QUANTITY = re.compile(r"\s*([0-9]+(?:_[0-9]+)*|[0-9]*\.[0-9]+(?:[eE][-+][0-9]{1,2})?)\s*([A-Za-z]*)\s*")
 _QUEUE = re.compile(r"([^=]+)=([0-9]+)(?::(-?[0-9]+))?")
 _NEXT_LINK = re.compile(r",(?=[^,=/]+=(?:https?://|mailto:))")
