@@ -15,4 +15,4 @@ def program(name: str) -> str:
     if name not in OURS or shutil.which(name):
         return name
     beside = Path(sys.executable).with_name(name)
-    return str(beside) if beside.exists() else name
+    return str(beside) if shutil.which(beside) else name
