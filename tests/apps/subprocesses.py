@@ -130,6 +130,8 @@ class Subprocesses:
                 await asyncio.wait([reading], timeout=0.01)
                 continue
             writer.close()
+            if running.phase is RevisionPhase.RETIRED:  # stopped while connecting
+                break
             running.phase = RevisionPhase.READY
             for older in self._apps.get(app, []):
                 if older.revision.number < running.revision.number:

@@ -30,5 +30,5 @@ def test_an_image_that_cannot_be_built_says_which_layer_and_what_to_do(server, g
     error = shown_error(server, build[1], "a0")
     shown = re.sub(r"\S*/images/envs/\w+", "<environment>", without_versions(error))
     # The layout of uv's own explanation differs between its versions.
-    shown = re.sub(r"(error:| ×) No solution.*no-such-package-at-all.*unsatisfiable\.", "<uv's explanation>", shown)
+    shown = re.sub(r"(error:| *×) No solution.*no-such-package-at-all.*unsatisfiable\.", "<uv's explanation>", shown)
     golden(name, re.sub(r"Python 3\.\d+\.\d+", "Python <python>", shown))
