@@ -111,6 +111,16 @@ class Settings(BaseSettings):
     preload: Names = Field(
         (), description="Modules that the warm process imports beforehand; none that start threads, as pandas does."
     )
+    auto_preload: bool = Field(
+        True,
+        description="Learn which libraries tasks and apps import, and fork later attempts from a process that has "
+        "them loaded.",
+    )
+    pass_env: Names = Field(
+        (),
+        description="Extra environment variables of the server to pass to tasks and apps. `NAME` or a pattern such "
+        "as `HF_*`.",
+    )
     images: Literal["environments", "podman", "docker"] = Field(
         "environments",
         description="What images become: environments of this computer, or images of podman or docker in whose "
