@@ -161,3 +161,17 @@ async def test_a_time_is_not_lost_when_the_run_cannot_be_stored_now(plane, sched
     assert await Scheduler(plane.db, Full(), clock=clock).fire() <= 10
     await scheduler.fire()
     assert len(await runs(plane)) == before + 1
+
+
+async def test_a_stored_six_field_trigger_keeps_firing_and_warns_once(plane, scheduler, clock, caplog):
+    automation = (await shown(plane)).automation_spec
+    automation.schedule.cron.expression = "30 * * * * *"
+    await plane.db.write(lambda c: c.execute("UPDATE triggers SET automation = ?", (automation.SerializeToString(),)))
+    before = len(await runs(plane))
+    for _ in range(2):
+        clock.pass_minutes(1)
+        assert await scheduler.fire() == 30
+    assert len(await runs(plane)) == before + 2
+    assert caplog.text.count("has six fields") == 1
+    await plane.triggers.update_triggers(UpdateTriggersRequest(names=[NAME], active=False))
+    assert not (await shown(plane)).spec.active

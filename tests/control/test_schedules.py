@@ -65,6 +65,8 @@ def test_a_daily_schedule_is_due_once_each_day_when_the_clocks_change(item):
     ("expression", "zone", "words"),
     [
         ("0 25 * * *", "", "five fields"),
+        ("0 9 * * * *", "", "five fields"),
+        ("TZ=UTC 0 0 9 ? * MON", "", "five fields"),
         ("every day", "", "five fields"),
         ("0 9 * * *", "Mars/Olympus", "no time zone 'Mars/Olympus'"),
         ("0 9 * * *", "../../etc/passwd", "no time zone"),
@@ -112,3 +114,48 @@ def test_one_cause_of_one_trigger_has_one_run_name():
     others = {run_name((*key[:4], "daily"), ten), run_name(key, "2026-01-01T11:00")}
     assert len({*others, run_name(key, ten)}) == 3
     assert all(len(name) <= 30 and name[0].isalpha() for name in others)
+
+
+@pytest.mark.parametrize(
+    "expression", ["30 2 * * *", "45 1 * * *", "0,30 0-3,23 * * *", "*/20 * * * *", "*/20 2 * * *"]
+)
+@pytest.mark.parametrize(
+    ("zone", "change"),
+    [
+        ("Europe/Berlin", "2026-10-25T01:00"),
+        ("Europe/Berlin", "2026-03-29T01:00"),
+        ("America/New_York", "2026-11-01T06:00"),
+        ("America/Havana", "2026-11-01T05:00"),
+        ("America/Santiago", "2026-04-05T03:00"),
+        ("Australia/Lord_Howe", "2026-04-04T15:00"),
+        ("Antarctica/Troll", "2026-10-25T01:00"),
+    ],
+)
+def test_the_next_time_is_in_the_future_while_the_clocks_change(expression, zone, change):
+    schedule = parse_cron(expression, zone, at(change))
+    for minutes in range(-130, 130, 5):
+        moment = at(change) + dt.timedelta(minutes=minutes)
+        assert moment < schedule.after(moment) < moment + dt.timedelta(days=2)
+
+
+@pytest.mark.parametrize(
+    ("expression", "days"),
+    [
+        ("0 6 */10 * 1", [4, 11, 18, 21]),
+        ("0 6 ?/10 * MON", [4, 11, 18, 21]),
+        ("0 6 4 * */3", [2, 3, 4, 6]),
+        ("0 6 */10 * *", [11, 21, 31]),
+        ("0 6 */1 * 1", [4, 11, 18, 25]),
+        ("0 6 5,* * 1", [4, 11, 18, 25]),
+        ("0 6 * * 1/2", [4, 6, 8, 11]),
+        ("0 6 * * thu/3", [7, 14, 21]),
+    ],
+)
+def test_day_fields_mean_what_they_do_in_flyte(expression, days):
+    start = at("2027-01-01T12:00")
+    found = times(parse_cron(expression, "", start), start, len(days))
+    assert [due.date() for due in found] == [dt.date(2027, 1, day) for day in days]
+
+
+def test_a_fractional_duration_loses_no_second():
+    assert parse_cron("@every 4.1m", "", at("2027-01-01T12:00")).seconds == 246

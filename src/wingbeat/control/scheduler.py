@@ -22,7 +22,7 @@ from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 from wingbeat.control.clock import now
 from wingbeat.control.errors import Exists, InvalidRequest, Missing, NotNow, Unsupported
 from wingbeat.control.rounds import LONGEST, Rounds
-from wingbeat.control.schedules import BadSchedule, Schedule, schedule_of
+from wingbeat.control.schedules import BadSchedule, Schedule, SecondsField, schedule_of
 from wingbeat.control.triggers import Key, note_fired
 from wingbeat.control.wire import timestamp
 from wingbeat.database import Database
@@ -106,6 +106,7 @@ class Scheduler:
         self._catch_up = catch_up
         self._clock = clock
         self._starting = asyncio.Lock()
+        self._warned: set[Key] = set()
         self._rounds = Rounds("schedules", self.fire)
 
     def start(self) -> None:
@@ -149,6 +150,11 @@ class Scheduler:
             switched_on = from_micros(updated_at)
             try:
                 schedule = schedule_of(TriggerAutomationSpec.FromString(bytes(automation)), switched_on)
+            except SecondsField as error:
+                schedule = error.schedule
+                if tuple(key) not in self._warned:
+                    self._warned.add(tuple(key))
+                    log.warning("trigger %s of task %s reads its first field as seconds: %s", key[4], key[3], error)
             except BadSchedule as error:  # of an earlier version, which did not look
                 log.warning("trigger %s of task %s never fires: %s", key[4], key[3], error)
                 continue

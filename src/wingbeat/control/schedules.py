@@ -24,6 +24,7 @@ _DESCRIPTORS = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
+_FORMAT = "five fields: minute, hour, day of the month, month, day of the week, for example '0 9 * * 1-5'"
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|us|µs|ns|h|m|s)")
 _SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _UNITS = {
@@ -37,6 +38,14 @@ class BadSchedule(Exception):
     """It can never be due; the message says why, and what would be right."""
 
 
+class SecondsField(BadSchedule):
+    """An expression with six fields. Triggers that were stored with one keep running on `schedule`."""
+
+    def __init__(self, message: str, schedule: Schedule) -> None:
+        super().__init__(message)
+        self.schedule = schedule
+
+
 class Schedule(Protocol):
     def after(self, moment: dt.datetime) -> dt.datetime | None:
         """The first time after `moment` that it is due, in UTC; None when there is none."""
@@ -48,8 +57,9 @@ class Cron(msgspec.Struct, frozen=True):
     zone: zoneinfo.ZoneInfo
 
     def after(self, moment: dt.datetime) -> dt.datetime | None:
-        due = next(CronSim(self.expression, moment.astimezone(self.zone)), None)
-        return due.astimezone(dt.UTC) if due else None
+        # During a repeated hour, cronsim also yields the times of its first occurrence, which are past.
+        times = (due.astimezone(dt.UTC) for due in CronSim(self.expression, moment.astimezone(self.zone)))
+        return next((due for due in times if due > moment), None)
 
 
 class Every(msgspec.Struct, frozen=True):
@@ -99,18 +109,35 @@ def parse_cron(expression: str, timezone: str, since: dt.datetime) -> Schedule:
         seconds = _duration(text.removeprefix("@every ").strip())
         return Every(seconds, since.replace(microsecond=0) + dt.timedelta(seconds=seconds))
     text = _DESCRIPTORS.get(text.lower(), text).replace("?", "*")
+    fields = text.split()
+    if len(fields) == 5:
+        text = _to_cronsim(*fields)
     try:
         CronSim(text, dt.datetime(2026, 1, 1, tzinfo=dt.UTC))
     except CronSimError as error:
-        raise BadSchedule(
-            f"{expression!r} is no cron expression ({error}); it has five fields: minute, hour, day of the month, "
-            "month, day of the week, for example '0 9 * * 1-5'"
-        ) from None
+        raise BadSchedule(f"{expression!r} is no cron expression ({error}); it has {_FORMAT}") from None
+    if len(fields) != 5:
+        raise SecondsField(f"{expression!r} has six fields; use {_FORMAT}", Cron(text, zone))
     return Cron(text, zone)
+
+
+def _to_cronsim(minute: str, hour: str, day: str, month: str, weekday: str) -> str:
+    """Rewrite the fields that cronsim, which follows Debian's cron, reads differently from Flyte."""
+    # `1/2` runs up to Saturday in Flyte. cronsim would go on to 7, a second Sunday.
+    weekday = ",".join(re.sub(r"^(0*[0-6]|[A-Za-z]{3})/", r"\1-6/", term) for term in weekday.split(","))
+    return " ".join((minute, hour, _day_field(day, "1-31"), month, _day_field(weekday, "0-6")))
+
+
+def _day_field(field: str, full_range: str) -> str:
+    """Either day field may match, unless one is unrestricted. For Flyte that is a field with a `*` term whose step is
+    1; for cronsim, one that starts with `*`."""
+    if any(re.fullmatch(r"\*(/0*1)?", term) for term in field.split(",")):
+        return field if field.startswith("*") else f"*,{field}"
+    return field.replace("*/", f"{full_range}/")
 
 
 def _duration(text: str) -> int:
     parts = _PART.findall(text)
     if not parts or "".join(number + unit for number, unit in parts) != text:
         raise BadSchedule(f"{text!r} is no duration; give it like 1h30m")
-    return max(int(sum(float(number) * _SECONDS[unit] for number, unit in parts)), 1)
+    return max(int(round(sum(float(number) * _SECONDS[unit] for number, unit in parts), 6)), 1)
