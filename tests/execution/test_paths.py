@@ -87,3 +87,29 @@ def test_no_local_path_ever_leaves_the_data_root_r9_3(base, action):
 )
 def test_a_base_in_the_storage_s_prefix_of_a_bucket_keeps_its_shard_below_it(root, base, expected):
     assert output_prefix(base, namespace="flyte", object_name="r1-a0", action="a0", attempt=2, root=root) == expected
+
+
+@pytest.mark.parametrize(
+    ("base", "expected"),
+    [
+        ("s3://b/my%20data", "s3://b/{}/my%20data"),
+        ("s3://b/a%2Fb%25%ff", "s3://b/{}/a/b%25%FF"),
+        ("GS://B/X", "gs://B/{}/X"),
+        ("S3://b/root/%c3%bc", "s3://b/root/{}/%C3%BC"),
+    ],
+)
+def test_schemes_and_escapes_are_normalized(base, expected):
+    prefix = output_prefix(base, namespace="n", object_name="o", action="a0", attempt=1, root="s3://b/root")
+    assert prefix == expected.format(shard("n", "o")) + "/a0/1"
+
+
+@pytest.mark.parametrize(
+    "base",
+    [
+        *("s3://b/./x", "s3://b/%2e%2E/x", "s3://[b/x", "s3://b]/x", "s3://a b/x", "s3://b/100%", "s3://b/a\tb"),
+        *(item["run_output_base"] for item in ITEMS if item.get("error")),
+    ],
+)
+def test_a_malformed_uri_is_refused(base):
+    with pytest.raises(BadOutputBase, match="output base"):
+        output_prefix(base, namespace="n", object_name="o", action="a0", attempt=1)

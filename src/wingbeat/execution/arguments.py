@@ -5,11 +5,13 @@ The text is what Flyte's renderer writes, which is how Go prints a value: `1e+06
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import math
 import re
+import struct
 from collections.abc import Iterable, Mapping
-from decimal import Decimal
+from decimal import ROUND_HALF_EVEN, ROUND_UP, Context, Decimal
 from typing import Any
 
 import msgspec
@@ -57,7 +59,7 @@ def literal_text(literal: Any) -> str:
         case "schema":
             return str(scalar.schema.uri)
         case "binary" if scalar.binary.tag == "msgpack":
-            return _printed(msgspec.msgpack.decode(scalar.binary.value))
+            return _printed(_unpack(scalar.binary.value))
         case "union":
             return literal_text(scalar.union.value)
         case "none_type":
@@ -113,6 +115,29 @@ def float_text(value: float) -> str:
     return f"{minus}{text[0]}{fraction}e{'-' if power < 0 else '+'}{abs(power):02d}"
 
 
+def _unpack(data: bytes) -> Any:
+    """Decode msgpack level by level, since only the type byte tells a 32-bit float from a double."""
+    value = msgspec.msgpack.decode(data)
+    if isinstance(value, list):
+        return [_unpack(bytes(item)) for item in msgspec.msgpack.decode(data, type=list[msgspec.Raw])]
+    if isinstance(value, dict):
+        items = msgspec.msgpack.decode(data, type=dict[Any, msgspec.Raw])
+        return {key: _unpack(bytes(item)) for key, item in items.items()}
+    return _shortest_float32(value) if data.startswith(b"\xca") else value
+
+
+def _shortest_float32(value: float) -> float:
+    """The number with the fewest digits that rounds to the same 32-bit float."""
+    for digits in range(1, 10):
+        # At a power of two, the interval that rounds to it is wider above than below.
+        for rounding in (ROUND_HALF_EVEN, ROUND_UP):
+            short = float(Context(digits, rounding).create_decimal_from_float(value))
+            with contextlib.suppress(OverflowError):
+                if struct.pack(">f", short) == struct.pack(">f", value):
+                    return short
+    return value
+
+
 def _printed(value: Any) -> str:
     match value:
         case None:
@@ -124,5 +149,6 @@ def _printed(value: Any) -> str:
         case bytes() | list() | tuple():
             return "[" + " ".join(_printed(item) for item in value) + "]"
         case dict():
-            return "map[" + " ".join(f"{_printed(k)}:{_printed(v)}" for k, v in sorted(value.items(), key=str)) + "]"
+            keys = sorted(value, key=lambda key: (0, key) if isinstance(key, int | float) else (1, str(key)))
+            return "map[" + " ".join(f"{_printed(key)}:{_printed(value[key])}" for key in keys) + "]"
     return str(value)

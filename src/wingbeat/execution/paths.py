@@ -13,7 +13,7 @@ import posixpath
 import re
 import string
 from functools import lru_cache
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote
 
 import msgspec
 
@@ -24,6 +24,7 @@ _SHARDS = [a + b for a in _ALPHABET for b in _ALPHABET]
 _GO_PATH_SAFE = "/$&+,:;=@"
 """Characters that Go's `net/url` leaves as they are when it prints a path."""
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+_AUTHORITY = re.compile(r"([\w.~$&+,;=:-]*@)?(\[[0-9A-Fa-f:.]+\]|[\w.~!$&'()*+,;=-]*)(:[0-9]*)?", re.ASCII)
 
 
 class BadOutputBase(ValueError):
@@ -77,19 +78,9 @@ def output_prefix(base: str, *, namespace: str, object_name: str, action: str, a
     """
     two = shard(namespace, object_name)
     if _SCHEME.match(base):
-        parts = urlsplit(base)
-        if parts.query or parts.fragment or "?" in base or "#" in base:
-            raise BadOutputBase(f"the output base {base!r} has a query or a fragment; use a plain prefix")
-        if ".." in parts.path.split("/"):
-            raise BadOutputBase(f"the output base {base!r} climbs with '..'; use a plain prefix")
-        head = base[: base.index("://") + 3] + parts.netloc
-        root = root.rstrip("/")
-        if root.startswith(head + "/") and (base.rstrip("/") + "/").startswith(root + "/"):
-            rest, head = base[len(root) :].strip("/"), root
-        else:
-            rest = parts.path.strip("/")
+        head, rest = _split_uri(base, root.rstrip("/"))
         path = "/".join([two, *([rest] if rest else []), action, str(attempt)])
-        return head + "/" + quote(path, safe=_GO_PATH_SAFE)
+        return head + "/" + quote(path, safe=_GO_PATH_SAFE, errors="surrogateescape")
     if not base.startswith("/"):
         raise BadOutputBase(f"the output base {base!r} is neither an absolute path nor a URI with a scheme")
     root = root.rstrip("/") or "/"
@@ -98,6 +89,34 @@ def output_prefix(base: str, *, namespace: str, object_name: str, action: str, a
         raise BadOutputBase(f"the output base {base!r} is outside of the data folder {root}")
     rest = clean[len(root) :].strip("/")
     return "/".join([root.rstrip("/"), two, *([rest] if rest else []), action, str(attempt)])
+
+
+def _split_uri(base: str, root: str) -> tuple[str, str]:
+    """The part of `base` before the shard, and the decoded path after it. Raises BadOutputBase."""
+
+    def refusal(problem: str) -> BadOutputBase:
+        return BadOutputBase(f"the output base {base!r} {problem}; use a plain prefix")
+
+    if "?" in base or "#" in base:
+        raise refusal("has a query or a fragment")
+    if re.search(r"[\x00-\x1f\x7f]", base):
+        raise refusal("has a control character")
+    scheme, _, location = base.partition("://")
+    authority, _, rest = location.partition("/")
+    if not _AUTHORITY.fullmatch(authority):
+        raise refusal("has an invalid bucket, host or port")
+    head = f"{scheme.lower()}://{authority}"
+    uri = f"{head}/{rest}/"
+    if root.startswith(head + "/") and uri.startswith(root + "/"):
+        head, rest = root, uri[len(root) :]
+    if re.search(r"%(?![0-9A-Fa-f]{2})", rest):
+        raise refusal("has a '%' that starts no escape (write it as %25)")
+    rest = unquote(rest, errors="surrogateescape").strip("/")
+    if ".." in rest.split("/"):
+        raise refusal("climbs with '..'")
+    if "." in rest.split("/"):
+        raise refusal("has a '.' segment")
+    return head, rest
 
 
 @lru_cache(maxsize=4096)
