@@ -10,7 +10,7 @@ import rich_click as click
 
 from wingbeat.cli.errors import explained
 from wingbeat.server.folder import DataFolder
-from wingbeat.server.settings import Settings, default_data_dir, flag, load_settings
+from wingbeat.server.settings import Settings, default_data_dir, find_data_dir, flag, load_settings
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -53,7 +53,9 @@ def settings_of(values: dict[str, Any]) -> Settings:
 
 
 def folder_of(values: dict[str, Any]) -> DataFolder:
-    return DataFolder(settings_of(values).data_dir)
+    """The selected data folder. Other settings are not validated. Raises CliError."""
+    with explained(Path(values.get("data_dir") or default_data_dir())):
+        return DataFolder(find_data_dir(values.get("data_dir"), values.get("config")))
 
 
 def as_arguments(values: dict[str, Any]) -> list[str]:

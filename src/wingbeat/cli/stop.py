@@ -10,7 +10,7 @@ import rich_click as click
 
 from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.leftovers import end_leftovers
-from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.cli.options import folder_of, setting_options
 from wingbeat.cli.running import wait_until
 from wingbeat.machine.processes import signal_process
 from wingbeat.server.folder import DataFolder, StopRequest
@@ -22,7 +22,7 @@ from wingbeat.server.folder import DataFolder, StopRequest
 @click.option("--timeout", type=float, default=60.0, show_default=True, help="Seconds to wait for its end.")
 def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
     """Stop the server, and what it has started. Runs go on at the next `wingbeat up`."""
-    folder = DataFolder(settings_of(values).data_dir)
+    folder = folder_of(values)
     info = folder.server()
     if info is None:
         if folder.is_served():

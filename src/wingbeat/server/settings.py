@@ -433,6 +433,20 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
     return settings
 
 
+def find_data_dir(given: str | Path | None = None, config: Path | None = None) -> Path:
+    """The data folder that `load_settings` selects, whatever is wrong with other settings. Raises SettingsError."""
+    from pydantic_settings import EnvSettingsSource
+
+    folder = given or EnvSettingsSource(Settings)().get("data_dir")
+    if not folder and (named := config or os.environ.get(f"{ENV_PREFIX}CONFIG")):
+        values = _read_yaml(Path(named).expanduser(), must_exist=True, only="data_dir")
+        folder = values.get("data_dir", default_data_dir())
+        if not isinstance(folder, str | Path):
+            raise SettingsError(f"data_dir (from {named}) is not a path; correct it, or pass --data-dir")
+        folder = Path(folder)
+    return Path(folder or default_data_dir()).expanduser().resolve()
+
+
 def _origin(layer: str, name: str) -> str:
     if layer == "environment":
         return f"{ENV_PREFIX}{name.upper()}"
@@ -450,7 +464,7 @@ def _explain(item: Any, origins: dict[str, str]) -> str:
     return f"{name} (from {origins.get(name, 'default')}): {message[:1].lower()}{message[1:]}"
 
 
-def _read_yaml(path: Path, *, must_exist: bool) -> dict[str, Any]:
+def _read_yaml(path: Path, *, must_exist: bool, only: str = "") -> dict[str, Any]:
     try:
         text = read_text(path)
     except FileNotFoundError:
@@ -468,7 +482,7 @@ def _read_yaml(path: Path, *, must_exist: bool) -> dict[str, Any]:
     except OSError as error:
         raise SettingsError(f"the configuration file {path} cannot be read: {error}") from None
     try:
-        values = load_yaml(text)
+        values = load_yaml(text, only)
     except yaml.YAMLError as error:
         raise SettingsError(f"{path} is no YAML: {' '.join(str(error).split())}") from None
     if values is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from difflib import get_close_matches
 from typing import Any, get_args, get_origin
 
 import yaml  # type: ignore[import-untyped]
@@ -29,9 +30,14 @@ for _tag in ("int", "float", "timestamp"):
     _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _Loader.construct_yaml_str)
 
 
-def load_yaml(text: str) -> Any:
-    """Raises yaml.YAMLError."""
-    return yaml.load(text, _Loader)
+def load_yaml(text: str, only: str = "") -> Any:
+    """With `only`, other settings are skipped unchecked; misspellings of it are kept. Raises yaml.YAMLError."""
+    loader = _Loader(text)
+    node = loader.get_single_node()
+    if only and isinstance(node, yaml.MappingNode):
+        loader.flatten_mapping(node)
+        node.value = [pair for pair in node.value if get_close_matches(str(pair[0].value).lower(), [only], cutoff=0.8)]
+    return None if node is None else loader.construct_document(node)
 
 
 def normalize(name: str, field: FieldInfo, value: Any) -> Any:
