@@ -1,11 +1,15 @@
 """What people see of apps: the pages behind the links that `flyte serve` prints, and what `wingbeat apps` asks."""
 
+import asyncio
+import os
 import re
 
 import httpx
 import pytest
 from flyteidl2.app.app_definition_pb2 import IngressConfig, Status
+from tests.commands import run_command
 
+from wingbeat.apps.settings import Addresses
 from wingbeat.control.feed import Feed
 from wingbeat.control.logs import NoLogs
 from wingbeat.database import Records
@@ -129,3 +133,24 @@ async def test_a_private_app_is_shown_with_its_internal_address(serving, site, m
     (app,) = await ask(site, "list")
     assert app["url"] == app["browser_url"] == app["internal_url"]
     assert app["url"] == "http://127.0.0.1:30082/_app/default/development/web"
+
+
+@pytest.mark.parametrize(("enforced", "anonymous"), [(False, False), (False, True), (True, False)])
+async def test_a_deploy_says_when_requires_auth_is_not_enforced(start, make, caplog, enforced, anonymous):
+    serving = await start(requires_auth=enforced)
+    await serving.deploy("web", make.spec(security_context={"allow_anonymous": anonymous}))
+    app = await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
+    for text in (app.status.conditions[-1].message, caplog.text):
+        assert ("the app is open" in text) == (not enforced and not anonymous)
+
+
+async def test_the_listing_shows_the_host_name_beside_a_path_address(start, make, tmp_path):
+    serving = await start(addresses=Addresses(port=30081, by_host=False))
+    await serving.deploy("web")
+    server = HttpServer(Application([], app_verbs(serving.serving)))
+    _, port = await server.start()
+    command = ["wingbeat", "apps", "--endpoint", f"http://127.0.0.1:{port}", "--data-dir", tmp_path]
+    listing = (await asyncio.to_thread(run_command, command, env=dict(os.environ), timeout=90)).stdout
+    await server.stop(1)
+    assert "http://127.0.0.1:30081/_app/default/development/web" in listing
+    assert "http://web-default-development.localhost:30081" in listing

@@ -30,6 +30,7 @@ _SCALING = {
 WAITING, STARTING, IDLE = "waiting to be started", "starting", "idle: the next request starts it"
 PLAIN = (*(text for _, text in _SCALING.values()), "running", STARTING, IDLE, WAITING)
 """Sentences that say no more than the status does."""
+OPEN = "requires_auth is not enforced on this server: the app is open to anyone who can reach its address"
 
 
 class Told(msgspec.Struct, frozen=True):

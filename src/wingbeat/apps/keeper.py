@@ -18,7 +18,7 @@ import msgspec
 
 from wingbeat.apps import addresses, records, specs
 from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
-from wingbeat.apps.conditions import S, Told, extend, judge
+from wingbeat.apps.conditions import OPEN, S, Told, extend, judge
 from wingbeat.apps.keys import Keys
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
@@ -147,6 +147,8 @@ class Keeper:
                 goes_on = "; what ran before goes on" if (await self.look(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
+            if self._unprotected(specs.parse(record.spec)):
+                log.warning("app %s: %s", app, OPEN)
             await self._backend.apply(revision)
         else:
             await self._backend.stop(app)
@@ -216,15 +218,21 @@ class Keeper:
 
         await self._db.write(job)
 
+    def _unprotected(self, spec: Any) -> bool:
+        """Whether the app asks for authentication at a public address and does not get it."""
+        return not (spec.security_context.allow_anonymous or spec.ingress.private or self._settings.requires_auth)
+
     def _with(self, record: AppRecord, news: Observation | Told) -> AppRecord:
         """The record with what is to be told of it now; itself when that is nothing new."""
         if record.deleting:
             return record
         told = news if isinstance(news, Told) else judge(record.id, record.running, record.revision, news)
         if told.status == S.DEPLOYMENT_STATUS_ACTIVE:
+            spec = specs.parse(record.spec)
             # It was accepted under other settings, and does not answer there any more.
-            lost = specs.domain_refused(record.id, specs.parse(record.spec).ingress, self._settings)
-            told = msgspec.structs.replace(told, message="; ".join(filter(None, (told.message, lost))))
+            lost = specs.domain_refused(record.id, spec.ingress, self._settings)
+            warning = OPEN if self._unprotected(spec) else ""
+            told = msgspec.structs.replace(told, message="; ".join(filter(None, (told.message, lost, warning))))
         conditions = extend(
             record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id
         )

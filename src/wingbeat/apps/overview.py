@@ -10,7 +10,7 @@ from flyteidl2.app.app_definition_pb2 import Status
 
 from wingbeat.apps import messages, specs
 from wingbeat.apps.backend import AppId, Observation, ReplicaState
-from wingbeat.apps.conditions import PLAIN, Condition, S
+from wingbeat.apps.conditions import OPEN, PLAIN, Condition, S
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 
@@ -92,6 +92,8 @@ def _traffic(record: AppRecord, spec: Any, settings: AppSettings) -> tuple[Part,
 
 def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView:
     last = record.conditions[-1] if record.conditions else None
+    if last:  # Pages and listings have their own warning, from `wants_auth` and `asks_for_key`.
+        last = msgspec.structs.replace(last, message=last.message.removesuffix(f"; {OPEN}"))
     spec: Any = specs.parse(record.spec)
     shown = messages.ingress(record, spec, settings, seen)
     url = shown.public_url or shown.vpc_url

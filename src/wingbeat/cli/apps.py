@@ -157,6 +157,8 @@ def _table(server: Server, found: list[Json]) -> str:
     lines = [_line(head, widths, bold=True)]
     for app, row in zip(found, rows, strict=True):
         lines.append(_line(row, widths, fg=_COLOURS.get(app["state"])))
+        if app["browser_url"] != app["url"]:
+            lines.append(f"  in a browser: {app['browser_url']}")
         lines += [f"  {line}" for line in app["note"].splitlines()]
     if any(app["wants_auth"] and not app["asks_for_key"] for app in found):
         lines += [
