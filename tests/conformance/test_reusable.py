@@ -41,3 +41,23 @@ def test_a_retry_in_a_reused_process_knows_its_number(outcome):
 @pytest.mark.submits("warm", "late")
 def test_a_timeout_ends_a_synchronous_function_with_its_process(outcome):
     assert outcome.outputs == ["MaxRuntimeExceededError"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("task", "n", "small"), [("in_wide", 100, "plain"), ("in_deep", 240, "plain"), ("in_deep", 240, "in_deep")]
+)
+def test_a_busy_environment_stays_in_the_cpu_budget_and_lets_another_run_in(start_server, tmp_path, task, n, small):
+    server = start_server("--cpus", "2")
+    crowd = server.start("crowds", "crowd", "--folder", str(tmp_path), "--child", task, "--n", str(n))
+    server.until(crowd, lambda actions: len(actions) > n and sum(a["phase"] == "SUCCEEDED" for a in actions) >= 8)
+    assert server.go("crowds", small, "--folder", str(tmp_path), "--i=-1")["phase"] == "SUCCEEDED"
+    (busy,) = server.finish(crowd)["outputs"]
+    assert max(busy) == 2
+    assert busy.count(0) > 6, "the small run waited for the whole fan-out"
+
+
+@pytest.mark.slow
+def test_an_environment_starts_no_more_processes_than_fit_in_memory(start_server):
+    server = start_server("--cpus", "4", "--memory", "2GiB")
+    assert server.go("crowds", "heavy_processes")["outputs"] == [1]

@@ -90,3 +90,11 @@ def test_idle_processes_end_one_by_one_down_to_the_least_number_then_all_with_th
     made.leave("a", 40)
     assert made.surplus(139) == []
     assert made.surplus(140) == [busy]
+
+
+def test_places_go_by_priority_and_then_to_runs_in_turn():
+    shared = Pool(Policy(name="shared", concurrency=4))
+    for token, run, priority in [("a1", "a", 0), ("a2", "a", 0), ("a3", "a", 0), ("b1", "b", 0), ("c1", "c", 5)]:
+        assert shared.candidates(token, run, priority) == []
+    shared.replicas["one"] = Replica(token="one", ready=True)
+    assert shared.next() == ["c1", "a1", "b1", "a2"]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -77,7 +78,7 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     run_limit: int = 0
     """Processes of its run that may be active at once; 0: any number."""
     bodiless: bool = False
-    """No process comes of it: it only takes its turn within the limits of its run and queue."""
+    """No process comes of it: it takes a turn within the limits of its run and queue, or reserves CPUs."""
     shared: bool = False
     """It runs actions that take turns of their own, and so counts for no run and no queue."""
 
@@ -160,13 +161,30 @@ class Budget:
         """Whether anything but the computer itself limits how many are active."""
         return bool(run_limit or self.settings.queues.get(queue, NO_QUEUE).limit)
 
+    def priority(self, queue: str) -> int:
+        return self.settings.queues.get(queue, NO_QUEUE).priority
+
+    def cpus_of(self, token: str) -> float:
+        """The CPUs that an admitted process is charged while it is active."""
+        return self._held[token].claim.cpus if token in self._held else 0.0
+
+    def behind_other_run(self, token: str, ignore: Callable[[str], bool]) -> bool:
+        """Whether another run has a claim that lacks only CPUs and is ahead of this queued one."""
+        run, place = self._queue[token].run, self._places[token]
+        for alike in self._alike.values():
+            other = next((claim for claim in alike.values() if not ignore(claim.token)), None)
+            if other is None or other.run == run or self._places[other.token] > place:
+                continue
+            if self._lacks(other, self.used()) == {"cpus"} and not self._limit(other, self._active()):
+                return True
+        return False
+
     def add(self, claim: Claim) -> None:
         """Queue a claim that `fit` has returned."""
         if claim.token not in self._held and claim.token not in self._queue:
             self._queue[claim.token] = claim
             self._bodiless += claim.bodiless
-            priority = self.settings.queues.get(claim.queue, NO_QUEUE).priority
-            self._places[claim.token] = self._line.join(claim.run, priority)
+            self._places[claim.token] = self._line.join(claim.run, self.priority(claim.queue))
             self._alike.setdefault(_kind(claim), {})[claim.token] = claim
 
     def _leave(self, token: str) -> None:
@@ -243,7 +261,9 @@ class Budget:
         if not self._queue:
             return None
         used = self.used()
-        active = [held for held in self._held.values() if not held.waiting and not held.claim.bodiless]
+        active = [
+            held for held in self._held.values() if not held.waiting and (held.claim.cpus or not held.claim.bodiless)
+        ]
         blocked: set[str] = set()
         running = self._active()
         candidates = [claim for claim in self._firsts() if claim.bodiless or not bodiless]

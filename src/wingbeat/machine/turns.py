@@ -10,6 +10,7 @@ from collections.abc import Callable
 import msgspec
 
 from wingbeat.machine.budget import Budget, Claim
+from wingbeat.machine.reservations import Reservations
 from wingbeat.resources import ActionId, TaskAction
 
 
@@ -33,6 +34,7 @@ class Turns:
         self._actions: dict[str, ActionId] = {}
         self._tokens: dict[ActionId, str] = {}
         self._parents: set[ActionId] = set()
+        self.reservations = Reservations(budget, admit)
 
     def limits(self, turn: Turn) -> bool:
         """Whether anything limits it."""
@@ -87,6 +89,9 @@ class Turns:
 
     def came(self, token: str) -> None:
         """The budget has let it in."""
+        if token in self.reservations.actions:
+            self._tell(self.reservations.actions[token])
+            return
         action = self._actions.get(token)
         if action is None:
             self._budget.remove(token)

@@ -59,13 +59,13 @@ class ReusablePlugin:
             if replica not in self.replicas.connections:
                 return await self._results.transition(context, ProcessStatus(state=ProcessState.LOST))
             return await self._run(context, pool, token, replica)
-        replica = pool.assign(token)
+        replica, no_cpus = self.replicas.admit(context, pool, token)
         if replica:
             return self._intent(token, replica)
         problem = await self.replicas.grow(context, pool)
         return Transition(
             phase=PluginPhase.WAITING_FOR_RESOURCES,
-            reason=problem or await self.replicas.reason(pool),
+            reason=problem or no_cpus or await self.replicas.reason(pool),
             state={"v": STATE_VERSION, "token": token},
             check_after=BUILD_LOOK_AGAIN,
         )

@@ -10,15 +10,17 @@ The rules are those of the SDK's `flyte.ReusePolicy`, and two of our own, since 
 from __future__ import annotations
 
 import hashlib
+import heapq
 import json
 import math
+from collections.abc import Sequence
 from functools import lru_cache
-from itertools import islice
 
 import msgspec
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.machine.line import Line, Place
 from wingbeat.resources import RunId
 
 
@@ -84,8 +86,11 @@ class Pool:
     def __init__(self, policy: Policy) -> None:
         self.policy = policy
         self.replicas: dict[str, Replica] = {}
-        self.waiting: dict[str, None] = {}
-        """In the order in which they came."""
+        self.capacity = 0
+        """How many of its processes the machine has memory and GPUs for; 0 when unknown."""
+        self.waiting: dict[str, tuple[Place, str]] = {}
+        """The queue position and the run of each action that has no place yet."""
+        self._line = Line()
         self.suspects: set[str] = set()
         """They were in a process that crashed, with others, and run alone until it is known who did it."""
         self.parents: set[str] = set()
@@ -93,28 +98,32 @@ class Pool:
 
     # - places -
 
-    def assign(self, token: str) -> str:
-        """A place for an action: the launch it may run in. Empty when it has to wait; it is remembered then."""
-        self.waiting.setdefault(token)
+    def candidates(self, token: str, run: str = "", priority: int = 0) -> list[Replica]:
+        """Queue an action and return the processes with a place for it: by priority, then runs in turn."""
+        if token not in self.waiting:
+            self.waiting[token] = (self._line.join(run, priority), run)
         if token in self.suspects:
-            found = next((replica for replica in self._open() if not replica.runs), None)
-        elif token in islice(self.waiting, self.free()):
-            found = min(self._open(), key=lambda replica: len(replica.runs))
-        else:
-            found = None
+            return [replica for replica in self._open() if not replica.runs]
+        return self._open() if token in self.next() else []
+
+    def assign(self, token: str, among: Sequence[Replica] = ()) -> str:
+        """A place for an action: the launch it may run in. Empty when it has to wait; it is remembered then.
+        `among` narrows the choice to some of its `candidates`."""
+        found = min(among or self.candidates(token), key=lambda replica: len(replica.runs), default=None)
         if found is None:
             return ""
+        self._line.served(self.waiting[token][0])
         self.take(token, found.token)
         found.reserved = token in self.suspects
         return found.token
 
     def take(self, token: str, replica: str) -> None:
-        self.waiting.pop(token, None)
+        self._dequeue(token)
         self.replicas[replica].runs.add(token)
 
     def leave(self, token: str, now: float) -> None:
         """It has ended, or no longer wants a place."""
-        self.waiting.pop(token, None)
+        self._dequeue(token)
         self.parents.discard(token)
         for replica in self.replicas.values():
             if token in replica.runs:
@@ -122,6 +131,18 @@ class Pool:
                 replica.reserved = False
                 if not replica.runs:
                     replica.idle_since = now
+
+    def _dequeue(self, token: str) -> None:
+        if entry := self.waiting.pop(token, None):
+            self._line.leave(entry[1])
+
+    def busy(self, replica: Replica) -> bool:
+        """Whether it has an action that is not waiting for children."""
+        return not replica.runs <= self.parents
+
+    def free_in_busy(self) -> int:
+        """Free places that need no further CPUs."""
+        return sum(self.policy.concurrency - len(replica.runs) for replica in self._open() if self.busy(replica))
 
     def free(self) -> int:
         """Places that can be taken at once."""
@@ -136,7 +157,7 @@ class Pool:
 
     def next(self) -> list[str]:
         """Those that wait and could be given a place now."""
-        return list(islice(self.waiting, self.free()))
+        return heapq.nsmallest(self.free(), self.waiting, key=self.waiting.__getitem__)
 
     # - processes -
 
@@ -146,6 +167,7 @@ class Pool:
         running = sum(len(replica.runs) for replica in self.replicas.values())
         demand = math.ceil((running + len(self.waiting)) / self.policy.concurrency)
         wanted = min(max(demand, self.policy.min_replicas), self.policy.max_replicas)
+        wanted = min(wanted, self.capacity or wanted)
         if there < wanted:
             return wanted - there
         if not self.waiting or any(not replica.ready for replica in self.replicas.values()):

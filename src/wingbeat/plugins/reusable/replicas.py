@@ -53,6 +53,7 @@ class Replicas(WarmProcesses[End]):
     def __init__(self, machine: Machine, specs: Specs, settings: ProcessSettings, runtime_dir: Path) -> None:
         super().__init__()
         self._machine = machine
+        self._reservations = machine.turns.reservations
         self._specs = specs
         self._settings = settings
         self._dir = runtime_dir
@@ -73,19 +74,63 @@ class Replicas(WarmProcesses[End]):
             self._know(self._pool(key, Policy(name=name)), token)
         self._spawn(self._look())
 
+    def admit(self, context: TaskExecutionContext, pool: Pool, token: str) -> tuple[str, str]:
+        """Place an action within the CPU budget. Returns its process, or else the reason if it waits for CPUs."""
+        reservations = self._reservations
+        candidates = pool.candidates(token, str(context.id.run_id), reservations.priority(context.queue))
+        if not candidates:
+            reservations.release(token)
+            return "", ""
+        if reason := reservations.request(token, context.id, context.queue, candidates[0].token):
+            # A busy process has its CPUs already. But it must drain when it is another run's turn to have them.
+            candidates = [replica for replica in candidates if pool.busy(replica)]
+            if not candidates or reservations.behind_other_run(
+                token, ignore=lambda other: other in pool.waiting or other in pool.replicas
+            ):
+                return "", reason
+        name = pool.assign(token, candidates)
+        was_idle = self._charged.get(name)
+        self._used(pool)
+        reservations.release(token)
+        if was_idle:
+            self._offer(pool)
+        return name, ""
+
+    def release(self, id: ActionId, token: str) -> None:
+        super().release(id, token)
+        self._reservations.release(token)
+        for pool in self.pools.values():
+            self._used(pool)
+
+    def _offer(self, pool: Pool) -> None:
+        # The budget wakes the actions that are queued for CPUs.
+        free = pool.free_in_busy()
+        for index, token in enumerate(pool.next()):
+            if index < free or token not in self._reservations.actions:
+                self._tell(token)
+
+    def _looked(self) -> None:
+        # The run that a busy process was draining for may have got its CPUs elsewhere.
+        for pool in self.pools.values():
+            self._offer(pool)
+
     async def grow(self, context: TaskExecutionContext, pool: Pool) -> str:
         """Start what the policy wants for those that wait. Returns why not, if so. Raises PermanentPluginError."""
         while pool.lacking():  # others come and go meanwhile
             name = re.sub("[^A-Za-z0-9_.]", "_", pool.policy.name)[:40]
             token = f"{PREFIX}{environment_of(context).key}-{secrets.token_hex(4)}-{name}"
             self._know(pool, token)
-            id = identity(token)
+            id, sized = identity(token), bool(pool.capacity)
             try:
                 place = await self._settings.places.find(context.id, context.template, token)
                 if isinstance(place, Pending):
                     await self._drop(pool, token)
                     return place.reason
                 spec = await self._specs.spec(context, token, place)
+                pool.capacity = self._reservations.capacity(spec.memory, spec.gpus)
+                if not sized and len(pool.replicas) > pool.capacity:
+                    await self._drop(pool, token)
+                    continue
                 env = {name: value for name, value in spec.env.items() if name not in ACTION_VARIABLES}
                 argv = (
                     SCRIPT,
@@ -158,7 +203,7 @@ class Replicas(WarmProcesses[End]):
     def _used(self, pool: Pool) -> None:
         """A process without an action, or whose actions all wait for children, is charged no CPU."""
         for token, replica in pool.replicas.items():
-            idle = replica.ready and replica.runs <= pool.parents
+            idle = replica.ready and not pool.busy(replica)
             if self._charged.get(token, False) != idle:
                 self._charged[token] = idle
                 self._machine.set_waiting(identity(token), idle)

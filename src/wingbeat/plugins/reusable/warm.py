@@ -158,6 +158,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
                     # Given this place by an earlier server, which did not get to use it; others have it now.
                     raise PlaceTaken
                 pool.take(token, name)
+                self._used(pool)
             connection.send("run", **request())
         if run is None or run.state != "ended":
             self._watched.add(token)
