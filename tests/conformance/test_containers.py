@@ -1,6 +1,9 @@
 """Raw containers: `flyte.extras.ContainerTask`, in the sandbox of this computer (bubblewrap)."""
 
+import os
 import pathlib
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -27,3 +30,24 @@ def test_a_command_fails_by_its_exit_code_by_its_error_file_and_without_its_outp
 def test_a_command_cannot_write_to_this_computer(outcome):
     assert outcome.outputs == ["done\n"]
     assert not pathlib.Path("/etc/wingbeat-was-here").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("engine", "expected"),
+    [
+        ("docker", '--gpus="device=GPU-a,GPU-b"'),
+        ("podman", "--device=nvidia.com/gpu=GPU-a --device=nvidia.com/gpu=GPU-b"),
+    ],
+)
+def test_the_engine_is_given_the_gpus_of_a_container_task(server_with, tmp_path, engine, expected):
+    (tmp_path / engine).write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / engine).chmod(0o755)
+    (tmp_path / "gpu.py").write_text(
+        "import flyte, flyte.extras\n"
+        "train = flyte.extras.ContainerTask('train', 'cuda:12', ['true'], resources=flyte.Resources(gpu=2))\n"
+        "env = flyte.TaskEnvironment.from_task('gpu', train)\n"
+    )
+    path = os.pathsep.join([str(tmp_path), str(Path(sys.executable).parent), os.environ["PATH"]])
+    server = server_with(PATH=path, CUDA_VISIBLE_DEVICES="GPU-a,GPU-b,GPU-c", WINGBEAT_CONTAINERS=engine)
+    assert expected in server.logs(server.go("gpu", "train", cwd=tmp_path)["run"])

@@ -1,5 +1,7 @@
 """What runs a container's command, as command lines."""
 
+import msgspec
+
 from wingbeat.plugins.container.engines import INPUTS, OUTPUTS, Container, _sandbox, words
 
 CONTAINER = Container(
@@ -29,3 +31,10 @@ def test_a_sandbox_makes_room_for_paths_that_are_not_there():
     line = " ".join(_sandbox(CONTAINER, lambda folder: there[folder], lambda path: path in ("/", "/var")))
     assert "--ro-bind / / --tmpfs /var --ro-bind-try /var/log /var/log --symlink /run /var/run" in line
     assert line.endswith(f"--bind {INPUTS} /var/inputs --bind {OUTPUTS} /var/outputs -- sh -c {CONTAINER.args[1]}")
+
+
+def test_a_sandbox_has_gpu_devices_only_when_the_task_requests_some():
+    for gpus in (0, 1):
+        container = msgspec.structs.replace(CONTAINER, gpus=gpus)
+        line = _sandbox(container, lambda folder: [("/dev/nvidia3", ""), ("/dev/sda", "")], lambda path: True)
+        assert ("/dev/nvidia3" in line, "/dev/sda" in line) == (bool(gpus), False)

@@ -20,6 +20,8 @@ TRIALS = {
 }
 INPUTS, OUTPUTS, SCRATCH = "\0inputs", "\0outputs", "\0scratch"
 """Placeholders, see runner.py."""
+GPU = "\0gpu{}\0"
+"""Placeholder for the n-th GPU of a task: devices are assigned only when it is admitted."""
 CLIENT_VARIABLES = ("DOCKER_", "CONTAINER", "XDG_RUNTIME_DIR", "REGISTRY_AUTH_FILE")
 """By their beginnings: what podman and docker read to find their service, their configuration and their keys."""
 TRIAL_SECONDS = 60.0
@@ -49,6 +51,7 @@ class Container(msgspec.Struct, frozen=True, kw_only=True):
     """Folders of this computer that it must not see."""
     cpus: float = 0.0
     memory: int = 0
+    gpus: int = 0
 
 
 async def works(engine: str) -> str:
@@ -114,6 +117,11 @@ def ending(engine: str, name: str) -> list[str]:
 def _engine(engine: str, container: Container) -> list[str]:
     limits = [f"--cpus={container.cpus:g}"] if container.cpus else []
     limits += [f"--memory={container.memory}"] if container.memory else []
+    devices = [GPU.format(number) for number in range(container.gpus)]
+    if engine == "podman":
+        limits += [f"--device=nvidia.com/gpu={device}" for device in devices]
+    elif devices:
+        limits.append(f'--gpus="device={",".join(devices)}"')  # Docker parses the value as CSV
     entry = [f"--entrypoint={container.command[0]}"] if container.command else []
     return [
         *(engine, "run", "--rm", f"--name={container.name}", "--network=host"),
@@ -149,6 +157,11 @@ def _sandbox(
     for folder in container.hidden:
         result += ["--tmpfs", folder]
     result += ["--dev", "/dev", "--bind", SCRATCH, "/tmp", "--chdir", "/tmp"]
+    if container.gpus:
+        # All of them, so that the indices in CUDA_VISIBLE_DEVICES mean the same as outside.
+        for device, _ in entries("/dev"):
+            if device.startswith(("/dev/nvidia", "/dev/dxg")):
+                result += ["--dev-bind", device, device]
     for placeholder, path in container.mounts:
         result += ["--bind", placeholder, path]
     return [*result, "--", *container.command, *container.args]

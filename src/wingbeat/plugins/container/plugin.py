@@ -70,6 +70,8 @@ class ContainerSpecs(Specs):
         told = data_request(context, data)
         own = {pair.key for pair in template.env} | set(context.environment)
         secret = {name for name in spec.secret_env if name not in self._settings.storage_access}
+        if spec.gpus:
+            own.discard("CUDA_VISIBLE_DEVICES")  # a container numbers its devices from 0
         container = Container(
             name=token,
             image=template.image,
@@ -80,6 +82,7 @@ class ContainerSpecs(Specs):
             hidden=self._hidden,
             cpus=spec.cpus if template.resources.limits else 0.0,
             memory=spec.memory_limit,
+            gpus=spec.gpus,
         )
         request = {
             **told,

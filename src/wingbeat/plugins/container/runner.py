@@ -337,6 +337,8 @@ def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
         word.replace("\0inputs", inputs).replace("\0outputs", outputs).replace("\0scratch", scratch)
         for word in request["command"]
     ]
+    for number, device in enumerate(os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")):
+        command = [word.replace(f"\0gpu{number}\0", device) for word in command]
     env = {name: value for name, value in os.environ.items() if name not in request["withheld"]}
     try:
         process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL)
