@@ -10,7 +10,6 @@ import shutil
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
@@ -255,16 +254,22 @@ def _limits(settings: Settings) -> Iterator[Finding]:
 
 
 def _memory_limits(settings: Settings) -> Iterator[Finding]:
-    from wingbeat.machine.limits import ControlGroups
+    from wingbeat.machine import delegation
 
-    groups = ControlGroups.find("doctor")
-    if groups is not None:
-        with suppress(OSError):
-            groups.parent.rmdir()
+    if delegation.available():
         yield Finding("memory limits", Level.OK, "by control groups")
     else:
         # No fault: most computers give their users no groups of their own.
-        yield Finding("memory limits", Level.OK, "by watching what tasks use: control groups are not writable here")
+        yield Finding("memory limits", Level.OK, "by watching what tasks use: no cgroup is delegated here")
+
+
+def _budget(settings: Settings) -> Iterator[Finding]:
+    from wingbeat.machine import BudgetSettings
+
+    found = BudgetSettings.of_this_computer()
+    yield Finding(
+        "resources", Level.OK, f"CPUs: {found.cpus:g}, memory: {format_size(found.memory)}, GPUs: {found.gpus}"
+    )
 
 
 def _names(settings: Settings) -> Iterator[Finding]:
@@ -318,20 +323,10 @@ def _number(path: str) -> int | None:
 
 def _cgroup_number(name: str) -> int | None:
     """The smallest limit `name` of the control groups that this process is in; None for no limit."""
-    found: list[int] = []
-    try:
-        groups = Path("/proc/self/cgroup").read_text().splitlines()
-    except OSError:
-        return None
-    for line in groups:
-        _, controllers, path = line.split(":", 2)
-        root = Path("/sys/fs/cgroup") / (controllers if controllers else "")
-        group = root / path.lstrip("/")
-        for folder in (group, *group.parents):
-            value = _number(str(folder / name)) if str(folder).startswith("/sys/fs/cgroup") else None
-            if value is not None:
-                found.append(value)
-    return min(found, default=None)
+    from wingbeat.machine import cgroups
+
+    values = [_number(str(path / name)) for path in cgroups.lineage(name.partition(".")[0])]
+    return min((value for value in values if value is not None), default=None)
 
 
 CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
@@ -347,6 +342,7 @@ CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _tools,
     _limits,
     _memory_limits,
+    _budget,
     _names,
     _proxies,
 )

@@ -11,10 +11,10 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Callable
-from pathlib import Path
 
 import msgspec
 
+from wingbeat.machine import cgroups, gpus
 from wingbeat.machine.line import Line, Place
 from wingbeat.machine.protocol import LaunchError
 
@@ -49,17 +49,24 @@ class BudgetSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of_this_computer(cls) -> BudgetSettings:
-        """All of what this process may use: its CPUs and the memory of the computer or its control group."""
-        memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-        for name in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):
-            try:
-                memory = min(memory, int(Path(name).read_text()))
-            except (OSError, ValueError):
-                continue
-        given = os.environ.get("CUDA_VISIBLE_DEVICES")
-        found = sorted(int(path.name[6:]) for path in Path("/dev").glob("nvidia[0-9]*") if path.name[6:].isdigit())
-        devices = tuple(map(str, found)) if given is None else tuple(filter(None, given.replace(" ", "").split(",")))
-        return cls(cpus=float(len(os.sched_getaffinity(0))), memory=memory, gpus=len(devices), devices=devices)
+        """All that this process may use: the hardware, less what its cgroups and its Slurm allocation withhold."""
+        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+        physical = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+        job_cpus = _slurm("CPUS_ON_NODE")
+        job_memory = (_slurm("MEM_PER_NODE") or _slurm("MEM_PER_CPU") * job_cpus) << 20
+        devices = gpus.visible()
+        return cls(
+            cpus=float(min(cores, job_cpus or cores, *cgroups.cpu_limits())),
+            memory=min(physical, job_memory or physical, *cgroups.memory_limits()),
+            gpus=len(devices),
+            devices=devices,
+        )
+
+
+def _slurm(name: str) -> int:
+    """A figure of the job's allocation, or 0. Not every site enforces allocations with cgroups."""
+    value = os.environ.get(f"SLURM_{name}", "")
+    return int(value) if value.isdecimal() else 0
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):

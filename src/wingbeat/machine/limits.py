@@ -10,6 +10,7 @@ import os
 from pathlib import Path
 from typing import Literal
 
+from wingbeat.machine import cgroups, delegation
 from wingbeat.machine.processes import cgroup_members
 
 LimitsMode = Literal["auto", "cgroup", "watchdog", "off"]
@@ -29,13 +30,11 @@ class ControlGroups:
     @classmethod
     def find(cls, marker: str) -> ControlGroups | None:
         """Groups that this process may make; None where it may not."""
-        for base, version in _candidates():
+        if group := delegation.prepare():
+            base, version = group.path, group.version
             parent = base / f"wingbeat-{marker[:32]}"
             groups = cls(parent, version)
             with contextlib.suppress(OSError):
-                if version == 2:
-                    # Processes must not be beside groups, so this works where ours holds none or is the root.
-                    (base / "cgroup.subtree_control").write_text("+memory")
                 parent.mkdir(exist_ok=True)
                 if version == 2:
                     (parent / "cgroup.subtree_control").write_text("+memory")
@@ -108,8 +107,8 @@ class ControlGroups:
 def own_events() -> Path | None:
     """Where the kernel counts what it has ended for want of memory in our own control group, which is that of the tasks
     without a limit."""
-    for base, version in _candidates():
-        return base / ("memory.oom_control" if version == 1 else "memory.events.local")
+    if group := cgroups.own("memory"):
+        return group.path / ("memory.oom_control" if group.version == 1 else "memory.events.local")
     return None
 
 
@@ -134,43 +133,6 @@ def choose(mode: LimitsMode, marker: str) -> ControlGroups | None:
     if mode == "cgroup" and groups is None:
         raise LimitsError(
             "Memory limits by control group were asked for, but no memory control group is writable here. "
-            "Use memory_limits = auto or watchdog, or have the administrator delegate one."
+            "Use memory_limits = auto or watchdog, or run the server in a systemd unit with Delegate=yes."
         )
     return groups
-
-
-def _candidates() -> list[tuple[Path, int]]:
-    """Where a memory group might be made: below the one that we are in, or below the mount."""
-    own: dict[str, str] = {}
-    unified = ""
-    with contextlib.suppress(OSError):
-        for line in Path("/proc/self/cgroup").read_text().splitlines():
-            number, controllers, path = line.split(":", 2)
-            if number == "0":
-                unified = path
-            for controller in controllers.split(","):
-                own[controller] = path
-    found: list[tuple[Path, int]] = []
-    with contextlib.suppress(OSError):
-        for line in Path("/proc/self/mountinfo").read_text().splitlines():
-            before, _, after = line.partition(" - ")
-            root, mount = before.split()[3:5]
-            kind, _, options = after.split(" ", 2)
-            if kind == "cgroup" and "memory" in options.split()[-1].split(","):
-                found += [(base, 1) for base in _below(mount, root, own.get("memory", "/"))]
-            elif kind == "cgroup2" and "memory" in _words(Path(mount) / "cgroup.controllers"):
-                found += [(base, 2) for base in _below(mount, root, unified or "/")]
-    return found
-
-
-def _below(mount: str, root: str, path: str) -> list[Path]:
-    """Inside a container the path may be told from outside; then only the mount itself is ours."""
-    relative = path[len(root) :] if root != "/" and path.startswith(root) else path
-    inner = Path(mount) / relative.strip("/")
-    return [inner, Path(mount)] if inner.is_dir() and inner != Path(mount) else [Path(mount)]
-
-
-def _words(path: Path) -> list[str]:
-    with contextlib.suppress(OSError):
-        return path.read_text().split()
-    return []

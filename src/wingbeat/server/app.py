@@ -29,7 +29,7 @@ from wingbeat.database import Database, Records, open_database
 from wingbeat.engine import Collector, Controller, Policy, read_state, utc_now
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
-from wingbeat.machine import BudgetSettings, LocalMachine, Queue
+from wingbeat.machine import BudgetSettings, LocalMachine, Queue, delegation, gpus
 from wingbeat.plugins import InTurn, PluginRegistry
 from wingbeat.plugins.connector import ConnectorPlugin, Connectors
 from wingbeat.plugins.container import ContainerPlugin
@@ -51,7 +51,7 @@ from wingbeat.server.metrics import publish
 from wingbeat.server.pages.application import run_pages
 from wingbeat.server.pruning import pruning
 from wingbeat.server.quantities import parse_deliveries
-from wingbeat.server.settings import Settings
+from wingbeat.server.settings import Settings, SettingsError
 from wingbeat.server.wiring import NAMESPACE, LogFolder, TaskSecrets, context_builder, storage_variables
 from wingbeat.storage import COPYING_SCRIPT, DataServer, access_variables, open_storage
 from wingbeat.stores import SqlStore
@@ -85,6 +85,13 @@ class Server:
 
     async def _start(self) -> None:
         settings, data = self.settings, self.settings.data_dir
+        try:
+            devices = gpus.select(settings.gpus)
+        except ValueError as error:
+            raise SettingsError(str(error)) from None
+        if settings.memory_limits in ("auto", "cgroup"):
+            # First, because the machine counts OOM kills in the cgroup that the server ends up in.
+            delegation.prepare()
         resolving = asyncio.ensure_future(resolves(settings.apps_domain))
         database = await open_database(settings.database_location)
         self._stack.push_async_callback(database.close)
@@ -110,10 +117,10 @@ class Server:
             budget=BudgetSettings(
                 cpus=settings.cpus or budget.cpus,
                 memory=settings.memory or budget.memory,
-                gpus=budget.gpus if settings.gpus is None else settings.gpus,
+                gpus=len(devices),
                 startups=settings.startups or 0,
                 queues={name: Queue(*given) for name, given in settings.limits_by_queue.items()},
-                devices=budget.devices[: settings.gpus] if (settings.gpus or 0) <= budget.gpus else (),
+                devices=devices,
             ),
             mode=settings.mode,
             preload=list(settings.preload),
