@@ -2,7 +2,7 @@
 
 The root is the image's own tree of files. This computer's programs and libraries are laid over it read-only, the
 environment stands at `/opt/venv` as in the SDK's images, and what a command writes below `/root`, `/home`, `/opt` or a
-folder of its own at the top lands in the tree. Everything here but `works` and `tidy` is pure.
+folder of its own at the top lands in the tree. Everything here but `works` and `tidy` only reads.
 """
 
 from __future__ import annotations
@@ -58,6 +58,21 @@ def etc_entries() -> list[tuple[str, str]]:
     return [(entry.name, str(entry.readlink()) if entry.is_symlink() else "") for entry in Path("/etc").iterdir()]
 
 
+def _resolver_files(entries: Sequence[tuple[str, str]]) -> list[tuple[Path, Path]]:
+    """Sources and mount points that keep /etc/resolv.conf and /etc/hosts readable where they link out of `entries`: to
+    /run with systemd-resolved and NetworkManager, to /mnt on WSL."""
+    shown = {name for name, _ in entries}
+    mounts = []
+    for file in (Path("/etc/resolv.conf"), Path("/etc/hosts")):
+        target = file
+        while file.exists() and target.is_symlink() and target.parts[1] in shown:
+            target = target.parent / target.readlink()
+            target = target.parent.resolve() / target.name
+        if target != file and target.parts[1] not in shown:
+            mounts.append((file.resolve(), target))
+    return mounts
+
+
 def arguments(
     *,
     entries: Sequence[tuple[str, str]],
@@ -88,6 +103,8 @@ def arguments(
     for path in hidden:
         result += ["--tmpfs", str(path)]
     result += ["--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/run"]
+    for source, link_target in _resolver_files(entries):
+        result += ["--ro-bind", str(source), str(link_target)]
     # Root could set the kernel's parameters, whatever else it may not.
     result += ["--ro-bind-try", "/proc/sys", "/proc/sys"]
     for path in visible:
@@ -110,6 +127,11 @@ def tidy(tree: Path, entries: Sequence[tuple[str, str]], mounted: Sequence[Path]
                 point.unlink()
         else:
             _remove_empty(point, tree)
+    for _, link_target in _resolver_files(entries):
+        point = tree.resolve() / link_target.relative_to("/")
+        if point.is_file() and point.resolve() == point and not point.stat().st_size:
+            point.unlink()
+            _remove_empty(point.parent, tree.resolve())
     for name in ("proc", "dev", "tmp", "run"):
         _remove_empty(tree / name, tree)
     for path in mounted:
