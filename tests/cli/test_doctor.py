@@ -52,7 +52,9 @@ def test_whatever_is_not_right_comes_with_what_to_do(
     monkeypatch.setattr(checks, "_number", lambda path: 7)
     settings = settings.model_copy(update={"python": Path("/no/such/python"), "port": unused_port})
     findings = {finding.check: finding for finding in run_checks(settings) if finding.level is not Level.OK}
-    assert {name: finding.level for name, finding in findings.items() if name != "inodes"} == {
+    assert {
+        name: finding.level for name, finding in findings.items() if name not in ("inodes", "mount namespaces")
+    } == {
         "file system": Level.FAIL,
         "disk space": Level.FAIL,
         "task Python": Level.FAIL,

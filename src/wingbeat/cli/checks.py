@@ -8,7 +8,9 @@ import platform
 import resource
 import shutil
 import socket
+import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -263,6 +265,27 @@ def _memory_limits(settings: Settings) -> Iterator[Finding]:
         yield Finding("memory limits", Level.OK, "by watching what tasks use: no cgroup is delegated here")
 
 
+def _namespaces(settings: Settings) -> Iterator[Finding]:
+    from wingbeat.images import sandbox
+    from wingbeat.machine import SECRETS_FOLDER, seen
+
+    if shutil.which("bwrap") is None:
+        yield Finding("sandbox", Level.OK, "none; image commands and sandboxed container tasks need bubblewrap")
+    elif problem := sandbox.works():
+        yield Finding("sandbox", Level.WARN, "image commands and sandboxed container tasks cannot run", problem)
+    else:
+        yield Finding("sandbox", Level.OK, "bubblewrap works")
+    # Tried separately: an AppArmor profile for bubblewrap does not cover Python.
+    with tempfile.TemporaryDirectory() as scratch:
+        trial = [sys.executable, "-I", seen.__file__, SECRETS_FOLDER, f"{scratch}/view"]
+        done = subprocess.run(trial, capture_output=True, text=True)
+    if done.stdout or done.returncode:
+        detail = "tasks cannot have file secrets, or image files at absolute paths"
+        yield Finding("mount namespaces", Level.WARN, detail, done.stdout.strip() or "see docs/hosts.md")
+    else:
+        yield Finding("mount namespaces", Level.OK, "available")
+
+
 def _budget(settings: Settings) -> Iterator[Finding]:
     from wingbeat.machine import BudgetSettings
 
@@ -343,6 +366,7 @@ CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _limits,
     _memory_limits,
     _budget,
+    _namespaces,
     _names,
     _proxies,
 )

@@ -5,12 +5,17 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import psutil
+
 from wingbeat.cli.errors import CliError, command, existing, other_folder
 from wingbeat.server.quantities import format_size
 from wingbeat.server.settings import Settings
 
 NETWORK = frozenset(
     ["nfs", "nfs4", "cifs", "smb3", "smbfs", "afs", "9p", "fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"]
+).union(
+    ["lustre", "gpfs", "beegfs", "ceph", "fuse.ceph", "fuse.ceph-fuse", "fuse.glusterfs", "panfs", "wekafs", "pvfs2"],
+    ["gfs2", "ocfs2", "fuse.juicefs", "fuse.daos", "afpfs", "webdav"],
 )
 """SQLite's write-ahead log needs memory shared by all who use the file, which these cannot give."""
 LEAST_FREE = 32 << 20
@@ -23,15 +28,14 @@ def file_system_type(path: Path) -> str:
     there = f"{existing(path).resolve()}/"
     best, kind = "", "unknown"
     try:
-        lines = Path("/proc/self/mountinfo").read_text().splitlines()
+        mounts = psutil.disk_partitions(all=True)
     except OSError:
         return kind
-    for line in lines:
-        left, _, right = line.partition(" - ")
-        # Blanks and the like are written in octal. Of several mounts on one place the last is the one that is seen.
-        point = left.split()[4].encode().decode("unicode_escape").rstrip("/") + "/"
+    for mount in mounts:
+        # Of several mounts on one place the last is the one that is seen.
+        point = mount.mountpoint.rstrip("/") + "/"
         if there.startswith(point) and len(point) >= len(best):
-            best, kind = point, right.split()[0]
+            best, kind = point, mount.fstype
     return kind
 
 

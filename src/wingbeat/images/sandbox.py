@@ -8,11 +8,14 @@ folder of its own at the top lands in the tree. Everything here but `works` and 
 from __future__ import annotations
 
 import contextlib
+import platform
 import shutil
 import subprocess
 from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
+
+from wingbeat.machine.seen import explain
 
 VENV = "/opt/venv"
 _TREE = frozenset({"root", "home", "opt", "srv", "mnt", "media", "app", "workspace", "data"})
@@ -26,6 +29,8 @@ _NEVER = frozenset({"proc", "dev", "sys", "run", "tmp", "boot", "lost+found"})
 @lru_cache(maxsize=1)
 def works() -> str:
     """Why there can be no sandbox here; empty when there can."""
+    if platform.system() != "Linux":
+        return "bubblewrap needs Linux"
     if shutil.which("bwrap") is None:
         return "bubblewrap is not installed (apt-get install bubblewrap)"
     try:
@@ -37,7 +42,9 @@ def works() -> str:
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"bubblewrap does not run: {error}"
-    return "" if done.returncode == 0 else f"the kernel does not allow it: {' '.join(done.stderr.split())[:200]}"
+    if done.returncode == 0:
+        return ""
+    return explain(f"the kernel does not allow it: {' '.join(done.stderr.split())[:200]}")
 
 
 def host_entries(root: Path = Path("/")) -> list[tuple[str, str]]:

@@ -22,6 +22,25 @@ _BIND, _MOVE, _RECURSIVE, _UNBINDABLE, _PRIVATE = 0x1000, 0x2000, 0x4000, 0x2000
 _DETACH = 2
 _PIVOT_ROOT = {"x86_64": 155, "aarch64": 41}
 
+_RESTRICTIONS = (
+    # A sysctl, the value that blocks user namespaces, and one that allows them.
+    ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),
+    ("kernel.unprivileged_userns_clone", "0", "1"),
+    ("user.max_user_namespaces", "0", "15000"),
+)
+
+
+def explain(problem: str) -> str:
+    """A failure to create a namespace, with the remedy if a sysctl restricts them."""
+    for name, blocking, allowing in _RESTRICTIONS:
+        with contextlib.suppress(OSError), open("/proc/sys/" + name.replace(".", "/")) as file:
+            if file.read().strip() == blocking:
+                return (
+                    f"{problem}; this host restricts user namespaces: allow them with "
+                    f"`sudo sysctl -w {name}={allowing}` and restart the server (see docs/hosts.md)"
+                )
+    return problem
+
 
 def _check(result: int, what: str) -> None:
     if result != 0:
@@ -38,6 +57,8 @@ def enter(
     folder and what it holds, and nothing else, in memory: contents by the paths below it. `scratch` is a folder to
     build in, made if need be."""
     libc = ctypes.CDLL(None, use_errno=True)
+    if not hasattr(libc, "unshare"):
+        raise OSError(0, "mount namespaces need Linux")
     work = os.getcwd()
 
     def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str = "") -> None:
@@ -119,4 +140,4 @@ if __name__ == "__main__":
     try:
         enter(sys.argv[2], files=(sys.argv[1], {}))
     except OSError as error:
-        print(error.strerror)
+        print(explain(str(error.strerror)))

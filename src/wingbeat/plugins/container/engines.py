@@ -11,6 +11,8 @@ from typing import Literal
 
 import msgspec
 
+from wingbeat.machine.seen import explain
+
 Choice = Literal["auto", "podman", "docker", "sandbox", "host"]
 TRIALS = {
     # This computer's own files as an image: podman may be there and yet unable to start anything.
@@ -82,9 +84,11 @@ async def choose(choice: Choice) -> str:
         why = await works(engine)
         if not why:
             return engine
-        problems.append(why)
+        problems.append(explain(why) if engine == "sandbox" and shutil.which("bwrap") else why)
+    missing = [engine for engine in wanted if shutil.which(TRIALS[engine][0]) is None]
+    advice = f"Install one: {INSTALL[missing[-1]]}" if missing else "Fix that"
     raise NoEngine(
-        f"{'; '.join(problems)}. Install one: {INSTALL[wanted[-1]]}. Or have such commands run on this computer "
+        f"{'; '.join(problems)}. {advice}. Or have such commands run on this computer "
         "without any protection: wingbeat up --containers host"
     )
 
