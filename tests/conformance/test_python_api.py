@@ -40,3 +40,9 @@ def test_a_run_that_was_started_with_notifications_tells_of_its_end(server):
         run = server.run(*command).out.split()[-1]
         hook.handle_request()
     assert told == [{"text": f"{run} failed: no nest"}]
+
+
+def test_a_task_has_one_cache_entry_whatever_the_order_of_its_inputs(server):
+    command = (sys.executable, str(HERE / "programs" / "input_order.py"), str(server.data / "flyte.yaml"))
+    results = server.run(*command).out.splitlines()[-1].split()
+    assert [results.index(result) for result in results] == [0, 0, 2, 2, 2, 2, 6]

@@ -101,3 +101,17 @@ async def test_the_newest_outputs_within_the_scope_are_found(catalog, time, tmp_
 async def test_of_fifty_that_want_a_key_at_once_one_gets_it_and_all_others_hear_who(catalog):
     holders = await asyncio.gather(*(catalog.reserve(action(f"a{n}"), 30) for n in range(50)))
     assert (holders.count(None), len(set(holders))) == (1, 2)
+
+
+@pytest.mark.parametrize("written", [["sdk"], ["sdk", "sorted"], ["sorted", "sdk"]])
+async def test_entries_under_the_sdks_key_are_found_and_the_newest_wins(catalog, time, tmp_path, written):
+    for key in written:
+        time.seconds += 1
+        (tmp_path / key).mkdir()
+        (tmp_path / key / "outputs.pb").write_text(key)
+        await catalog.put(action(key, key=key), str(tmp_path / key))
+    direct = action("direct", key="sorted")
+    direct.metadata.annotations["wingbeat.dev/sdk-cache-key"] = "sdk"
+    for caller in (direct, action("deployed", key="sorted")):
+        await catalog.lookup(caller, FACTS, str(tmp_path / caller.id.action))
+        assert (tmp_path / caller.id.action / "outputs.pb").read_text() == written[-1]

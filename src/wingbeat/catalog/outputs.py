@@ -14,6 +14,7 @@ from flyteidl2.task import run_pb2
 
 from wingbeat.database import Connection, Database
 from wingbeat.engine import CatalogAnswer, TaskFacts
+from wingbeat.engine.caching import ANNOTATION_SDK_KEY
 from wingbeat.resources import ActionId, CacheStatus, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_CACHE_SCOPE
 from wingbeat.storage import ObjectMissing, Storage
@@ -55,6 +56,8 @@ class OutputCatalog:
         if action.metadata.annotations.get(ANNOTATION_CACHE_OVERWRITE) == "true":
             return CatalogAnswer(CacheStatus.SKIPPED)
         scope, key = scope_of(action), action.spec.cache_key
+        if old := action.metadata.annotations.get(ANNOTATION_SDK_KEY):
+            await self._rekey(old, key)
 
         def find(connection: Connection) -> list[tuple[object, ...]]:
             return connection.query(
@@ -81,6 +84,23 @@ class OutputCatalog:
             except ObjectMissing:
                 pass
         return CatalogAnswer(CacheStatus.HIT, output_uri=prefix, report_uri=report, source=source)
+
+    async def _rekey(self, old: str, new: str) -> None:
+        """Move entries to another key. Where both have one, the newer stays."""
+
+        def move(connection: Connection) -> None:
+            connection.execute(
+                "INSERT INTO cached_outputs (scope, cache_key, output_uri, report_uri, source, updated_at) "
+                "SELECT scope, ?, output_uri, report_uri, source, updated_at FROM cached_outputs WHERE cache_key = ? "
+                "ON CONFLICT (scope, cache_key) DO UPDATE SET output_uri = excluded.output_uri, "
+                "report_uri = excluded.report_uri, source = excluded.source, updated_at = excluded.updated_at "
+                "WHERE excluded.updated_at > cached_outputs.updated_at",
+                (new, old),
+            )
+            connection.execute("DELETE FROM cached_outputs WHERE cache_key = ?", (old,))
+
+        if await self._database.read(lambda c: c.query("SELECT 1 FROM cached_outputs WHERE cache_key = ?", (old,))):
+            await self._database.write(move)
 
     async def put(self, action: TaskAction, output_uri: str) -> None:
         """Remember the outputs of a success; the newest execution of a key is the one that is kept."""

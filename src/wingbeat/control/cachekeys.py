@@ -3,6 +3,9 @@
 Children bring theirs: the SDK computes it. This is the same computation, so that a task finds its outputs whether it
 was the root of a run or a child. It starts from the inputs themselves, so it does not matter how they came, in the
 request or uploaded before it.
+
+That key depends on the order of the inputs: as declared for a task given as code, by name for a deployed one.
+`normalize_key` removes the difference.
 """
 
 from __future__ import annotations
@@ -13,6 +16,10 @@ from typing import Any
 
 import msgspec
 from flyteidl2.core.interface_pb2 import TypedInterface, VariableEntry
+from flyteidl2.task.common_pb2 import Inputs
+
+from wingbeat.engine.caching import ANNOTATION_SDK_KEY
+from wingbeat.resources import TaskAction
 
 
 def _digest(data: bytes) -> str:
@@ -86,3 +93,14 @@ def root_cache_key(template: Any, inputs: Any) -> str:
         template.metadata.discovery_version,
     )
     return _digest("".join(parts).encode())
+
+
+def normalize_key(action: TaskAction, template: Any, inputs: Any) -> None:
+    """Give a new action the key of its inputs sorted by name. A key that a client computed in another way is kept."""
+    given = action.spec.cache_key
+    if not given:
+        return
+    key = root_cache_key(template, Inputs(literals=sorted(inputs.literals, key=lambda named: named.name)))
+    if key != given and given == root_cache_key(template, inputs):
+        action.spec.cache_key = key
+        action.metadata.annotations[ANNOTATION_SDK_KEY] = given

@@ -15,10 +15,11 @@ from flyteidl2.core.types_pb2 import SimpleType
 from google.protobuf.message import DecodeError
 
 from wingbeat.control import wire
-from wingbeat.control.blobs import inputs_path
+from wingbeat.control.blobs import inputs_path, read_inputs
+from wingbeat.control.cachekeys import normalize_key
 from wingbeat.control.clock import now
 from wingbeat.control.endings import CANCELLED
-from wingbeat.control.errors import Gone, InvalidRequest, NotNow
+from wingbeat.control.errors import ControlError, Gone, InvalidRequest, NotNow
 from wingbeat.control.names import check_action_name
 from wingbeat.control.recovery import Recovery
 from wingbeat.control.taskactions import child_action, child_record
@@ -32,6 +33,7 @@ from wingbeat.database import (
     insert_record,
     remove_record,
 )
+from wingbeat.engine.caching import ANNOTATION_SDK_KEY
 from wingbeat.resources import (
     TERMINAL_PHASES,
     ActionEvent,
@@ -43,7 +45,7 @@ from wingbeat.resources import (
     TaskAction,
     TaskId,
 )
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
 
 CONDITION_TYPES = (SimpleType.BOOLEAN, SimpleType.INTEGER, SimpleType.FLOAT, SimpleType.STRING)
@@ -105,9 +107,11 @@ class Enqueuer:
         if taken.event is not None:
             await self._taken_over(record, spec, taken.event)
             return
+        action = child_action(id, parent, request, recover_from=taken.source)
+        await self._normalize_key(action, request.task.spec.task_template)
         try:
             await self._store.create(
-                child_action(id, parent, request, recover_from=taken.source),
+                action,
                 record=record,
                 spec=spec,
                 others=await self._recovery.traces(id, taken.source),
@@ -115,6 +119,13 @@ class Enqueuer:
             )
         except (Conflict, NotFound):
             raise _gone(id, request.parent_action_name, "is being aborted") from None
+
+    async def _normalize_key(self, action: TaskAction, template: Any) -> None:
+        action.metadata.annotations.pop(ANNOTATION_SDK_KEY, None)  # inherited from the parent
+        if action.spec.cache_key and len(template.interface.inputs.variables) > 1:
+            # If the inputs cannot be read, the SDK's key still works.
+            with contextlib.suppress(ControlError, OutsideStorage, StorageUnavailable):
+                normalize_key(action, template, await read_inputs(self._storage, action.spec.input_uri))
 
     async def _was_cancelled(self, id: ActionId) -> bool:
         """Whether a child has ended since its parent cancelled it; it begins anew when the next attempt asks for it.

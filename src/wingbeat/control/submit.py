@@ -13,7 +13,7 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control import blobs, images, notices, wire
 from wingbeat.control.bundles import Bundles
-from wingbeat.control.cachekeys import root_cache_key
+from wingbeat.control.cachekeys import normalize_key, root_cache_key
 from wingbeat.control.clock import now
 from wingbeat.control.errors import CLIENT, Draining, Exists, InvalidRequest
 from wingbeat.control.inputs import as_the_task_sees_them, complete
@@ -131,6 +131,7 @@ class Submission:
         start = wire.from_timestamp(wanted.run_spec.run_start_time)
         record = self.record(id, wanted, request.source, at)
         record.input_uri, record.run_output_base = input_uri, base
+        seen = as_the_task_sees_them(inputs, start)
         action = root_action(
             id,
             template=template,
@@ -139,8 +140,9 @@ class Submission:
             annotations=run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from),
             input_uri=input_uri,
             run_output_base=base,
-            cache_key=root_cache_key(template, as_the_task_sees_them(inputs, start)),
+            cache_key=root_cache_key(template, seen),
         )
+        normalize_key(action, template, seen)
         spec = wanted.spec.SerializeToString(deterministic=True)
         traces = await self._recovery.traces(id, recover_from, wanted.run_spec)
         if rules:

@@ -30,6 +30,8 @@ PATIENCE = 10.0
 """Seconds that an attempt waits for the catalog to answer."""
 LEFT_ALONE = 30.0
 """Seconds for which a catalog that hung is not asked again."""
+ANNOTATION_SDK_KEY = "wingbeat.dev/sdk-cache-key"
+"""The SDK's order-dependent cache key, where it differs from the action's. Version 0.1.0 stored outputs under it."""
 
 T = TypeVar("T")
 
