@@ -373,3 +373,10 @@ async def test_clients_reach_it_by_the_url_that_they_were_told(
         assert answer.content == b"x"
     finally:
         await server.stop()
+
+
+@pytest.mark.parametrize(("name", "status"), [("報" * 90, 400), ("file/below/it", 409)], ids=["long", "below a file"])
+async def test_an_upload_that_the_file_system_rejects_gets_a_status_and_a_reason(server, storage, client, name, status):
+    await storage.put(storage.join("file"), b"")
+    answer = await client.put(server.signer.upload_url(storage.join(name), b"", HOUR), content=b"x")
+    assert (answer.status_code, answer.text.endswith(" name\n")) == (status, True)

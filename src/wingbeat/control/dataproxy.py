@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import datetime as dt
+import os
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Any, Protocol
@@ -42,6 +43,8 @@ from wingbeat.resources import ActionId, ActionRecord, ActionType, normalize_org
 from wingbeat.storage import ObjectMissing, Storage, frames_for_clients, frames_for_tasks
 
 MAX_FILE_NAME = 255
+"""Bytes of one path component."""
+MAX_OBJECT_KEY = 1024
 _ORIGINATORS = {"user": LogLineOriginator.USER, "system": LogLineOriginator.SYSTEM}
 
 
@@ -51,6 +54,21 @@ class Links(Protocol):
     def upload_url(self, uri: str, md5: bytes, expires: dt.timedelta) -> str: ...
 
     def download_url(self, uri: str, expires: dt.timedelta) -> str: ...
+
+
+def _check_length(uri: str) -> None:
+    """Names must fit a file system even in a bucket, because tasks download them."""
+    limits = [("name", name, MAX_FILE_NAME) for name in uri.split("/")]
+    if uri.startswith("/"):
+        limits.append(("path", uri, os.pathconf("/", "PC_PATH_MAX") - 1))
+    else:
+        limits.append(("object key", uri.split("/", 3)[-1], MAX_OBJECT_KEY))
+    for what, text, limit in limits:
+        if (size := len(text.encode())) > limit:
+            raise InvalidRequest(
+                f"the {what} of this upload that ends in {text[-40:]!r} has {size} bytes in UTF-8, and the limit is "
+                f"{limit}; use a shorter one"
+            )
 
 
 class DataProxyApi(DataProxyService):  # type: ignore[misc]
@@ -84,13 +102,12 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             raise InvalidRequest("an upload needs the MD5 digest of its content, or a folder for it")
         if request.content_md5 and len(request.content_md5) != 16:
             raise InvalidRequest(f"an MD5 digest has 16 bytes, not {len(request.content_md5)}")
-        if len(request.filename) > MAX_FILE_NAME:
-            raise InvalidRequest(f"the file name has {len(request.filename)} characters; at most {MAX_FILE_NAME}")
         await self._projects.check(org, request.project, request.domain)
         folder = request.filename_root or base64.b32encode(request.content_md5).decode().rstrip("=").lower()
         parts = [p for p in (folder, request.filename) if p]
         uri = await self._tracked.upload(org, request.project, request.domain, "/".join(parts))
         uri = uri or self._storage.join("uploads", org, request.project, request.domain, *parts)
+        _check_length(uri)
         expires = self._expires(request)
         return CreateUploadLocationResponse(
             signed_url=self._links.upload_url(uri, bytes(request.content_md5), expires),

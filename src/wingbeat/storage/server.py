@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import base64
 import binascii
+import errno
 import mimetypes
 import os
 import re
@@ -39,6 +40,11 @@ _IDLE = 60.0
 """Seconds without a byte from a client before its connection is closed."""
 _LINGER = 64 << 20
 """Bytes of a refused upload that are read on, so that the client gets to see the refusal."""
+_OS_ERRORS: dict[int | None, tuple[HTTPStatus, str]] = {
+    errno.ENAMETOOLONG: (HTTPStatus.BAD_REQUEST, "use a shorter name"),
+    errno.ENOTDIR: (HTTPStatus.CONFLICT, "use another name"),
+    errno.ENOSPC: (HTTPStatus.INSUFFICIENT_STORAGE, "free some space on the server"),
+}
 
 
 class Refused(Exception):
@@ -164,8 +170,17 @@ class DataHandler(BaseHTTPRequestHandler):
                 self._refuse(HTTPStatus.INSUFFICIENT_STORAGE, str(error))
             except StorageUnavailable as error:
                 self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-            except Interrupted:
+            except (Interrupted, ConnectionError, TimeoutError):
                 self.close_connection = True
+            except OSError as error:
+                if self._answered:
+                    raise
+                status, advice = _OS_ERRORS.get(error.errno, (HTTPStatus.INTERNAL_SERVER_ERROR, "run wingbeat doctor"))
+                self._refuse(status, f"the storage cannot serve this request: {error}; {advice}")
+
+    def end_headers(self) -> None:
+        self._answered = self.command != "PUT"  # an upload may only have been told to continue
+        super().end_headers()
 
     def _check_caller(self) -> None:
         """A web page that was opened in a browser here must get nowhere, whatever name it gives this host."""
@@ -285,7 +300,7 @@ class DataHandler(BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(body)
 
-    _body_read = False
+    _body_read = _answered = False
 
     def _refuse(self, status: HTTPStatus, message: str) -> None:
         body_left = self.command == "PUT" and not self._body_read
@@ -306,7 +321,7 @@ class DataHandler(BaseHTTPRequestHandler):
             pass
 
     def parse_request(self) -> bool:
-        self._body_read = False
+        self._body_read = self._answered = False
         return super().parse_request()
 
     def log_message(self, format: str, *args: Any) -> None:
