@@ -9,6 +9,7 @@ import email.policy
 
 import pytest
 from aiosmtpd.controller import UnthreadedController
+from aiosmtpd.smtp import AuthResult
 from connectrpc.errors import ConnectError
 from flyte._internal.runtime.notifications_serde import resolve_notification_settings
 from flyte.models import ActionPhase as On
@@ -20,6 +21,8 @@ from wingbeat.control.notices import Mail
 from wingbeat.control.notifier import TAKEN, TRIES, MailServer, Notifier
 from wingbeat.control.outgoing import WebhookFailed
 from wingbeat.resources import ActionPhase
+
+WORKFLOW = "/workflows/1a2b/triggers/manual/paths/invoke?api-version=1"
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
@@ -38,6 +41,17 @@ class Mailbox:
 
     def __init__(self) -> None:
         self.mails: asyncio.Queue = asyncio.Queue()
+        self.logins = 0
+
+    async def handle_RCPT(self, server, session, envelope, address, options) -> str:
+        if address.startswith("full@"):
+            return "450 mailbox full"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+    async def auth_PLAIN(self, server, arguments) -> AuthResult:
+        self.logins += 1
+        return AuthResult(success=True)
 
     async def handle_DATA(self, server, session, envelope) -> str:
         message = email.message_from_bytes(envelope.content, policy=email.policy.default)
@@ -48,7 +62,9 @@ class Mailbox:
 @pytest.fixture
 async def mailbox():
     box = Mailbox()
-    server = UnthreadedController(box, hostname="127.0.0.1", port=0, loop=asyncio.get_running_loop())
+    server = UnthreadedController(
+        box, hostname="127.0.0.1", port=0, loop=asyncio.get_running_loop(), auth_require_tls=False
+    )
     server.server = await server._create_server()
     box.port = server.server.sockets[0].getsockname()[1]
     yield box
@@ -58,7 +74,7 @@ async def mailbox():
 @pytest.fixture
 def more_settings(receiver, mailbox):
     return {
-        "deliveries": {"chat": receiver.url, "oncall": "mailto:oncall@example.com"},
+        "deliveries": {"chat": receiver.url, "teams": receiver.url + WORKFLOW, "oncall": "mailto:oncall@example.com"},
         "mail_server": f"smtp://127.0.0.1:{mailbox.port}",
         "mail_from": "wingbeat@example.com",
     }
@@ -249,3 +265,39 @@ async def test_who_does_not_answer_is_told_again_later_and_given_up_in_the_end(p
         ("127.0.0.1 could not be notified, it is tried again: it answered with 500", True),
         (f"127.0.0.1 could not be notified in {TRIES} tries: it answered with 500", True),
     ]
+
+
+MAIL = Mail(to=("ada@example.com",), cc=(), bcc=(), subject="s", text="t")
+
+
+async def test_a_mail_has_a_date_and_a_message_id(mailbox):
+    await MailServer(f"smtp://127.0.0.1:{mailbox.port}", "Wingbeat <runs@example.com>").send(MAIL)
+    _, message = await mailbox.mails.get()
+    assert message["date"].datetime.tzinfo and message["message-id"].endswith("@example.com>")
+
+
+async def test_a_password_is_not_sent_without_tls(mailbox):
+    with pytest.raises(WebhookFailed, match="does not offer STARTTLS"):
+        await MailServer(f"smtp://ada:secret@127.0.0.1:{mailbox.port}", "runs@example.com").send(MAIL)
+    assert mailbox.logins == 0
+
+
+async def test_a_refused_recipient_is_reported_and_the_others_get_one_mail(plane, mailbox):
+    await plane.create("r1", run_spec=notified_by(Email(on_phase=On.FAILED, recipients=["a@x.test", "full@x.test"])))
+    await plane.fails("r1", message="it broke")
+    await mailbox.mails.get()
+    await plane.control.notifier.close()
+    assert await told(plane, "r1") == [
+        ("a@x.test was notified, but the mail server 127.0.0.1 refused full@x.test (450 mailbox full)", True)
+    ]
+    assert await waiting(plane) == 0
+
+
+async def test_a_teams_workflow_gets_an_adaptive_card(plane, receiver):
+    inline = Teams(on_phase=On.FAILED, webhook_url=receiver.url + WORKFLOW, title="Failed", message="{{.Error}}")
+    await plane.create("r1", run_spec=notified_by(inline, NamedDelivery(on_phase=On.FAILED, name="teams")))
+    await plane.fails("r1", message="it broke")
+    for _ in range(2):
+        (attachment,) = (await receiver.json())["attachments"]
+        assert attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+        assert attachment["content"]["body"][1]["text"] == "it broke"

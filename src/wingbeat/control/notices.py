@@ -6,6 +6,7 @@ Pure: a rule and the run's end go in, a call or a mail comes out. The variables 
 from __future__ import annotations
 
 import email.message
+import email.utils
 import html
 import json
 import re
@@ -19,6 +20,7 @@ from flyteidl2.task.run_pb2 import InlineRule
 
 from wingbeat.control.errors import InvalidRequest
 from wingbeat.control.outgoing import with_texts
+from wingbeat.control.teams import for_receiver
 from wingbeat.resources import TERMINAL_PHASES, ActionPhase, ActionRecord
 
 VARIABLES = ("Run.Org", "Run.Project", "Run.Domain", "Run.Name", "Phase", "Error")
@@ -56,6 +58,8 @@ class Mail(msgspec.Struct, frozen=True):
     def message(self, sender: str) -> email.message.EmailMessage:
         message = email.message.EmailMessage()
         message["From"], message["To"], message["Subject"] = sender, ", ".join(self.to), self.subject
+        message["Date"] = email.utils.formatdate(usegmt=True)
+        message["Message-ID"] = email.utils.make_msgid(domain=email.utils.parseaddr(sender)[1].rpartition("@")[2])
         if self.cc:
             message["Cc"] = ", ".join(self.cc)
         message.set_content(self.text)
@@ -109,8 +113,8 @@ def notice(rule: Any, run: ActionRecord, deliveries: Mapping[str, str], page: st
         text = "\n".join(part for part in (f"{subject} ({run.name})", error, page) if part)
         if place.startswith("mailto:"):
             return Mail(to=(place.removeprefix("mailto:"),), cc=(), bcc=(), subject=subject, text=text)
-        # Slack, Teams, Mattermost and others take this.
-        return Call("POST", place, {"content-type": "application/json"}, json.dumps({"text": text}).encode())
+        body = for_receiver(place, json.dumps({"text": text}).encode())
+        return Call("POST", place, {"content-type": "application/json"}, body)
     id = run.id
     values = dict(zip(VARIABLES, (id.org, id.project, id.domain, id.run, phase, error), strict=True))
 
@@ -142,7 +146,7 @@ def _delivery(template: Any, fill: Callable[..., str]) -> Call | Mail | None:
             method=HttpMethod.Name(hook.method or HttpMethod.HTTP_METHOD_POST).removeprefix("HTTP_METHOD_"),
             url=fill(hook.url, lambda value: quote(value, safe="")),
             headers={name: " ".join(fill(value).split()) for name, value in hook.headers.items()},
-            body=_body(hook.body_template, fill),
+            body=for_receiver(hook.url, _body(hook.body_template, fill)),
         )
     return None
 

@@ -59,9 +59,13 @@ _NEVER_MADE = (
 )
 
 
+class PartlyDelivered(WebhookFailed):
+    """The mail server accepted some recipients and refused others. A retry would send duplicates."""
+
+
 class MailServer:
     """`url`: `smtp://[USER:PASSWORD@]HOST[:PORT]`, or `smtps` for TLS from the first byte; else it is used where the
-    server offers it."""
+    server offers it. A login requires TLS."""
 
     def __init__(self, url: str, sender: str = "") -> None:
         self._url = urlsplit(url)
@@ -87,9 +91,19 @@ class MailServer:
             server.ehlo()
             if url.scheme == "smtp" and server.has_extn("starttls"):
                 server.starttls(context=secure)
+            elif url.scheme == "smtp" and url.username:
+                raise WebhookFailed(
+                    f"the mail server {host} does not offer STARTTLS, so the password was not sent; use smtps://, a "
+                    "port with STARTTLS, or no login"
+                )
             if url.username:
                 server.login(unquote(url.username), unquote(url.password or ""))
-            server.send_message(mail.message(self._sender), to_addrs=[*mail.to, *mail.cc, *mail.bcc])
+            recipients = [*mail.to, *mail.cc, *mail.bcc]
+            refused = server.send_message(mail.message(self._sender), to_addrs=recipients)
+        if refused:
+            accepted = ", ".join(address for address in recipients if address not in refused)
+            answers = ", ".join(f"{to} ({code} {why.decode(errors='replace')})" for to, (code, why) in refused.items())
+            raise PartlyDelivered(f"{accepted} was notified, but the mail server {host} refused {answers}")
 
 
 class _Due(msgspec.Struct):
@@ -208,6 +222,10 @@ class Notifier:
             return
         try:
             await self._send(say)
+        except PartlyDelivered as error:
+            log.warning("run %s: %s", id.run, error)
+            line, warning = str(error), True
+            await self._db.write(lambda c: _done(c, due))
         except WebhookFailed as error:
             log.warning("%s could not be notified of run %s: %s", say.where, id.run, error)
             if due.tries + 1 < TRIES:
