@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
+import importlib
 import os
 import re
 from typing import Any
@@ -48,8 +49,29 @@ def _hint(base_uri: str) -> str:
         return ""
     return (
         " (FLYTE_AWS_ENDPOINT, FLYTE_AWS_ACCESS_KEY_ID, FLYTE_AWS_SECRET_ACCESS_KEY and AWS_REGION, or Amazon's own "
-        "variables, say where the bucket is and with which key)"
+        "variables, say where the bucket is and with which key; an AWS profile is read only when both AWS_PROFILE and "
+        "AWS_CONFIG_FILE are set)"
     )
+
+
+def _profile_options(base_uri: str, access: dict[str, str], config: dict[str, str]) -> dict[str, Any]:
+    """Use an AWS profile when the SDK does, so that the server and its tasks have the same identity."""
+    profile = access.get("AWS_PROFILE")
+    if not profile or "AWS_CONFIG_FILE" not in access or {"access_key_id", "secret_access_key"} <= config.keys():
+        return {}
+    try:
+        session = importlib.import_module("boto3").Session(profile_name=profile, region_name=access.get("AWS_REGION"))
+        from obstore.auth.boto3 import Boto3CredentialProvider
+
+        # botocore guarantees only ten more minutes for the temporary credentials that it returns.
+        return {"credential_provider": Boto3CredentialProvider(session, ttl=dt.timedelta(minutes=9))}
+    except Exception as error:
+        if "AWS_ACCESS_KEY_ID" in access:
+            return {}  # the SDK falls back to this key, too
+        remedy = "install boto3 for the server and for tasks" if isinstance(error, ImportError) else "correct it"
+        raise StorageUnavailable(
+            f"the AWS profile {profile!r} cannot be used for {base_uri}: {error}; {remedy}, or unset AWS_PROFILE"
+        ) from error
 
 
 class ObjectStorage:
@@ -67,10 +89,12 @@ class ObjectStorage:
             raise StorageUnavailable(
                 f"storage {base_uri!r} is not of the form s3://BUCKET/PREFIX, without blanks and the characters ?#%\\"
             )
-        config = {**store_config(access_variables(base_uri, os.environ)), **(config or {})}
+        access = access_variables(base_uri, os.environ)
+        config = {**store_config(access), **(config or {})}
+        options = _profile_options(base_uri, access, config)
         try:
             store = obstore.store.from_url(  # type: ignore[call-overload, unused-ignore]
-                base_uri.rstrip("/"), config=config, client_options=_CLIENT, retry_config=_RETRIES
+                base_uri.rstrip("/"), config=config, client_options=_CLIENT, retry_config=_RETRIES, **options
             )
         except (BaseError, ValueError) as error:
             raise StorageUnavailable(f"{base_uri} cannot be opened as storage: {error}") from error
