@@ -84,6 +84,9 @@ def test_a_task_without_a_program_fails_at_once():
     ("state", "phase"),
     [
         ("", PluginPhase.QUEUED),
+        ("SUSPENDING", PluginPhase.QUEUED),
+        ("SUSPENDED", PluginPhase.QUEUED),
+        ("RESUMING", PluginPhase.INITIALIZING),
         ("SUBMITTED", PluginPhase.INITIALIZING),
         ("SUBMISSION_FAILED", PluginPhase.INITIALIZING),
         ("PENDING_RERUN", PluginPhase.INITIALIZING),

@@ -123,7 +123,9 @@ def judge(status: Json) -> Verdict:
     match state:
         case "":
             return queued("waits for the Spark operator")
-        case "SUBMITTED" | "PENDING_SUBMISSION" | "PENDING_RERUN" | "INVALIDATING":
+        case "SUSPENDING" | "SUSPENDED":
+            return queued(f"the Spark application is {state.lower()}")
+        case "SUBMITTED" | "RESUMING" | "PENDING_SUBMISSION" | "PENDING_RERUN" | "INVALIDATING":
             return starting("the Spark application is being started")
         case "SUBMISSION_FAILED":
             return starting(f"the Spark application could not be handed over, which is tried again: {told}")
