@@ -125,6 +125,12 @@ class PostgresqlSession(Session):
             self._db = psycopg.connect(
                 self._url, autocommit=True, connect_timeout=CONNECT_SECONDS, application_name="wingbeat"
             )
+        except psycopg.ProgrammingError:
+            # libpq's own message quotes the part that it cannot parse, which may be the password.
+            raise DatabaseUnavailable(
+                "the PostgreSQL URL is not valid. Check its parameters, and percent-encode special characters in the "
+                "password"
+            ) from None
         except psycopg.Error as error:
             raise self.explain(error) or error from error
         self._cursor = self._db.cursor()
@@ -301,4 +307,5 @@ def _prepare(url: str, folder: Path) -> None:
 
 
 def _without_password(url: str) -> str:
-    return re.sub(r"(//[^:/@]*):[^@]*@", r"\1@", url)
+    """Also without the query, where libpq accepts `password`, `sslpassword` and other secrets."""
+    return re.sub(r"(//[^:/@]*):[^/]*@", r"\1@", url).partition("?")[0]
