@@ -19,6 +19,12 @@ def test_a_run_that_is_not_there_is_named_with_what_to_do(server):
     assert f"Next:  flyte --config {server.data}/flyte.yaml get run" in missing.text
 
 
+@pytest.mark.submits("missing_package", "main")
+def test_a_missing_module_is_named_with_how_to_add_it(server, outcome):
+    line = why(server, outcome.run).out.splitlines()[1]
+    assert "No module named 'a_package_that_nobody_has'" in line and "with_pip_packages" in line
+
+
 def why(server, action, **more):
     return server.run("wingbeat", "why", action, "--data-dir", str(server.data), **more)
 

@@ -6,6 +6,7 @@ Made of what the server keeps (ActionDetails and the list of its children), with
 from __future__ import annotations
 
 import datetime as dt
+import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
@@ -25,6 +26,7 @@ from wingbeat.server.pages.words import (
 )
 
 SHOWN_CHILDREN = 5
+_MISSING_MODULE = re.compile(r"No module named '(\w+(?:\.\w+)*)'(?!;)")
 _BAD = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
 
 
@@ -114,11 +116,25 @@ def _start(attempt: Any) -> dt.datetime:
 
 
 def _error(error: Any) -> str:
+    if missing := _missing_module(error):
+        return f"ModuleNotFoundError: No module named {missing!r}"
     code, line = error_line(ErrorInfo(message=error.message, code=error.code))
     return f"{code}: {line}" if code else line
 
 
+def _missing_module(error: Any) -> str:
+    """The SDK puts the name in the middle of a long report."""
+    found = _MISSING_MODULE.findall(error.message) if error.code == "ModuleNotFoundError" else []
+    return found[-1] if found else ""
+
+
 def _why(details: Any, phase: ActionPhase, children: Sequence[Any]) -> str:
+    if phase in _BAD and _missing_module(details.error_info):
+        # A module's name is often not its package's, so none is suggested.
+        return (
+            f"{_error(details.error_info)}. Add its package to the task's image with .with_pip_packages(...); "
+            "if it is your own code, bundle it with flyte run --copy-style all"
+        )
     if phase in _BAD:
         return _error(details.error_info)
     if phase is ActionPhase.ABORTED:
