@@ -43,4 +43,5 @@ lock: $(STAMP)
 		--no-header --no-annotate --no-emit-index-url -q -o requirements.lock
 
 clean:
+	[ ! -d .demo ] || chmod -R u+w .demo
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .demo

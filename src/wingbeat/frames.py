@@ -3,12 +3,17 @@
 The SDK knows the type only once its data frame engine was imported, which it leaves out to start quickly. So
 `flyte get io` of flyte 2.12.1 ends with "No transformers could reverse Flyte literal type structured_dataset_type".
 Where Wingbeat is installed beside it, the SDK loads this by its entry points of the group `flyte.plugins.types`.
+It is also where a client gets its adaptations to a storage folder: see docs/decisions/0003-raw-data.md.
 """
 
 from __future__ import annotations
 
+import functools
+import runpy
+from pathlib import Path
 from typing import Any
 
+from flyte.io import File
 from flyte.types import TypeEngine, TypeTransformer
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.core.types_pb2 import LiteralType
@@ -39,5 +44,25 @@ class _Transformer(TypeTransformer[_Unseen]):
         raise ValueError("no value has this type")
 
 
+def _decode_from_bare_paths() -> None:
+    """Clients get `local://` URIs, which only readers built on fsspec understand."""
+    from flyte.io.extend import DataFrameTransformerEngine as Engine
+
+    original = Engine.open_as
+
+    @functools.wraps(original)
+    async def open_as(self: Any, sd: Any, *args: Any, **kwargs: Any) -> Any:
+        if sd.uri.startswith("local:///"):
+            sd = type(sd)(uri=sd.uri.removeprefix("local://"), metadata=sd.metadata)
+        return await original(self, sd, *args, **kwargs)
+
+    Engine.open_as = open_as  # type: ignore[method-assign]
+
+
 def register() -> None:
     TypeEngine.register(_Transformer())
+    if hasattr(File.download, "_wingbeat_copies"):
+        return  # a task, which has all of copying.py
+    # By path, because importing the package would import the server's dependencies.
+    runpy.run_path(str(Path(__file__).with_name("storage") / "copying.py"))["install_downloads"]()
+    _decode_from_bare_paths()

@@ -13,6 +13,7 @@ from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import setting_options, settings_of
 from wingbeat.server.folder import DataFolder
 from wingbeat.server.settings import CONFIG_NAME
+from wingbeat.storage.readonly import set_tree_writable
 
 KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml"})
 """Settings, and what clients know the server by."""
@@ -57,6 +58,7 @@ def reset(yes: bool, **values: Any) -> None:
 def _remove(path: Path) -> None:
     """Links are removed, never what they lead to."""
     if path.is_dir() and not path.is_symlink():
+        set_tree_writable(path, True, files=False)
         shutil.rmtree(path)
     else:
         path.unlink(missing_ok=True)

@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
+import os
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -48,6 +50,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_ABORTED_BY,
     FINALIZER,
 )
+from wingbeat.storage.readonly import set_tree_writable
 from wingbeat.stores import EVERYTHING, Conflict, MetadataPatch, NotFound, Store, Unavailable
 from wingbeat.stores.cache import Informer
 from wingbeat.stores.workqueue import Priority, WorkQueue
@@ -361,6 +364,7 @@ class Controller:
                 if last.phase is PluginPhase.SUCCESS:
                     transition = last
                 now, state = self._clock.mend(state)
+            await _protect_raw_data(context, transition)
             if transition.phase is PluginPhase.SUCCESS and self._caching is not None:
                 cache, transition = await self._caching.after(action, facts, transition)
                 now, state = self._clock.mend(state)
@@ -580,3 +584,13 @@ class Controller:
                 id, MetadataPatch(remove_finalizers=(FINALIZER,)), resource_version=action.metadata.resource_version
             )
         return False
+
+
+async def _protect_raw_data(context: TaskExecutionContext, transition: Transition) -> None:
+    """Make a finished attempt's files read-only before its result is visible. After a system failure the attempt
+    starts again in the same folder."""
+    error, folder = transition.error, context.paths.raw_data.removeprefix("file://")
+    finished = transition.phase is PluginPhase.SUCCESS or (error is not None and error.kind != ErrorKind.SYSTEM)
+    # Most tasks store nothing, and a stat costs less than a thread.
+    if finished and folder.startswith("/") and os.access(folder, os.F_OK):
+        await asyncio.to_thread(set_tree_writable, Path(folder), False)

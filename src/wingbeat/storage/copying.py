@@ -6,7 +6,7 @@ reads it. On a cluster the same call uploads. This file restores that for `File`
 methods, copies with the system's fast copy, and lets the SDK do all the rest. See docs/decisions/0003-raw-data.md.
 
 The SDK's `download()` likewise returns a local path as it is, so a task that edits its download would edit the
-producer's output and the cache. For stored data it is wrapped to return a private copy.
+producer's output and the cache. For stored data it is wrapped to return a private, writable copy.
 
 A `DataFrame` that came as an input is also left where it is: for a local path the SDK would copy it each time that it
 is opened or passed on, under a new name, which costs time and every cache hit behind it.
@@ -29,6 +29,7 @@ import functools
 import inspect
 import itertools
 import os
+import runpy
 import shutil
 import signal
 import sys
@@ -122,41 +123,69 @@ def _clone(source: Any, target: Any) -> None:
     Path(target).chmod(Path(source).stat().st_mode & 0o777 | 0o200)
 
 
-def _private_copy(path: str) -> str:
-    """A copy of `path` if that is stored data. Any other local path is the task's own, as it would be in a pod."""
-    source, storage = Path(path.removeprefix("file://")), os.environ.get(STORAGE_VARIABLE)
-    if not storage or not source.resolve().is_relative_to(storage):
-        return path
-    launch = Path(os.environ.get(LAUNCHES_VARIABLE, ""), os.environ.get("WINGBEAT_TOKEN", ""))
-    # A container does not see the launch's folder, and has a temporary folder of its own.
-    target = Path(tempfile.mkdtemp(prefix="download-", dir=launch if launch.is_dir() else None), source.name)
+def _is_stored(source: Path) -> bool:
+    """Any other local path is the caller's own, as it would be in a pod."""
+    if not source.is_absolute():
+        return False
+    if storage := os.environ.get(STORAGE_VARIABLE):
+        return source.resolve().is_relative_to(storage)
+    # A client is not told where the storage is, and recognizes it by its staging folder.
+    return any(os.access(parent / ".incoming", os.F_OK) for parent in source.parents)
+
+
+def _clone_tree(source: Path, target: Path) -> None:
+    """Unlike `copytree`, this does not give the target the source's read-only modes."""
+    entries = list(source.iterdir())
+    target.mkdir(parents=True, exist_ok=True)
+    for entry in entries:
+        if entry.is_dir():
+            _clone_tree(entry, target / entry.name)
+        elif entry.is_file():
+            _clone(entry, target / entry.name)
+
+
+def _download(source: Path, destination: Any) -> str:
+    """Copy stored data to `destination`, or without one to a new temporary folder."""
+    if not destination or Path(destination).resolve() == source.resolve():
+        launch = Path(os.environ.get(LAUNCHES_VARIABLE, ""), os.environ.get("WINGBEAT_TOKEN", ""))
+        # A client has no launch folder, and a container does not see it.
+        parent = launch if launch.is_absolute() and launch.is_dir() else None
+        destination = Path(tempfile.mkdtemp(prefix="download-", dir=parent), source.name)
+    target = Path(destination).absolute()
     if source.is_dir():
-        shutil.copytree(source, target, copy_function=_clone, ignore_dangling_symlinks=True)
-    else:
-        _clone(source, target)
+        _clone_tree(source, target)
+        return str(destination)
+    if target.is_dir() or str(destination).endswith(os.sep):
+        target /= source.name
+    if target.resolve() == source.resolve():
+        return _download(source, None)
+    target.parent.mkdir(parents=True, exist_ok=True)
+    _clone(source, target)
     return str(target)
 
 
 def _copy_downloads(original: Callable[..., Any]) -> Callable[..., Any]:
-    """Around `download` and `download_sync`: where the SDK returns the source itself, return a copy."""
+    """Around `download` and `download_sync`, which would return stored data itself or a read-only copy."""
 
     @functools.wraps(original)
-    async def download(self: Any, *args: Any, **kwargs: Any) -> Any:
+    async def download(self: Any, local_path: Any = None, **kwargs: Any) -> Any:
         import asyncio
 
-        path = await original(self, *args, **kwargs)
-        return await asyncio.to_thread(_private_copy, path) if path == self.path else path
+        if _is_stored(source := Path(self.path.removeprefix("file://"))):
+            return await asyncio.to_thread(_download, source, local_path)
+        return await original(self, local_path, **kwargs)
 
     @functools.wraps(original)
-    def download_sync(self: Any, *args: Any, **kwargs: Any) -> Any:
-        path = original(self, *args, **kwargs)
-        return _private_copy(path) if path == self.path else path
+    def download_sync(self: Any, local_path: Any = None, **kwargs: Any) -> Any:
+        if _is_stored(source := Path(self.path.removeprefix("file://"))):
+            return _download(source, local_path)
+        return original(self, local_path, **kwargs)
 
     return download if inspect.iscoroutinefunction(original) else download_sync
 
 
-def _install_downloads() -> str:
-    """Returns what `install` returns."""
+def install_downloads() -> str:
+    """The part that clients use too. Returns what `install` returns."""
     from flyte.io import Dir, File
 
     for owner, name in itertools.product((File, Dir), ("download", "download_sync")):
@@ -246,6 +275,7 @@ def _install_whole() -> str:
 
 def install() -> str:
     """Wrap the four methods, once. Answers "" when that is done, otherwise why this SDK does not fit."""
+    unmasked: str = runpy.run_path(str(Path(__file__).with_name("masking.py")))["install"]()
     try:
         from flyte._context import internal_ctx
         from flyte.io import Dir, File
@@ -269,7 +299,7 @@ def install() -> str:
         wrapper = _wrap(function, tree=owner is Dir)
         setattr(wrapper, _MARK, True)
         setattr(owner, name, classmethod(wrapper))
-    return _install_whole() or _install_downloads() or _install_frames()
+    return _install_whole() or install_downloads() or _install_frames() or unmasked
 
 
 def main(argv: list[str]) -> None:

@@ -25,6 +25,7 @@ from wingbeat.storage.protocol import (
     StorageFull,
     StorageUnavailable,
 )
+from wingbeat.storage.readonly import adding_to, set_tree_writable, set_writable
 
 INCOMING = ".incoming"
 """Where objects are written before they get their name; inside the root, so that a rename is enough. Not listed."""
@@ -111,16 +112,25 @@ class FolderStorage:
             try:
                 yield file
                 os.fsync(file)
-                made = _make_parents(path.parent, Path(self._real))
-                if replace:
-                    temporary.rename(path)
-                else:
-                    _name_once(temporary, path)
+                protected = self._upload_folders(path)
+                if protected:
+                    set_writable(temporary, False)
+                with adding_to(protected):
+                    made = _make_parents(path.parent, Path(self._real))
+                    if replace:
+                        temporary.rename(path)
+                    else:
+                        _name_once(temporary, path)
                 for folder in {path.parent, *made}:
                     _sync_folder(folder)
             finally:
                 os.close(file)
                 temporary.unlink(missing_ok=True)
+
+    def _upload_folders(self, path: Path) -> tuple[Path, ...]:
+        """The read-only parents of `path`: those below `uploads/<org>/<project>/<domain>`."""
+        parts = path.relative_to(self._real).parts
+        return tuple(path.parents[: max(len(parts) - 5, 0)]) if parts[:1] == ("uploads",) else ()
 
     async def head(self, uri: str) -> ObjectInfo:
         return await asyncio.to_thread(self._head, uri)
@@ -187,7 +197,7 @@ class FolderStorage:
 
     def _delete_prefix(self, prefix: str) -> int:
         path = self._object(prefix)
-        with _problems(path):
+        with _problems(path), adding_to(self._upload_folders(path)):
             if not path.is_dir():
                 try:
                     path.unlink()
@@ -195,6 +205,7 @@ class FolderStorage:
                     return 0
                 return 1
             removed = 0
+            set_tree_writable(path, True, files=False)
             # Bottom up, links removed and not followed; what others take away or add meanwhile is no error.
             for folder, folders, files in os.walk(path, topdown=False):
                 for name in (*files, *(name for name in folders if (Path(folder) / name).is_symlink())):
