@@ -44,6 +44,8 @@ NOT_ON_CLUSTERS = {
     "test_app_commands": "no name service knows the addresses of apps here",
     "test_image_containers": "about podman",
     "test_images": "images are built on one computer only",
+    "test_immutable": "about the storage folder",
+    "test_masked_errors": "errors are not masked in pods",
     "test_plugins": "about plugins of one computer",
     "test_suite": "about the suite",
     "test_why": "a command for one computer",

@@ -183,3 +183,12 @@ async def test_the_sdk_of_a_task_has_to_be_that_of_where_it_runs(plane, make, im
     error = await refused(plane.create("hello", task_spec=spec))
     assert error.code is Code.INVALID_ARGUMENT
     assert f"flyte {theirs}" in error.message and "pip install 'flyte==" in error.message
+
+
+@pytest.mark.parametrize("version", ["0.2.0b9", "2.0.0b30", "2.0.12", "2.5.4"])
+async def test_an_sdk_that_is_too_old_is_refused_with_the_minimum_version(plane, make, version):
+    spec = make.task_spec(image=f"ghcr.io/flyteorg/flyte:py{OWN}-v{version}")
+    runtime = spec.task_template.metadata.runtime
+    runtime.type, runtime.flavor, runtime.version = RuntimeMetadata.FLYTE_SDK, "python", version
+    error = await refused(plane.create("hello", task_spec=spec))
+    assert f"flyte {version}, and Wingbeat needs flyte 2.5.5 or newer" in error.message

@@ -104,7 +104,8 @@ REFUSED = {
     "raw-inputs-gone": {"offloaded_input_data": OffloadedInputData(uri="{storage}/none/inputs.pb")},
     "raw-output-base-outside": {"run_spec": RunSpec(run_base_dir="/elsewhere")},
     "raw-no-task": {"task_spec": TaskSpec()},
-    "other-sdk": {"task_spec": sdk("1.0.3")},
+    "other-sdk": {"task_spec": sdk("2.6.13")},
+    "old-sdk": {"task_spec": sdk("2.0.12")},
 }
 
 
@@ -283,7 +284,7 @@ def test_a_body_that_is_no_message_is_refused_and_leaves_nothing(server, golden,
 
 
 def test_a_task_of_a_type_that_nothing_here_runs_fails_in_words(server, golden, runs):
-    runs.create_run(request(run_id=run_id("no-plugin"), task_spec=task(type="spark")))
+    runs.create_run(request(run_id=run_id("no-plugin"), task_spec=task(type="mpi")))
     assert server.phase_at_the_end("no-plugin") == "ACTION_PHASE_FAILED"
     shown = server.flyte("get", "action", "no-plugin", "a0")
     golden("no-plugin", shown.text.partition("'errorInfo': {")[2].partition("}")[0])

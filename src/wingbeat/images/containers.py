@@ -34,6 +34,7 @@ from wingbeat.machine import DATA_VARIABLE, SECRETS_FOLDER, TOKEN_VARIABLE, Laun
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.container import client_variables, ending
 from wingbeat.plugins.process import Place
+from wingbeat.plugins.process.frameworks import DRIVER
 from wingbeat.storage import COPYING_SCRIPT
 
 _SETTINGS = re.compile(
@@ -44,7 +45,9 @@ _SETTINGS = re.compile(
 _ABOUT = (
     "import platform; from importlib.metadata import version; print('is', platform.python_version(), version('flyte'))"
 )
-_ADAPTER = "/run/wingbeat/copying.py"
+_SCRIPTS = {
+    str(path): f"/run/wingbeat/{path.name}" for path in (COPYING_SCRIPT, COPYING_SCRIPT.with_name("masking.py"), DRIVER)
+}
 
 
 class ContainerBuilder:
@@ -179,8 +182,10 @@ class Containers:
         volumes = [f"{folder}:{folder}" for folder in self._folders]
         volumes += [f"{SECRETS_FOLDER}:{SECRETS_FOLDER}:ro"] if spec.secret_files else []
         if command == "a0":
-            volumes.append(f"{COPYING_SCRIPT}:{_ADAPTER}:ro")
-            command, arguments = "python", [_ADAPTER, *spec.argv]
+            command, arguments = "python", [str(COPYING_SCRIPT), *spec.argv]
+        if str(COPYING_SCRIPT) in arguments:
+            volumes += [f"{outside}:{inside}:ro" for outside, inside in _SCRIPTS.items()]
+            arguments = [_SCRIPTS.get(word, word) for word in arguments]
         # Who it is for the server and its files: podman's root is whoever started it, docker's is the real one.
         user = "0:0" if self.engine == "podman" else f"{os.getuid()}:{os.getgid()}"
         argv = [

@@ -16,11 +16,25 @@ from flyteidl2.core.tasks_pb2 import RuntimeMetadata
 from wingbeat.images.containers import Containers
 from wingbeat.images.layout import files_and_view
 from wingbeat.images.ondemand import Job, OnDemand
-from wingbeat.images.resolve import BUILDER, Base, Foreign, Here, Named, Own, Refused, resolve, same_minor
+from wingbeat.images.resolve import (
+    BUILDER,
+    MINIMUM_SDK,
+    Base,
+    Foreign,
+    Here,
+    Named,
+    Own,
+    Refused,
+    Rule,
+    resolve,
+    same_minor,
+    sdk_too_old,
+)
 from wingbeat.images.store import Environment, EnvironmentMissing, EnvironmentStore
 from wingbeat.images.variables import expand
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.process import Pending, Place
+from wingbeat.plugins.process.pods import pod_of
 from wingbeat.resources import ActionId
 
 
@@ -73,9 +87,11 @@ class Environments:
 
     async def problem(self, template: Any) -> str:
         """Why no task with this template can run here, with what to do; empty when it can."""
-        if not template.HasField("container"):
+        if not template.HasField("container") and not template.HasField("k8s_pod"):
             return ""
-        rule = resolve(template.container.image, self._here)
+        rule = resolve(pod_of(template).container.image, self._here)
+        if problem := _outdated(template, rule):
+            return problem
         if isinstance(rule, Refused):
             return rule.message
         if isinstance(rule, Foreign):
@@ -100,8 +116,10 @@ class Environments:
     # -- for the process plugin --------------------------------------------------------------------------------------
 
     async def find(self, id: ActionId, template: Any, token: str) -> Place | Pending:
-        image = template.container.image
+        image = pod_of(template).container.image
         rule = resolve(image, self._here)
+        if problem := _outdated(template, rule):
+            raise PermanentPluginError("SdkTooOld", problem)
         if isinstance(rule, Own):
             private = self._private if image == BUILDER else {}
             return Place(interpreter=self._here.interpreter, reason=rule.reason, private=private)
@@ -186,6 +204,18 @@ def place_of(environment: Environment, image: str) -> Place:
         launch=launch,
         reason=f"image {name}: environment {environment.digest[:12]}, Python {environment.python_version}, "
         f"flyte {environment.sdk_version}",
+    )
+
+
+def _outdated(template: Any, rule: Rule) -> str:
+    runtime = template.metadata.runtime
+    if runtime.type != RuntimeMetadata.FLYTE_SDK or runtime.flavor != "python":
+        return ""
+    if not sdk_too_old(runtime.version, preinstalled=not isinstance(rule, Base | Named)):
+        return ""
+    return (
+        f"task {template.id.name} was made with flyte {runtime.version}, and Wingbeat needs flyte {MINIMUM_SDK} or "
+        f"newer. Upgrade it, then run or deploy the task again: python -m pip install 'flyte>={MINIMUM_SDK}'"
     )
 
 

@@ -10,14 +10,20 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Literal
 
 import msgspec
+from packaging.version import InvalidVersion, Version
 
 PREFIX = "env:"
 """Before the name and digest of an environment."""
 BUILDER = "wingbeat:builder"
 """The image of the task that builds images."""
+MINIMUM_SDK = "2.5.5"
+"""The oldest flyte that works when freshly installed. Older ones resolve to a connectrpc that they cannot use."""
+_MINIMUM_PREINSTALLED_SDK = "2.1.0"
+"""The oldest that works with dependencies of its own time. Tasks of older ones cannot start child actions."""
 
 Unknown = Literal["own", "refuse"]
 """What becomes of a task whose image is neither ours nor the SDK's default."""
@@ -118,3 +124,14 @@ def same_minor(theirs: str, ours: str) -> bool:
     """Whether two versions of the SDK agree in what they write into tasks. True where one of them is unknown."""
     a, b = _MINOR.match(theirs), _MINOR.match(ours)
     return a is None or b is None or a.groups() == b.groups()
+
+
+@lru_cache(maxsize=64)
+def sdk_too_old(version: str, *, preinstalled: bool) -> bool:
+    """False for an unknown version, including the 0.x of a source checkout without tags."""
+    try:
+        release = Version(version)
+    except InvalidVersion:
+        return False
+    minimum = Version(_MINIMUM_PREINSTALLED_SDK if preinstalled else MINIMUM_SDK)
+    return release < minimum and not (release.major == 0 and release.is_devrelease)

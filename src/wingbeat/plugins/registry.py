@@ -14,11 +14,15 @@ class UnknownPlugin(Exception):
 
 class PluginRegistry:
     """Task type -> plugin: the one that `defaults` names, else the first that names the type, else the first that
-    serves whatever no other does (`*`). Plugins may change what they serve while they run."""
+    serves whatever no other does (`*`), else the first that has it among its `fallback_types`.
+    Plugins may change what they serve while they run."""
 
     def __init__(self, plugins: Iterable[Plugin], defaults: Mapping[str, str] | None = None) -> None:
         """`defaults` maps task types to ids of plugins. Raises UnknownPlugin."""
         self._plugins = tuple(Current(plugin) for plugin in plugins)
+        self._fallbacks = {
+            name: each for each in reversed(self._plugins) for name in getattr(each.plugin, "fallback_types", ())
+        }
         by_id = {plugin.id: plugin for plugin in self._plugins}
         for task_type, id in (defaults or {}).items():
             if id not in by_id:
@@ -35,8 +39,10 @@ class PluginRegistry:
             for plugin in self._plugins:
                 if wanted in plugin.task_types:
                     return plugin
-        return None
+        return self._fallbacks.get(task_type)
 
     @property
     def task_types(self) -> list[str]:
-        return sorted({*self._defaults, *(name for plugin in self._plugins for name in plugin.task_types)})
+        return sorted(
+            {*self._defaults, *self._fallbacks, *(name for plugin in self._plugins for name in plugin.task_types)}
+        )

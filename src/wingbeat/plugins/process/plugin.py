@@ -10,7 +10,9 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
+from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
 from wingbeat.plugins.process.places import Pending
+from wingbeat.plugins.process.pods import pod_of, with_container
 from wingbeat.plugins.process.results import Results
 from wingbeat.plugins.process.secrets import Secrets
 from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command, launch_token
@@ -40,7 +42,9 @@ class ProcessPlugin:
     def __init__(self, machine: Machine, storage: Storage, secrets: Secrets, settings: ProcessSettings) -> None:
         self._machine = machine
         self._settings = settings
-        self._specs = Specs(settings, secrets)
+        # A subclass is another plugin: it serves the types that it names, in its own way.
+        self.fallback_types = TASK_TYPES if type(self) is ProcessPlugin else ()
+        self._specs = Specs(settings, secrets, frameworks=bool(self.fallback_types))
         self._results = Results(storage, settings.log_path, settings.log_tail)
 
     # -- the protocol ------------------------------------------------------------------------------------------------
@@ -57,10 +61,12 @@ class ProcessPlugin:
                 reason="accepted",
                 state={"v": STATE_VERSION, "token": launch_token(context)},
                 again=True,
+                reasons=self._differences(context),
             )
         status = await self._machine.observe(token)
         said: tuple[Reason, ...] = ()
         if status.state is ProcessState.UNKNOWN:
+            context = with_container(context)
             try:
                 place = await self._settings.places.find(context.id, context.template, token)
                 if isinstance(place, Pending):
@@ -82,6 +88,19 @@ class ProcessPlugin:
             status = await self._machine.observe(token)
         transition = await self._seen(context, status)
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
+
+    def _differences(self, context: TaskExecutionContext) -> tuple[Reason, ...]:
+        """Events that say how this attempt differs from one on a cluster."""
+        job = local_job(context.template) if self.fallback_types else None
+        events = [Reason(job.summary, context.now)] if job else []
+        for what, ignored in (
+            ("pod template", pod_of(context.template).ignored),
+            ("plugin configuration", job.ignored if job else []),
+        ):
+            if ignored:
+                message = f"{what}: ignored on one machine: {', '.join(dict.fromkeys(ignored))}"
+                events.append(Reason(message, context.now, warning=True))
+        return tuple(events)
 
     async def _seen(self, context: TaskExecutionContext, status: ProcessStatus) -> Transition:
         """What the state of its process means for the action."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
 import msgspec
 
@@ -18,11 +20,13 @@ from wingbeat.plugins.process.classify import (
     disk_full,
     read_error_document,
 )
+from wingbeat.plugins.process.pods import pod_of
 from wingbeat.plugins.process.specs import memory_limit
 from wingbeat.plugins.process.traceback import SEARCHED_LINES, last_traceback
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage
+from wingbeat.storage.readonly import set_tree_writable
 
 
 class Results:
@@ -44,7 +48,8 @@ class Results:
         outcome = await self._told_by(files, context, status)
         if outcome is None:
             tail = await self._log_tail(self._log_path(context.id, context.attempt), TAIL_LINES)
-            outcome = classify_exit(status, memory_limit=memory_limit(context.template.container), tail=tail)
+            limit = memory_limit(pod_of(context.template).container) if status.out_of_memory else 0
+            outcome = classify_exit(status, memory_limit=limit, tail=tail)
         return ended(context, outcome, status, paths.report if paths.report in files else "")
 
     async def left(self, context: TaskExecutionContext, status: ProcessStatus) -> Outcome | None:
@@ -79,6 +84,8 @@ class Results:
         """Remove what an interrupted launch of this attempt has left: it is not the next one's outcome."""
         for uri in (context.paths.error, context.paths.outputs, context.paths.report):
             await self._storage.delete_prefix(uri)
+        if context.paths.raw_data.startswith("/"):
+            await asyncio.to_thread(set_tree_writable, Path(context.paths.raw_data), True)
 
 
 def ended(context: TaskExecutionContext, outcome: Outcome, status: ProcessStatus, report_uri: str = "") -> Transition:

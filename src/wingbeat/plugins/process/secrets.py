@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 from typing import Any, Protocol
 
 import msgspec
@@ -11,6 +12,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SECRETS_FOLDER
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
+from wingbeat.storage.masking import SOURCES_VARIABLE
 
 OLD_PREFIX = "_UNION_"
 """Flyte's webhook puts it before the name of a secret for which no variable is named, and says so in another one."""
@@ -81,6 +83,13 @@ async def secrets_of(context: TaskExecutionContext, secrets: Secrets) -> tuple[d
             variables.update(dict.fromkeys(place.variables, value.decode()))
         variables.update(place.told)
     return variables, files
+
+
+def secret_sources(template: Any) -> dict[str, str]:
+    """The variable that tells a task's process where to read the values that it masks in errors."""
+    places = [placement(secret) for secret in template.security_context.secrets]
+    sources = [each.variables[0] if each.variables else f"{SECRETS_FOLDER}/{each.files[0]}" for each in places]
+    return {SOURCES_VARIABLE: json.dumps(sources)} if sources else {}
 
 
 def secret_files(group: str, key: str) -> list[str]:

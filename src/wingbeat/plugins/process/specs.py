@@ -11,9 +11,11 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
+from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.places import Place, Places
+from wingbeat.plugins.process.pods import pod_of, with_container
 from wingbeat.plugins.process.quantities import parse_quantity
-from wingbeat.plugins.process.secrets import Secrets, secrets_of
+from wingbeat.plugins.process.secrets import Secrets, secret_sources, secrets_of
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
 from wingbeat.storage import task_variables
@@ -41,15 +43,18 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Specs:
-    def __init__(self, settings: ProcessSettings, secrets: Secrets) -> None:
+    def __init__(self, settings: ProcessSettings, secrets: Secrets, *, frameworks: bool = False) -> None:
+        """With `frameworks`, Dask, Ray, Spark and PyTorch tasks get their single-machine set-up."""
+        self._frameworks = frameworks
         self._settings = settings
         self._secrets = secrets
 
     async def spec(self, context: TaskExecutionContext, token: str, place: Place) -> LaunchSpec:
         """The launch of one attempt, under the name `token`. Raises PermanentPluginError."""
+        context = with_container(context)
         container = context.template.container
         requests, limits = resources(container.resources.requests), resources(container.resources.limits)
-        environment = self.environment(context, place)
+        environment = self.environment(context, place) | secret_sources(context.template)
         variables, files = await secrets_of(context, self._secrets)
         spec = LaunchSpec(
             token=token,
@@ -75,6 +80,8 @@ class Specs:
             secret_files=files,
             **place.launch,
         )
+        if self._frameworks and (job := local_job(context.template)):
+            spec = job.launch(spec, "python" if place.within else place.interpreter)
         return place.within(spec) if place.within else spec
 
     def environment(self, context: TaskExecutionContext, place: Place) -> dict[str, str]:
@@ -89,7 +96,7 @@ class Specs:
 
     def arguments(self, context: TaskExecutionContext) -> tuple[str, ...]:
         """The task's own command line, with its variables replaced."""
-        container = context.template.container
+        container = pod_of(context.template).container
         return tuple(
             render(
                 [*container.command, *container.args], argument_variables(context, namespace=self._settings.namespace)
@@ -98,8 +105,9 @@ class Specs:
 
 
 def check_command(context: TaskExecutionContext) -> None:
-    """Raises PermanentPluginError for a task without a command line."""
-    template = context.template
+    """Raises PermanentPluginError for a task without a command line, or whose pod needs a cluster."""
+    pod_of(context.template).check(context.template.id.name)
+    template = with_container(context).template
     if not template.HasField("container"):
         raise PermanentPluginError(
             "BadTaskSpecification",

@@ -1,0 +1,5 @@
+"""Dask, Ray, Spark and PyTorch tasks in their frameworks' single-machine modes. See docs/frameworks.md."""
+
+from wingbeat.plugins.process.frameworks.jobs import DRIVER, TASK_TYPES, LocalJob, local_job
+
+__all__ = ["DRIVER", "TASK_TYPES", "LocalJob", "local_job"]

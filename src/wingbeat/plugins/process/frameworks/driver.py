@@ -1,0 +1,89 @@
+"""`driver.py ADAPTER FRAMEWORK a0 ...`: sets a framework up for one machine, then runs the task in this process.
+
+It does the part of the framework's Kubernetes operator. The task's interpreter runs it by path, without Wingbeat.
+"""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import json
+import os
+import runpy
+import shlex
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+LOOPBACK = "127.0.0.1"
+
+
+def _dask(workers: int) -> None:
+    cluster = import_module("distributed").LocalCluster(
+        n_workers=workers, host=LOOPBACK, dashboard_address=f"{LOOPBACK}:0", memory_limit=0
+    )
+    atexit.register(cluster.close)
+    # Every Client() connects to this cluster instead of starting another.
+    os.environ["DASK_SCHEDULER_ADDRESS"] = cluster.scheduler_address
+    import_module("dask").config.set(scheduler_address=cluster.scheduler_address)
+
+
+def _ray(cpus: int, resources: dict[str, float], runtime_env: dict[str, Any]) -> None:
+    os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
+    # Despite its name, this selects loopback as the node's address on Linux too.
+    os.environ.setdefault("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")
+    # No other node will join, so work that does not fit must fail instead of waiting.
+    os.environ.setdefault("RAY_enable_infeasible_task_early_exit", "true")
+    ray: Any = import_module("ray")
+    original = ray.init
+
+    @functools.wraps(original)
+    def init(address: str | None = None, **options: Any) -> Any:
+        options["runtime_env"] = {**runtime_env, **(options.get("runtime_env") or {})}
+        if address not in (None, "auto") or os.environ.get("RAY_ADDRESS"):
+            return original(address, **options)
+        return original("local", **{"num_cpus": cpus, "resources": resources, "include_dashboard": False, **options})
+
+    ray.init = init
+
+
+def _spark(conf: dict[str, str]) -> None:
+    if not os.environ.get("JAVA_HOME") and not shutil.which("java"):
+        sys.exit("wingbeat: Spark needs Java on this machine: install it, or set JAVA_HOME in the task's env_vars")
+    os.environ.setdefault("SPARK_LOCAL_IP", LOOPBACK)
+    os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
+    conf = {"spark.master": "local[*]", "spark.ui.enabled": "false", "spark.local.dir": tempfile.gettempdir(), **conf}
+    options = shlex.join(word for name, value in conf.items() for word in ("--conf", f"{name}={value}"))
+    os.environ["PYSPARK_SUBMIT_ARGS"] = f"{options} {os.environ.get('PYSPARK_SUBMIT_ARGS', 'pyspark-shell')}"
+
+
+def _pytorch(ranks: int) -> None:
+    os.environ.setdefault("GLOO_SOCKET_IFNAME", "lo" if sys.platform == "linux" else "lo0")
+    plugin: Any = import_module("flyteplugins.pytorch.task")
+    original = plugin.LaunchConfig
+    local = {"min_nodes": 1, "max_nodes": 1, "nproc_per_node": ranks, "rdzv_backend": "c10d", "local_addr": LOOPBACK}
+    plugin.LaunchConfig = lambda **options: original(**{**options, **local})
+
+
+_SETUPS: dict[str, Callable[..., None]] = {"dask": _dask, "ray": _ray, "spark": _spark, "pytorch": _pytorch}
+
+
+def main(adapter: str, framework: str, *argv: str) -> None:
+    sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() != Path(__file__).resolve().parent]
+    os.environ["_WINGBEAT_ADAPTER"] = adapter
+    try:
+        _SETUPS[framework](**json.loads(os.environ.pop("_WINGBEAT_FRAMEWORK_OPTIONS")))
+    except ModuleNotFoundError as error:
+        sys.exit(f"wingbeat: {error}. Add it to the task's image: .with_pip_packages('flyteplugins-{framework}')")
+    runpy.run_path(adapter)["main"](list(argv))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
+elif __name__ == "__mp_main__":
+    # PyTorch's ranks and Dask's workers are spawned processes that store and download files too.
+    runpy.run_path(os.environ["_WINGBEAT_ADAPTER"])["install"]()

@@ -1,0 +1,22 @@
+"""An attempt's secrets do not appear in its stored errors."""
+
+import pytest
+
+VALUE = "hunter-7Qx-of-the-marsh"
+
+
+@pytest.fixture(scope="module")
+def secret(server):
+    server.flyte("create", "secret", "leaked", "--value", VALUE)
+
+
+@pytest.mark.parametrize(
+    "task", ["traced", "reused", pytest.param("from_file", marks=pytest.mark.needs("user namespaces"))]
+)
+def test_a_secret_in_an_exception_is_masked(server, secret, task):
+    seen = server.go("leaky", task)
+    for action in seen["actions"].values():
+        assert action["error"]["message"].startswith("bad ***")
+    files = [path for path in server.data.rglob("error.pb") if seen["run"] in path.parts]
+    assert len(files) == len(seen["actions"])
+    assert not [path for path in files if VALUE.encode() in path.read_bytes()]
