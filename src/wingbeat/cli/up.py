@@ -23,7 +23,7 @@ from wingbeat.cli.errors import CliError, check_database_driver, command, explai
 from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
-from wingbeat.installation import app_proxy
+from wingbeat.installation import app_proxy, extra_command
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 from wingbeat.server.settings import DEFAULT_PORT, Settings
@@ -71,6 +71,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         python = _check_python(settings)
         _check_images(settings)
         _check_certificate(settings)
+        _warn_of_private_storage(settings)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)
         port = int(listener.getsockname()[1])
@@ -148,7 +149,25 @@ def _check_python(settings: Settings) -> TaskPython:
     python = look_at(settings.python)
     if python.problem:
         raise CliError(python.problem, python.remedy)
+    from wingbeat.images.resolve import MINIMUM_SDK, sdk_too_old
+
+    if sdk_too_old(python.sdk, preinstalled=True):
+        raise CliError(
+            f"{python.path} has flyte {python.sdk}, and tasks need flyte {MINIMUM_SDK} or newer",
+            extra_command("tasks", python.path),
+        )
     return python
+
+
+def _warn_of_private_storage(settings: Settings) -> None:
+    folder = settings.storage_uri.removeprefix("file://").removeprefix("local://")
+    if (settings.allow_remote or settings.allow_other_users) and "://" not in folder:
+        click.echo(
+            f"Warning: other users or machines may connect, but data is stored in the folder {folder}. "
+            "Clients without access to it see empty Dirs, cannot open Files or DataFrames, and cannot pass "
+            "DataFrames as inputs. Use an object store: wingbeat up --storage s3://BUCKET/PREFIX",
+            err=True,
+        )
 
 
 def _listen(settings: Settings, folder: DataFolder) -> socket.socket:
@@ -239,6 +258,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     _check_certificate(settings)
     if settings.port is not None and not port_is_free(settings.host, settings.port):
         raise _port_taken(settings, settings.port)
+    _warn_of_private_storage(settings)
     log = folder.log_file
     if log.exists() and log.stat().st_size > _LOG_SIZE:
         log.rename(log.with_suffix(".log.1"))
