@@ -41,6 +41,12 @@ class Ingress(msgspec.Struct, frozen=True, kw_only=True):
     key: Path | None = None
     authority: bool = False
     """Use certificates of an authority of this computer, in `authority.pem` of the data plane's folder."""
+    trusted_proxies: tuple[str, ...] = ()
+    """Addresses or CIDR ranges of reverse proxies whose forwarding headers reach apps, on the public port."""
+    header_timeout: float = 30.0
+    """Seconds in which a client has to finish the headers of a request."""
+    workers: int = 1
+    """Envoy's worker threads."""
 
     @property
     def tls(self) -> bool:

@@ -13,10 +13,12 @@ import re
 import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, MutableMapping
+from ipaddress import ip_address, ip_network
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote_to_bytes
 
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
+from wingbeat.apps.local.forwarding import stripped_headers
 from wingbeat.apps.local.proxy.directory import Directory, Found, Refused
 from wingbeat.apps.local.proxy.upstream import BODYLESS_STATUSES, Headers, Http1, Http2, Reset, is_bodyless
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE, NOBODY, stopped_text
@@ -24,15 +26,17 @@ from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE, NOBODY
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Any]]
 Send = Callable[[Any], Awaitable[None]]
-"""The scope is that of ASGI. For a request that upgrades its connection it has two entries more: `upgrade`, the headers
-that ask for it, and `splice`, which takes a connection to a replica and lets both ends talk."""
+"""The scope is that of ASGI. `Http1Server` adds `query`, with its `?` even when empty, and `inform`, which sends an
+interim response. For a request that upgrades its connection it also adds `upgrade`, the headers that ask for it, and
+`splice`, which takes the connection to a replica that has agreed and lets both ends talk."""
 
-HOP_BY_HOP = frozenset(
-    {b"connection", b"keep-alive", b"proxy-connection", b"te", b"transfer-encoding", b"upgrade", b"trailer"}
-)
+HOP_BY_HOP = frozenset({b"connection", b"keep-alive", b"proxy-connection", b"te", b"transfer-encoding", b"upgrade"})
 BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")
-"""Headers that an app may believe: nobody outside can set them. So are those that begin with these:"""
+"""Headers that the proxy sets for the app."""
 OURS = (b"x-wingbeat-", b"x-envoy-")
+"""Prefixes of headers that never reach an app."""
+STRIPPED = {trusted: re.compile(stripped_headers(trusted=trusted).encode()) for trusted in (False, True)}
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 TRIES = 12
 MAX_HEADERS = 100
 
@@ -52,6 +56,9 @@ class Application:
         self._ingress = ingress
         self._public = public
         self._log = log
+        self._pool = directory.pool
+        self._proxies = [ip_network(each) for each in ingress.trusted_proxies] if public else []
+        self.header_timeout = ingress.header_timeout
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = _Exchange(scope, send)
@@ -68,11 +75,15 @@ class Application:
         headers: Headers = list(scope["headers"])
         if len(headers) > MAX_HEADERS:
             await exchange.say(431, "Too many headers.\n")
+        trusted = any(ip_address(scope["client"][0]) in network for network in self._proxies)
+        headers = _from_peer(headers, trusted=trusted)
         sent = dict(headers)
+        if (scheme := sent.get(b"x-forwarded-proto", b"").lower()) in (b"http", b"https"):
+            scope["scheme"] = scheme.decode()
         host, path = sent.get(b"host", b"").decode("latin-1"), scope["raw_path"].decode("latin-1")
         if not self._public and b"sec-fetch-site" in sent:
             await exchange.say(403, "Pages of a browser are not served here.\n")
-        query = b"?" + scope["query_string"] if scope["query_string"] else b""
+        query = b"?" + scope["query_string"] if scope["query_string"] else scope.get("query", b"")
         found = self._directory.find(host, path, public=self._public)
         if found is None:
             if self._public and (
@@ -141,17 +152,9 @@ class Application:
 
     def _headers(self, scope: Scope, headers: Headers, found: Found, user: bytes) -> Headers:
         sent = dict(headers)
-        named = {name.strip().lower() for name in sent.get(b"connection", b"").split(b",")}
-        kept = [
-            (name, value)
-            for name, value in headers
-            if name not in HOP_BY_HOP
-            and name not in BELIEVED
-            and name not in named
-            and name != b"x-forwarded-for"
-            and not name.startswith(OURS)
-        ]
-        if found.route.h2c:
+        replaced = (b"x-forwarded-for", b"x-forwarded-proto")
+        kept = [item for item in _end_to_end(headers) if item[0] not in replaced and not item[0].startswith(OURS)]
+        if found.route.h2c or b"trailers" in tokens(headers, b"te"):
             kept.append((b"te", b"trailers"))
         asked_by = [value for name, value in headers if name == b"x-forwarded-for"]
         client = (scope.get("client") or ("unknown",))[0]
@@ -162,7 +165,8 @@ class Application:
         if user:
             kept.append((b"x-flyte-user", user))
         if found.prefix:
-            kept.append((b"x-forwarded-host", sent.get(b"host", b"")))
+            if b"x-forwarded-host" not in sent:
+                kept.append((b"x-forwarded-host", sent.get(b"host", b"")))
             kept += [(name, found.prefix.encode("latin-1")) for name in (b"x-forwarded-prefix", b"x-script-name")]
         return [*kept, *scope.get("upgrade", ())]
 
@@ -177,21 +181,12 @@ class Application:
         for attempt in range(TRIES):
             port = await question.unless_gone(self._directory.take(found, chance, failed))
             try:
-                reader, writer = await self._connect(port)
+                upstream = await self._connect(port, h2c=h2c, reuse=not attempt)
             except OSError:
                 failed.add(port)
                 await self._directory.leave(app, port)
                 await asyncio.sleep(min(1.0, 0.05 * 2**attempt) * random.random())
                 continue
-            if splice := scope.get("splice"):
-                exchange.spliced()
-                try:
-                    await splice(reader, writer, scope["method"].encode() + b" " + target + b" HTTP/1.1", headers)
-                finally:
-                    writer.close()
-                    await self._directory.leave(app, port)
-                return
-            upstream = Http2(reader, writer) if h2c else Http1(reader, writer)
             try:
                 sent = dict(headers)
                 has_body = b"transfer-encoding" in dict(scope["headers"]) or sent.get(b"content-length", b"0") != b"0"
@@ -199,21 +194,39 @@ class Application:
                 has_body = has_body or (scope["http_version"] == "2" and scope["method"] not in ("GET", "HEAD"))
                 await upstream.begin(scope["method"].encode(), target, headers, body=has_body)
                 await exchange.relay(upstream, question, found, has_body=has_body)
+                if isinstance(upstream, Http1) and upstream.upgraded is not None:
+                    await scope["splice"](upstream.reader, upstream.writer, upstream.upgraded)
             except TimeoutError:
                 raise
             except (Reset, OSError):
+                if upstream.reused and not upstream.responded and not has_body and scope["method"] in SAFE_METHODS:
+                    continue  # The app may have closed the idle connection just as we took it.
                 await exchange.say(502, "The app ended the connection without an answer.\n")
             finally:
-                upstream.close()
+                self._pool.release(port, upstream)
                 await self._directory.leave(app, port)
             return
         raise Refused("The app does not accept requests right now. `wingbeat apps logs` shows why.")
 
-    async def _connect(self, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connect(self, port: int, *, h2c: bool, reuse: bool) -> Http1 | Http2:
         try:
-            return await asyncio.open_connection("127.0.0.1", port)
+            return await self._pool.acquire(port, Http2 if h2c else Http1, reuse=reuse)
         finally:
             self._directory.reached(port)
+
+
+def tokens(headers: Headers, name: bytes) -> set[bytes]:
+    """The lowercase items of a comma-separated header."""
+    return {item.strip().lower() for key, value in headers if key == name for item in value.split(b",")}
+
+
+def _end_to_end(headers: Headers) -> Headers:
+    dropped = HOP_BY_HOP | (tokens(headers, b"connection") - {b"host", b"content-length"})
+    return [item for item in headers if item[0] not in dropped]
+
+
+def _from_peer(headers: Headers, *, trusted: bool = False) -> Headers:
+    return [item for item in headers if not STRIPPED[trusted].fullmatch(item[0])]
 
 
 class Question:
@@ -291,8 +304,12 @@ class _Exchange:
         self._cookies = [(b"set-cookie", f"{STICKY_COOKIE}={new}; Path=/; HttpOnly".encode())]
         return new
 
-    def spliced(self) -> None:
-        self._status = 101
+    async def _inform(self, status: int, headers: Headers) -> None:
+        if inform := self._scope.get("inform"):
+            await inform(status, _end_to_end(headers))
+        elif status == 103:  # The only interim response that hypercorn can send.
+            links = [value for name, value in headers if name == b"link"]
+            await self._send({"type": "http.response.early_hint", "links": links})
 
     async def relay(self, upstream: Http1 | Http2, asked: Question, found: Found, *, has_body: bool) -> None:
         """Both directions at once, until the answer is complete or the client has gone."""
@@ -316,21 +333,25 @@ class _Exchange:
         while (message := await asked.next())["type"] != "http.disconnect":
             if has_body:
                 last = not message.get("more_body")
-                await upstream.send(message.get("body", b""), last=last)
+                await upstream.send(
+                    message.get("body", b""), last=last, trailers=_from_peer(message.get("trailers", []))
+                )
                 has_body = not last
 
     async def _answer(self, upstream: Http1 | Http2, found: Found) -> None:
         limits = found.route.timeouts
-        events = upstream.events()
+        events = upstream.events(self._inform)
         first: float | None = min((x for x in (limits.first_byte, limits.idle) if x), default=None)
         trailers, early = False, list[tuple[bytes, bytes]]()
         while True:
             event, value = await asyncio.wait_for(anext(events), first if not self._status else limits.idle or None)
             if event == "head":
+                if value[0] == 101 and not self._scope.get("upgrade"):
+                    raise Reset
                 self._status, headers = value
-                headers = [item for item in headers if item[0] not in HOP_BY_HOP or self._status == 101]
+                headers = headers if self._status == 101 else _end_to_end(headers)
                 if self._status in BODYLESS_STATUSES:
-                    # uvicorn and some HTTP/2 clients would treat the missing body as a truncated one.
+                    # Some HTTP/2 clients would treat the missing body as a truncated one.
                     headers = [item for item in headers if item[0] != b"content-length"]
                 headers += self._cookies
                 if found.prefix:
@@ -342,6 +363,7 @@ class _Exchange:
                     # An error, said in the head alone. Here it follows an empty body.
                     early = [item for item in headers if item[0].startswith(b"grpc-")]
                     headers = [item for item in headers if item not in early]
+                trailers = trailers or self._scope["http_version"] != "2"
                 start = {"type": "http.response.start", "status": self._status, "headers": headers}
                 await self._send(start | ({"trailers": True} if trailers else {}))
             elif event == "body":

@@ -13,6 +13,7 @@ import msgspec
 
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.dataplane import QUEUE, Ingress, Load, Route, machine_names
+from wingbeat.apps.local.proxy.pool import Pool
 from wingbeat.apps.names import path_of
 
 PATIENCE = 600.0
@@ -72,6 +73,7 @@ class Directory:
         self._connecting: dict[int, int] = defaultdict(int)
         self._settled: dict[int, asyncio.Event] = {}
         self.traffic: dict[AppId, Traffic] = defaultdict(Traffic)
+        self.pool = Pool()
 
     # - what it is told -
 
@@ -104,6 +106,7 @@ class Directory:
         that it has to finish."""
         gone = set(self._ports.get((app, revision), ())) - set(ports)
         self._ports[app, revision] = tuple(ports)
+        self.pool.set_ports({port for each in self._ports.values() for port in each})
         traffic = self.traffic[app]
         async with traffic.changed:
             traffic.changed.notify_all()
