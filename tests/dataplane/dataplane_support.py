@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 import httpx
+import msgspec
 import structlog
 import uvicorn
 
@@ -38,13 +39,17 @@ class Planes:
         self._kind = kind
         self.folder = folder
         port = free_port()
-        self.ingress = Ingress(port=port, internal_port=free_port({port}))
+        self.ingress = Ingress(port=port, internal_port=free_port({port}), workers=3)
         self.public = f"http://127.0.0.1:{self.ingress.port}"
         self.internal = f"http://127.0.0.1:{self.ingress.internal_port}"
         self.path = f"{self.public}{HELLO_PATH}"
         """Of the app `hello`."""
         self._sockets = sockets
         self._last: DataPlane | None = None
+
+    def configure(self, **fields: Any) -> None:
+        """Change the ingress of the next data plane."""
+        self.ingress = msgspec.structs.replace(self.ingress, **fields)
 
     async def start(
         self, *routes: Route, on_demand: Callable[[AppId], None] = lambda app: None, **more: Any

@@ -168,7 +168,7 @@ async def test_an_app_sees_who_asked_and_no_header_that_only_we_may_set(planes: 
         assert not seen.keys() & {"x-flyte-user", "x-forwarded-prefix", "x-script-name", "x-forwarded-host"}
         assert seen["host"] == HELLO_HOST
         assert seen["x-forwarded-proto"] == "http"
-        assert seen["x-forwarded-for"].endswith("127.0.0.1"), "what a client claims comes before who it was"
+        assert seen["x-forwarded-for"] == "127.0.0.1"
         assert not [name for name in seen if name.startswith("x-envoy")]
 
 

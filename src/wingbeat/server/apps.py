@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 from functools import partial
 from pathlib import Path
@@ -22,7 +23,7 @@ from wingbeat.control.errors import Missing
 from wingbeat.control.identity import process_user
 from wingbeat.database import Database
 from wingbeat.execution import Contract
-from wingbeat.machine import Machine
+from wingbeat.machine import BudgetSettings, Machine
 from wingbeat.plugins.process import Places
 from wingbeat.server.folder import AddressUnusable, DataFolder, port_is_free
 from wingbeat.server.gate import is_loopback, seen_from_here
@@ -73,6 +74,8 @@ def ingress(settings: Settings, folder: DataFolder) -> Ingress:
         certificate=_file(settings.apps_certificate) if settings.apps_certificate != "local" else None,
         key=_file(settings.apps_certificate_key),
         authority=settings.apps_certificate == "local",
+        trusted_proxies=settings.apps_trusted_proxies,
+        workers=settings.apps_workers or math.ceil(BudgetSettings.of_this_computer().cpus),
     )
 
 

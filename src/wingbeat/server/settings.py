@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import importlib.util
+import ipaddress
 import os
 import re
 import shutil
@@ -197,6 +198,14 @@ class Settings(BaseSettings):
         description="PEM file that apps are served over TLS with. `local`: by an authority that this computer makes.",
     )
     apps_certificate_key: str = Field("", description="Its key, when that is in a file of its own.")
+    apps_trusted_proxies: Names = Field(
+        (),
+        description="IP addresses or CIDR ranges of reverse proxies in front of apps. Only their `X-Forwarded-*`, "
+        "`Forwarded` and `X-Real-IP` headers reach apps.",
+    )
+    apps_workers: int | None = Field(
+        None, ge=1, le=1024, description="Worker threads of Envoy, the proxy for apps. Default: one per usable CPU."
+    )
     apps_namespace: str = Field("flyte", description="Namespace in the internal names of apps.")
     gc_ttl: Seconds = Field(3600.0, description="How long the engine remembers finished actions. Records stay.")
     gc_interval: Seconds = Field(60.0, description="How often it looks for those to forget. 0: never.")
@@ -289,6 +298,16 @@ class Settings(BaseSettings):
         if domain and not re.fullmatch(r"([a-z0-9]([-a-z0-9]*[a-z0-9])?\.)*[a-z0-9]([-a-z0-9]*[a-z0-9])?", domain):
             raise ValueError("a host name such as `localhost` or `apps.example.com`, without scheme and port")
         return domain
+
+    @field_validator("apps_trusted_proxies")
+    @classmethod
+    def _networks(cls, networks: tuple[str, ...]) -> tuple[str, ...]:
+        for network in networks:
+            try:
+                ipaddress.ip_network(network)
+            except ValueError as error:
+                raise ValueError(f"{error}; use IP addresses or ranges such as 127.0.0.1,10.0.0.0/8") from None
+        return networks
 
     @field_validator("public_url")
     @classmethod

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from wingbeat.apps.local.activator import REFUSED
+from wingbeat.apps.local.envoy.filter import HOP_HEADERS
 from wingbeat.apps.local.envoy.parts import HOP, ROUTER, Json, breakers, connection_manager, from_file, protocol, typed
 
 LISTENERS = "listeners.json"
@@ -27,6 +28,10 @@ STATISTICS = (
     "update_rejected",
 )
 """The ones that are read. Each costs memory for each app."""
+RUNTIME = {
+    "envoy.reloadable_features.strict_chunk_parsing": True,
+    "re2.max_program_size.error_level": 1000,  # for the pattern of forwarding headers
+}
 
 
 def bootstrap(files: str, sockets: str) -> Json:
@@ -40,9 +45,7 @@ def bootstrap(files: str, sockets: str) -> Json:
                 "typed_config": typed("extensions.bootstrap.internal_listener.v3.InternalListener"),
             }
         ],
-        "layered_runtime": {
-            "layers": [{"name": "strict", "static_layer": {"envoy.reloadable_features.strict_chunk_parsing": True}}]
-        },
+        "layered_runtime": {"layers": [{"name": "strict", "static_layer": RUNTIME}]},
         "stats_config": {
             "stats_matcher": {
                 "inclusion_list": {"patterns": [{"suffix": f".{name}"} for name in STATISTICS]},
@@ -150,6 +153,7 @@ def _hop() -> Json:
         http_filters=[
             {"name": "envoy.filters.http.header_mutation", "typed_config": naming},
             {"name": "envoy.filters.http.ext_authz", "typed_config": asking},
+            HOP_HEADERS,
             ROUTER,
         ],
     )

@@ -147,6 +147,9 @@ end
 
 -- Visitors --
 
+-- Each worker has its own Lua state, and all would draw the same numbers. A table's address differs between them.
+math.randomseed(os.time() + tonumber(tostring({}):match("0x%x+")))
+
 -- Chance has chosen a revision for whoever has no cookie yet. Have it chosen again by the one that they get.
 local function meet(handle)
   local headers = handle:headers()
@@ -170,6 +173,8 @@ local function lead_back(handle)
   local path = headers:get(":path")
   local host, prefix = (headers:get("referer") or ""):match("^%a+://([^/?#]+)(/_app/[^/?#]+/[^/?#]+/[^/?#]+)")
   if host == headers:get(":authority") and path:find("^/") and not path:find("^/_app/") then
+    -- A browser reads the response only after its upload, and Envoy closes the connection after an early response.
+    if not headers:get("expect") then handle:body() end
     handle:respond({[":status"] = "307", location = prefix .. path, ["cache-control"] = "no-store"}, "")
   end
 end

@@ -31,6 +31,38 @@ FILTER: Json = {
 }
 
 
+def _inline(name: str, code: str) -> Json:
+    config = typed("extensions.filters.http.lua.v3.Lua", default_source_code={"inline_string": code})
+    return {"name": name, "typed_config": config}
+
+
+DISCARD_BODY = _inline(
+    "discard_body",
+    """
+    function envoy_on_request(handle)
+      for chunk in handle:bodyChunks() do chunk:setBytes("") end
+    end
+    """,
+) | {"disabled": True}
+"""Lets the next filter wait for the end of an upload of any size without buffering it."""
+
+HOP_HEADERS = _inline(
+    "hop_headers",
+    """
+    local managed = {["upgrade"] = true, ["content-length"] = true}
+    function envoy_on_response(handle)
+      local headers = handle:headers()
+      local names = headers:get("connection")
+      if not names then return end
+      for name in names:lower():gmatch("[^,:%s]+") do
+        if not managed[name] then headers:remove(name) end
+      end
+    end
+    """,
+)
+"""Removes the headers that a response's Connection header names. Envoy does so only for requests."""
+
+
 def _told(context: Json) -> Json:
     """The part of a route that applies it."""
     route = typed("extensions.filters.http.lua.v3.LuaPerRoute", name="apps", filter_context=context)
@@ -39,6 +71,7 @@ def _told(context: Json) -> Json:
 
 ASTRAY = _told({"astray": True})
 """For places without an app: leads pages of an app back to it."""
+ASTRAY["typed_per_filter_config"][DISCARD_BODY["name"]] = typed("extensions.filters.http.lua.v3.LuaPerRoute")
 
 
 def filtered(*, keys: Mapping[str, str] | None, prefix: str, sticky: bool) -> Json:

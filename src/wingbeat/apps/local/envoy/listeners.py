@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import copy
+from ipaddress import ip_network
+
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
-from wingbeat.apps.local.envoy.filter import FILTER
+from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER, HOP_HEADERS
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, typed
+from wingbeat.apps.local.forwarding import stripped_headers
 
 PUBLIC = "public"
 INTERNAL = "internal"
@@ -26,20 +30,19 @@ NO_BROWSERS: Json = {
     ),
 }
 
-NOT_BELIEVED: Json = {
-    "name": "envoy.http.early_header_mutation.header_mutation",
-    "typed_config": typed(
-        "extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation",
-        mutations=[
-            {"remove": "x-forwarded-host"},
-            # Envoy does not know these. To remove them by name, it would make an index of all headers of each request.
-            *(
-                {"remove_on_match": {"key_matcher": {"exact": name}}}
-                for name in ("x-flyte-user", "x-forwarded-prefix", "x-script-name")
-            ),
-        ],
-    ),
-}
+
+def _strip_headers(*, trusted: bool) -> Json:
+    pattern = {"safe_regex": {"regex": stripped_headers(trusted=trusted)}}
+    return {
+        "name": "envoy.http.early_header_mutation.header_mutation",
+        "typed_config": typed(
+            "extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation",
+            mutations=[{"remove_on_match": {"key_matcher": pattern}}],
+        ),
+    }
+
+
+NOT_BELIEVED = _strip_headers(trusted=False)
 """Takes away what an app may believe, before a route sets it: nobody outside can."""
 
 CERTIFICATE = "certificate.json"
@@ -54,7 +57,7 @@ ACCESS_FORMATS = {
     "ms": "%DURATION%",
     "sent": "%BYTES_SENT%",
     "app": "%UPSTREAM_CLUSTER_RAW%",
-    "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
+    "client": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%",
     "flags": "%RESPONSE_FLAGS%",
     "host": "%REQ(:AUTHORITY)%",
     "path": "%PATH(NQ:ORIG_OR_PATH)%",
@@ -63,38 +66,63 @@ ACCESS_FORMATS = {
 
 def listeners(ingress: Ingress, files: str) -> list[Json]:
     """`files` is the folder of the route files."""
-    public = _listener(PUBLIC, ingress.host, ingress.port, files, [FILTER, ROUTER])
-    if ingress.tls:
-        public = _with_tls(public, f"{files}/{CERTIFICATE}", ingress.port)
-    return [
-        public,
-        _listener(INTERNAL, "127.0.0.1", ingress.internal_port, files, [NO_BROWSERS, FILTER, ROUTER]),
-    ]
+    chains = [_chain(PUBLIC, ingress, files)]
+    if ingress.trusted_proxies:
+        networks = dict.fromkeys(map(ip_network, ingress.trusted_proxies))
+        ranges = [{"address_prefix": str(each.network_address), "prefix_len": each.prefixlen} for each in networks]
+        match = {"filter_chain_match": {"source_prefix_ranges": ranges}}
+        chains.append(_chain(PUBLIC, ingress, files, trusted=True) | match)
+    public = _listener(PUBLIC, ingress.host, ingress.port, chains)
+    public = _with_tls(public, f"{files}/{CERTIFICATE}", ingress) if ingress.tls else _with_http_10(public, ingress)
+    return [public, _listener(INTERNAL, "127.0.0.1", ingress.internal_port, [_chain(INTERNAL, ingress, files)])]
 
 
-def _listener(name: str, address: str, port: int, files: str, filters: list[Json]) -> Json:
-    chain = connection_manager(
+def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) -> Json:
+    """`trusted`: for connections from a trusted reverse proxy."""
+    address = ingress.host if name == PUBLIC else "127.0.0.1"
+    return connection_manager(
         name,
+        request_headers_timeout=f"{ingress.header_timeout:g}s",
         use_remote_address=True,
+        xff_num_trusted_hops=int(trusted),  # With none, Envoy overwrites X-Forwarded-Proto.
         skip_xff_append=True,
         # Nobody is trusted with the headers that steer Envoy.
         internal_address_config={"cidr_ranges": [{"address_prefix": "255.255.255.255", "prefix_len": 32}]},
         max_request_headers_kb=64,
-        early_header_mutation_extensions=[NOT_BELIEVED],
+        early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED],
         access_log=[_access_log(name, address, files)],
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
-        http_filters=filters,
+        http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, FILTER, HOP_HEADERS, ROUTER],
     )
+
+
+def _listener(name: str, address: str, port: int, chains: list[Json]) -> Json:
     return {
         "name": name,
         # Otherwise two data planes could take one port, and each would get some of the requests.
         "enable_reuse_port": False,
         "address": {"socket_address": {"address": address, "port_value": port}},
-        "filter_chains": [chain],
+        # On one shared socket, the kernel would give most connections to the same worker.
+        "connection_balance_config": {"exact_balance": {}},
+        "filter_chains": chains,
     }
 
 
-def _with_tls(listener: Json, certificate: str, port: int) -> Json:
+def _with_http_10(listener: Json, ingress: Ingress) -> Json:
+    """Adds chains without interim responses. Envoy would send them to HTTP/1.0 clients, which take them as final."""
+    chains = copy.deepcopy(listener["filter_chains"])
+    for chain in chains:
+        chain.setdefault("filter_chain_match", {})["application_protocols"] = ["http/1.0"]
+        chain["filters"][0]["typed_config"]["proxy_100_continue"] = False
+    inspector = typed("extensions.filters.listener.http_inspector.v3.HttpInspector")
+    return listener | {
+        "listener_filters": [{"name": "envoy.filters.listener.http_inspector", "typed_config": inspector}],
+        "listener_filters_timeout": f"{ingress.header_timeout:g}s",
+        "filter_chains": [*listener["filter_chains"], *chains],
+    }
+
+
+def _with_tls(listener: Json, certificate: str, ingress: Ingress) -> Json:
     """The same over TLS. Who comes without it is sent to the address with it."""
     context = typed(
         "extensions.transport_sockets.tls.v3.DownstreamTlsContext",
@@ -104,15 +132,20 @@ def _with_tls(listener: Json, certificate: str, port: int) -> Json:
             "tls_certificate_sds_secret_configs": [{"name": "apps", "sds_config": from_file(certificate)}],
         },
     )
-    [chain] = listener["filter_chains"]
-    encrypted = chain | {
-        "filter_chain_match": {"transport_protocol": "tls"},
-        "transport_socket": {"name": "envoy.transport_sockets.tls", "typed_config": context},
-    }
+    encrypted = [
+        {
+            **chain,
+            "filter_chain_match": chain.get("filter_chain_match", {}) | {"transport_protocol": "tls"},
+            "transport_socket": {"name": "envoy.transport_sockets.tls", "typed_config": context},
+            "transport_socket_connect_timeout": f"{ingress.header_timeout:g}s",
+        }
+        for chain in listener["filter_chains"]
+    ]
     elsewhere = {"match": {"prefix": "/"}, "redirect": {"https_redirect": True, "response_code": "PERMANENT_REDIRECT"}}
     plain = connection_manager(
         "plain",
-        strip_matching_host_port=port == HTTPS_PORT,
+        strip_matching_host_port=ingress.port == HTTPS_PORT,
+        request_headers_timeout=f"{ingress.header_timeout:g}s",
         route_config={
             "name": "plain",
             "virtual_hosts": [{"name": "plain", "domains": ["*"], "routes": [elsewhere]}],
@@ -123,7 +156,7 @@ def _with_tls(listener: Json, certificate: str, port: int) -> Json:
         "name": "envoy.filters.listener.tls_inspector",
         "typed_config": typed("extensions.filters.listener.tls_inspector.v3.TlsInspector"),
     }
-    return listener | {"listener_filters": [inspector], "filter_chains": [encrypted, plain]}
+    return listener | {"listener_filters": [inspector], "filter_chains": [*encrypted, plain]}
 
 
 def _access_log(door: str, address: str, files: str) -> Json:

@@ -85,7 +85,14 @@ def connection_manager(name: str, **fields: Any) -> Json:
             "generate_request_id": False,
             "server_header_transformation": "PASS_THROUGH",
             "stream_idle_timeout": "0s",
-            "http_protocol_options": {"enable_trailers": True},
+            # The app decides whether it wants a body. This also forwards other interim responses.
+            "proxy_100_continue": True,
+            "http_protocol_options": {
+                "enable_trailers": True,
+                "allow_custom_methods": True,
+                "accept_http_10": True,
+                "default_host_for_http_10": "localhost",
+            },
             "http2_protocol_options": {"allow_connect": True},
             "upgrade_configs": [{"upgrade_type": "websocket"}],
             **fields,

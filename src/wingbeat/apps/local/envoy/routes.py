@@ -39,6 +39,11 @@ class Door(msgspec.Struct, frozen=True):
     public: bool
 
 
+def needs_limiter(ingress: Ingress, route: Route) -> bool:
+    """Whether the app's requests pass through the `Limiter`."""
+    return ingress.workers > 1 and route.max_concurrency > 0
+
+
 def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
     """The route table of a door. A name that two apps claim leads to the first one."""
     shown = [route for route in routes if route.public or not door.public]
@@ -50,13 +55,17 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
         taken.update(free)
         if free:
             hosts.append(
-                {"name": f"{route.app}/{free[0]}", "domains": free, "routes": _routes(door, route, revision, "/")}
+                {
+                    "name": f"{route.app}/{free[0]}",
+                    "domains": free,
+                    "routes": _routes(door, ingress, route, revision, "/"),
+                }
             )
     return {
         "name": door.name,
         "virtual_hosts": [
             *hosts,
-            {"name": "paths", "domains": sorted(own), "matcher": _paths(door, shown)},
+            {"name": "paths", "domains": sorted(own), "matcher": _paths(door, ingress, shown)},
             {"name": "others", "domains": ["*"], "matcher": _others(door, ingress, shown)},
         ],
         "ignore_port_in_host_matching": True,
@@ -70,7 +79,7 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
 def _asker(door: Door, ingress: Ingress) -> Json:
     """Who asks. Envoy itself would write the machine's address for a client on loopback."""
     alone = not door.public or ingress.host == "127.0.0.1"
-    value = "127.0.0.1" if alone else "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
+    value = "127.0.0.1" if alone else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
     return {"header": {"key": "x-forwarded-for", "value": value}, "append_action": "APPEND_IF_EXISTS_OR_ADD"}
 
 
@@ -94,7 +103,7 @@ def _names(door: Door, ingress: Ingress, routes: list[Route]) -> Iterator[tuple[
         yield route, 0, [f"{app.name}-{app.project}-{app.domain}{end}" for end in ends]
 
 
-def _paths(door: Door, routes: list[Route]) -> Json:
+def _paths(door: Door, ingress: Ingress, routes: list[Route]) -> Json:
     """Apps by path, under the names of the machine itself; found in a tree, however many there are."""
     nobody: Json = {"match": {"prefix": "/"}, **_says(404, NOBODY), **(ASTRAY if door.public else {})}
     branches = {"/": _branch([nobody])}
@@ -102,8 +111,8 @@ def _paths(door: Door, routes: list[Route]) -> Json:
         path = path_of(route.app)
         page = {"name": "accept", "string_match": {"contains": "text/html"}}
         to_slash = {"match": {"path": path, "headers": [page]}, "redirect": {"path_redirect": f"{path}/"}}
-        branches[path] = _branch([to_slash, *_routes(door, route, 0, path, exact=True), nobody])
-        branches[f"{path}/"] = _branch(_routes(door, route, 0, f"{path}/"))
+        branches[path] = _branch([to_slash, *_routes(door, ingress, route, 0, path, exact=True), nobody])
+        branches[f"{path}/"] = _branch(_routes(door, ingress, route, 0, f"{path}/"))
     return {"matcher_tree": {"input": _header_input(":path"), "prefix_match_map": {"map": branches}}}
 
 
@@ -115,7 +124,7 @@ def _others(door: Door, ingress: Ingress, routes: list[Route]) -> Json:
         return {"on_no_match": nobody}
     number = {"safe_regex": {"google_re2": {}, "regex": r"([0-9.]+|\[[0-9a-f:]+\])(:[0-9]+)?"}}
     is_number = {"single_predicate": {"input": _header_input(":authority"), "value_match": number}}
-    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(door, routes)}}
+    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(door, ingress, routes)}}
     return {"matcher_list": {"matchers": [by_path]}, "on_no_match": nobody}
 
 
@@ -128,7 +137,9 @@ def _branch(routes: list[Json]) -> Json:
     return {"action": {"name": "routes", "typed_config": typed("config.route.v3.RouteList", routes=routes)}}
 
 
-def _routes(door: Door, route: Route, revision: int, prefix: str, *, exact: bool = False) -> list[Json]:
+def _routes(
+    door: Door, ingress: Ingress, route: Route, revision: int, prefix: str, *, exact: bool = False
+) -> list[Json]:
     """What happens to the requests of an app. `revision` is 0, or the only one that they may go to."""
     if route.stopped:
         return [{"match": {"path": prefix} if exact else {"prefix": prefix}, **_stopped(door, route.app)}]
@@ -141,15 +152,16 @@ def _routes(door: Door, route: Route, revision: int, prefix: str, *, exact: bool
         # Without a lifetime it would not be handed out; with 0 it lives as long as the browser's session.
         action["hash_policy"] = [{"cookie": {"name": STICKY_COOKIE, "ttl": "0s", "path": bare or "/"}}]
     keys = route.keys if door.public and route.requires_auth else None
-    common = filtered(keys=keys, prefix=bare, sticky=route.sticky and "weighted_clusters" in action)
+    limited = needs_limiter(ingress, route)
+    common = filtered(keys=keys, prefix=bare, sticky=route.sticky and (limited or "weighted_clusters" in action))
     more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys else []
     if bare:
         action["prefix_rewrite"] = "/"
         # Elsewhere `host` says it all, and each header that is written costs a hundredth of a request.
-        more += [_header("x-forwarded-host", "%REQ(:AUTHORITY)%")]
+        more += [_header("x-forwarded-host", "%REQ(:AUTHORITY)%") | {"append_action": "ADD_IF_ABSENT"}]
         more += [_header("x-forwarded-prefix", bare), _header("x-script-name", bare)]
     common["request_headers_to_add"] = more
-    if route.timeouts.first_byte:
+    if route.timeouts.first_byte and not limited:
         action["retry_policy"] = SAFE_RETRIES | {"per_try_timeout": f"{route.timeouts.first_byte:g}s"}
     # Streams last as long as both ends want. Everything else has its time.
     stream = (
