@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from wingbeat.apps.local.activator import REFUSED
-from wingbeat.apps.local.envoy.filter import HOP_HEADERS
 from wingbeat.apps.local.envoy.parts import HOP, ROUTER, Json, breakers, connection_manager, from_file, protocol, typed
 
 LISTENERS = "listeners.json"
@@ -153,7 +152,6 @@ def _hop() -> Json:
         http_filters=[
             {"name": "envoy.filters.http.header_mutation", "typed_config": naming},
             {"name": "envoy.filters.http.ext_authz", "typed_config": asking},
-            HOP_HEADERS,
             ROUTER,
         ],
     )

@@ -46,22 +46,6 @@ DISCARD_BODY = _inline(
 ) | {"disabled": True}
 """Lets the next filter wait for the end of an upload of any size without buffering it."""
 
-HOP_HEADERS = _inline(
-    "hop_headers",
-    """
-    local managed = {["upgrade"] = true, ["content-length"] = true}
-    function envoy_on_response(handle)
-      local headers = handle:headers()
-      local names = headers:get("connection")
-      if not names then return end
-      for name in names:lower():gmatch("[^,:%s]+") do
-        if not managed[name] then headers:remove(name) end
-      end
-    end
-    """,
-)
-"""Removes the headers that a response's Connection header names. Envoy does so only for requests."""
-
 
 def _told(context: Json) -> Json:
     """The part of a route that applies it."""

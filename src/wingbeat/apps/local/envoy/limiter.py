@@ -15,7 +15,6 @@ from typing import Any
 
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Route
 from wingbeat.apps.local.envoy.bootstrap import AGAIN_HEADER, CLUSTERS, HOP_HEADER, bootstrap
-from wingbeat.apps.local.envoy.filter import HOP_HEADERS
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, Target, breakers, connection_manager, protocol, typed
 from wingbeat.apps.local.envoy.process import CLUSTER, EnvoyProcess
 from wingbeat.apps.local.envoy.routes import SAFE_RETRIES
@@ -122,6 +121,6 @@ def _listener(path: str) -> Json:
         "limiter",
         max_request_headers_kb=96,
         route_config={"virtual_hosts": [{"name": "limiter", "domains": ["*"], "routes": [route]}]},
-        http_filters=[timeout, HOP_HEADERS, ROUTER],
+        http_filters=[timeout, ROUTER],
     )
     return {"name": "limiter", "address": {"pipe": {"path": path, "mode": 0o600}}, "filter_chains": [chain]}

@@ -6,7 +6,7 @@ import copy
 from ipaddress import ip_network
 
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
-from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER, HOP_HEADERS
+from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, typed
 from wingbeat.apps.local.forwarding import stripped_headers
 
@@ -92,7 +92,7 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
         early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED],
         access_log=[_access_log(name, address, files)],
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
-        http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, FILTER, HOP_HEADERS, ROUTER],
+        http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, FILTER, ROUTER],
     )
 
 
