@@ -26,7 +26,7 @@ SECRETS_FOLDER = "/etc/flyte/secrets"
 SHARED = "_"
 """First letter of the tokens of launches that serve many actions; no run's name begins with it."""
 SCRIPT = "+script"
-"""First word of an `argv` that runs a file of Wingbeat's with the SDK loaded; see `SCRIPT` in zygote.py."""
+"""First word of an `argv` that runs a file of Wingbeat's with the SDK loaded; see `SCRIPT` in forkserver/child.py."""
 
 
 class ProcessState(enum.StrEnum):

@@ -189,7 +189,7 @@ class Zygotes:
         self._on_event = on_event
         self._on_lost = on_lost
         self._log = logger
-        self._source = SOURCE.read_bytes() + REDIRECT.read_bytes()
+        self._source = b"".join(path.read_bytes() for path in sorted(SOURCE.parent.rglob("*.py")))
         self._paths: dict[tuple[object, ...], Path] = {}
         self._by_path: dict[Path, Zygote] = {}
         self._starting: dict[Path, asyncio.Task[Zygote]] = {}
@@ -292,7 +292,7 @@ class Zygotes:
         env["FSSPEC_FILE"] = '{"auto_mkdir": true}'
         env |= self._env
         env[DATA_VARIABLE] = self._marker
-        # Room that each forked child fills with its own token, see `Environment` in zygote.py.
+        # Room that each forked child fills with its own token, see `Environment` in forkserver/child.py.
         env[TOKEN_VARIABLE] = NO_TOKEN * TOKEN_ROOM
         configuration = {
             "socket": str(path),

@@ -79,7 +79,7 @@ class Run:
 
 
 class Output:
-    """Writes lines that the zygote sorts into the logs of actions; see `SharedLog` in zygote.py."""
+    """Writes lines that the zygote sorts into the logs of actions; see `SharedLog` in machine/forkserver/output.py."""
 
     def __init__(self) -> None:
         self.mark = b"\x1e" + os.environ["WINGBEAT_TOKEN"].encode() + b" "

@@ -1,0 +1,259 @@
+"""What runs in a child of the zygote, from the fork to the task's entry point."""
+
+from __future__ import annotations
+
+import atexit
+import base64
+import contextlib
+import errno
+import importlib
+import json
+import os
+import resource
+import signal
+import socket
+import sys
+import threading
+import time
+import traceback
+from typing import TYPE_CHECKING, Any
+
+from .. import seen
+from .sdk import Sdk, load
+
+if TYPE_CHECKING:
+    from .supervisor import Zygote
+
+SCRIPT = "+script"
+"""As the first word of a command: the next one is a Python file of Wingbeat's, whose `main(arguments, ready)` is run in
+a process that has the SDK. It serves many actions, and its output is sorted into their logs."""
+SECRETS_FOLDER = "/etc/flyte/secrets"
+TOKEN_VARIABLE = b"WINGBEAT_TOKEN="
+TOKEN_ROOM = 160
+"""Bytes that the server reserves in our own environment for the token of each forked child."""
+SDK_PROGRAMS = {"a0": "flyte._bin.runtime", "fserve": "flyte._bin.serve", SCRIPT: ""}
+"""What runs in a fork of the preloaded SDK: tasks and apps."""
+# Read once, when the interpreter, the allocator or the SDK starts: a fork cannot follow a change of these.
+START_VARIABLES = ("LD_", "PYTHON", "MALLOC_", "GLIBC_TUNABLES", "FLYTE_IO_", "_F_TE_MAX_COROS", "OTEL_")
+FOLLOWED_VARIABLES = ("PYTHONUNBUFFERED", "PYTHONPATH", "PYTHONIOENCODING", "PYTHONDONTWRITEBYTECODE")
+
+
+def start_time(pid: int) -> int:
+    """When `pid` started, in clock ticks since boot; with the pid it names a process for good."""
+    with open(f"/proc/{pid}/stat", "rb") as file:
+        return int(file.read().rpartition(b")")[2].split()[19])
+
+
+class Environment:
+    """Where our own environment lies in memory, so that a forked child can carry its token there.
+
+    `/proc/<pid>/environ` shows the block that `exec` made. A fork shares it, so without this a forked child, and
+    what it forks and sends away, could not be told apart by their tokens."""
+
+    def __init__(self) -> None:
+        self.address = 0
+        with contextlib.suppress(OSError, ValueError, IndexError), open("/proc/self/stat", "rb") as file:
+            fields = file.read().rpartition(b")")[2].split()
+            start, end = int(fields[47]), int(fields[48])
+            with open("/proc/self/mem", "rb", buffering=0) as memory:
+                memory.seek(start)
+                block = memory.read(end - start)
+            at = block.find(b"\0" + TOKEN_VARIABLE + b"#" * TOKEN_ROOM)
+            if at >= 0 or block.startswith(TOKEN_VARIABLE):
+                self.address = start + at + 1 + len(TOKEN_VARIABLE)
+
+    def carry(self, token: str) -> None:
+        if self.address:
+            with contextlib.suppress(OSError), open("/proc/self/mem", "r+b", buffering=0) as memory:
+                memory.seek(self.address)
+                memory.write(token.encode()[:TOKEN_ROOM].ljust(TOKEN_ROOM, b"\0"))
+
+
+def needs_fresh_interpreter(env: dict[str, str]) -> str:
+    """The first variable that only a new interpreter would follow, or an empty string."""
+    for name in sorted(env):
+        if (
+            name.startswith(START_VARIABLES)
+            and name not in FOLLOWED_VARIABLES
+            and env.get(name) != os.environ.get(name)
+        ):
+            return name
+    return ""
+
+
+def claim(folder: str) -> bool:
+    """Take the one start that this launch has. False when it was taken before."""
+    pid = os.getpid()
+    temporary = os.path.join(folder, f"start.{pid}")
+    with open(temporary, "w") as file:
+        json.dump({"pid": pid, "start": start_time(pid), "at": time.time()}, file)
+    try:
+        os.link(temporary, os.path.join(folder, "start.json"))
+    except FileExistsError:
+        return False
+    finally:
+        os.unlink(temporary)
+    return True
+
+
+def run_child(
+    zygote: Zygote,
+    request: dict[str, Any],
+    argv: list[str],
+    is_sdk: bool,
+    fresh: bool,
+    output: int,
+    ready: int,
+    redirect: socket.socket | None,
+) -> None:
+    """Never returns."""
+    code = 70
+    try:
+        signal.set_wakeup_fd(-1)
+        for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        os.setsid()
+        os.dup2(output, 1)
+        os.dup2(output, 2)
+        # Everything of the zygote's goes: sockets, pipes of other children, the selector.
+        for name in os.listdir("/proc/self/fd"):
+            if int(name) > 2 and int(name) not in (ready, redirect.fileno() if redirect else ready):
+                with contextlib.suppress(OSError):
+                    os.close(int(name))
+        resource.setrlimit(resource.RLIMIT_NOFILE, zygote.files)
+        zygote.environment.carry(request["token"])
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+            file.write("500")
+        for path in request["cgroups"]:
+            with open(path, "w") as file:
+                file.write("0")
+        work = os.path.join(request["folder"], "work")
+        os.makedirs(work, mode=0o700, exist_ok=True)
+        os.chdir(work)
+        if not claim(request["folder"]):
+            os._exit(0)
+        env = request["env"]
+        if request.get("secret_files") or request.get("view"):
+            files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
+            seen.enter(
+                os.path.join(request["folder"], "view"),
+                files=(SECRETS_FOLDER, files) if files else None,
+                folders=request["view"],
+            )
+        if redirect is not None and not enter_redirect(zygote.redirecting, redirect) and is_sdk and not fresh:
+            zygote.redirecting.within_python({int(port): given for port, given in request["ports"].items()})
+        if is_sdk and not fresh:
+            code = run_sdk(zygote.sdk, argv, env, ready)  # type: ignore[arg-type]
+        else:
+            if argv[0] == SCRIPT:
+                argv = [request["interpreter"], *argv[1:]]
+            elif is_sdk:
+                program = os.path.basename(argv[0])
+                script = os.path.join(os.path.dirname(request["interpreter"]), program)
+                there = [script] if os.path.exists(script) else ["-m", SDK_PROGRAMS[program], program]
+                if zygote.configuration["adapter"]:
+                    there = [zygote.configuration["adapter"], program]
+                argv = [request["interpreter"], *there, *argv[1:]]
+            # What an interpreter ignores for itself, a command of another kind must not inherit as ignored.
+            for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):
+                signal.signal(number, signal.SIG_DFL)
+            code = execute(argv, env)
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        with contextlib.suppress(BaseException):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        os._exit(code)
+
+
+def enter_redirect(redirecting: Any, end: socket.socket) -> bool:
+    """False where the kernel does not do it. The program may still find its declared port free."""
+    with end:
+        try:
+            listener = redirecting.enter()
+        except OSError:
+            return False
+        socket.send_fds(end, [b"!"], [listener])
+        os.close(listener)
+        return True
+
+
+def execute(argv: list[str], env: dict[str, str]) -> int:
+    try:
+        os.execvpe(argv[0], argv, env)
+    except OSError as error:
+        reason = os.strerror(error.errno or errno.ENOENT)
+        os.write(2, ("wingbeat: cannot run {!r}: {} (PATH is {})\n".format(argv[0], reason, env.get("PATH"))).encode())
+        return 126 if error.errno == errno.EACCES else 127
+
+
+def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int) -> int:
+    """Do in this process what a fresh `a0` or `fserve` would do, and return its exit code."""
+    program = os.path.basename(argv[0])
+    changed = {name for name in {*env, *os.environ} if env.get(name) != os.environ.get(name)}
+    os.environ.clear()
+    os.environ.update(env)
+    if "TZ" in changed:
+        time.tzset()
+    sys.path[:0] = [entry for entry in env.get("PYTHONPATH", "").split(os.pathsep) if entry]
+    sys.argv = argv
+    for stream in (sys.stdout, sys.stderr):
+        stream.reconfigure(line_buffering=True, write_through=bool(env.get("PYTHONUNBUFFERED")))  # type: ignore[union-attr]
+    with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
+        file.write(program)
+    if any(name.startswith("FSSPEC_") or name == "HOME" for name in changed):
+        reload_fsspec()
+    if "numpy" in sys.modules:
+        # Its generator was seeded in the zygote: without this, every task would draw the same numbers.
+        sys.modules["numpy"].random.seed()
+    sdk.revive()
+    if program == "fserve":
+        os.close(ready)
+    elif program == "a0" and sdk.reports_ready:
+        sdk.on_ready(lambda: os.close(ready))
+    try:
+        if program == SCRIPT:
+            load("_wingbeat_script", argv[1]).main(argv[2:], lambda: os.close(ready))
+        else:
+            main = sdk.main if program == "a0" else importlib.import_module(SDK_PROGRAMS[program]).main
+            main.main(args=argv[1:], prog_name=program)
+        code = 0
+    except SystemExit as error:
+        code = exit_code(error.code)
+    except KeyboardInterrupt:
+        code = 130
+    except BaseException:
+        traceback.print_exc()
+        code = 1
+    # As at the end of any interpreter: wait for threads, run what was registered; but free nothing, since touching
+    # every object would copy every page that is shared with the zygote.
+    ends: list[Any] = [getattr(threading, "_shutdown", None), getattr(atexit, "_run_exitfuncs", None)]
+    for last in filter(None, ends):
+        with contextlib.suppress(BaseException):
+            last()
+    return code
+
+
+def exit_code(value: Any) -> int:
+    if value is None:
+        return 0
+    if isinstance(value, int):
+        return value & 0xFF
+    print(value, file=sys.stderr)
+    return 1
+
+
+def reload_fsspec() -> None:
+    """fsspec reads its configuration when it is imported, which was in the zygote."""
+    config = sys.modules.get("fsspec.config")
+    if config is None:
+        return
+    with contextlib.suppress(Exception):
+        folder = os.environ.get("FSSPEC_CONFIG_DIR", os.path.join(os.path.expanduser("~"), ".config/fsspec"))
+        config.conf.clear()
+        config.set_conf_files(folder, config.conf)
+        config.set_conf_env(config.conf, os.environ)

@@ -1,0 +1,164 @@
+"""Writing the output of launches to their log files."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+
+MAX_LINE = 16 * 1024
+"""Longer lines of output are logged in pieces."""
+PARTIAL_FLUSH_SECONDS = 0.5
+
+
+class Log:
+    """One launch's log: lines `<microseconds since 1970> <U|u|S> <text>`; `u` is a piece whose line goes on.
+
+    The first half of the limit is kept for good in the file itself. After that come numbered pieces (`<path>.1`, ...)
+    of a quarter each, of which the newest two are kept: head and tail stay, and a reader sees where it was cut."""
+
+    def __init__(self, path: str, limit: int) -> None:
+        self.path = path
+        self.limit = max(limit, 4096)
+        self.piece = 0
+        self.partial = b""
+        self.partial_since = 0.0
+        self.broken = False
+        self.open()
+
+    def open(self) -> None:
+        name = self.path if self.piece == 0 else f"{self.path}.{self.piece}"
+        try:
+            os.makedirs(os.path.dirname(name), exist_ok=True)
+            self.fd = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+            self.size = os.fstat(self.fd).st_size
+        except OSError:
+            self.fd, self.size, self.broken = -1, 0, True
+
+    def write(self, lines: list[tuple[str, bytes]]) -> None:
+        if not lines or self.broken:
+            return
+        stamp = b"%d " % (time.time_ns() // 1000)
+        data = b"".join(stamp + kind.encode() + b" " + text + b"\n" for kind, text in lines)
+        try:
+            os.write(self.fd, data)
+        except OSError:
+            # A full disk must not stop the task: its output is lost, its result is not.
+            return
+        self.size += len(data)
+        if self.size >= (self.limit // 2 if self.piece == 0 else self.limit // 4):
+            os.close(self.fd)
+            self.piece += 1
+            if self.piece > 2:
+                with contextlib.suppress(OSError):
+                    os.unlink(f"{self.path}.{self.piece - 2}")
+            self.open()
+
+    def feed(self, data: bytes) -> None:
+        """Take output of the process as it comes."""
+        *whole, rest = (self.partial + data).split(b"\n")
+        lines = []
+        for line in whole:
+            lines += [("u", line[at : at + MAX_LINE]) for at in range(0, max(len(line) - MAX_LINE, 0), MAX_LINE)]
+            done = (len(line) - 1) // MAX_LINE * MAX_LINE if line else 0
+            lines.append(("U", line[done:]))
+        while len(rest) > MAX_LINE:
+            lines.append(("u", rest[:MAX_LINE]))
+            rest = rest[MAX_LINE:]
+        if not self.partial or whole:
+            self.partial_since = time.monotonic()
+        self.partial = rest
+        self.write(lines)
+
+    def flush(self, now: float, final: bool = False) -> None:
+        """Write a line that has not ended (a prompt, a progress bar) once it has stood for a while."""
+        if self.partial and (final or now - self.partial_since >= PARTIAL_FLUSH_SECONDS):
+            self.write([("U" if final else "u", self.partial)])
+            self.partial = b""
+
+    def unfinished(self) -> bool:
+        """Whether a line waits for its end, or for the time to be written without it."""
+        return bool(self.partial)
+
+    def note(self, text: str) -> None:
+        self.flush(0, final=True)
+        self.write([("S", text.encode(errors="replace"))])
+
+    def close(self) -> None:
+        self.flush(0, final=True)
+        if self.fd >= 0:
+            os.close(self.fd)
+        self.fd, self.broken = -1, True
+
+
+class SharedLog(Log):
+    """The output of a process that serves many actions, sorted into their logs.
+
+    Such a process speaks of them in lines of its own output, so that their order and a crash change nothing:
+    `<mark>open <number> <limit> <path>`, `<mark>close <number>`, and for what one of them has written
+    `<mark>line <number> <text>` (`part` where its line goes on, `note` for a line of the machine's own). The mark is
+    byte 30, the token and a blank. All other output (of subprocesses and C libraries) belongs to whatever is open; the
+    process's own log has what remains."""
+
+    def __init__(self, path: str, limit: int, token: str) -> None:
+        super().__init__(path, limit)
+        self.mark = b"\x1e" + token.encode() + b" "
+        self.logs: dict[bytes, Log] = {}
+        self.rest = b""
+        self.rest_since = 0.0
+
+    def feed(self, data: bytes) -> None:
+        *whole, rest = (self.rest + data).split(b"\n")
+        if whole or not self.rest:
+            self.rest_since = time.monotonic()
+        self.rest = rest
+        for line in whole:
+            before, mark, said = line.partition(self.mark)
+            if not mark:
+                self.spread(line + b"\n")
+                continue
+            if before:
+                self.spread(before + b"\n")
+            self.obey(said)
+
+    def obey(self, said: bytes) -> None:
+        verb, _, said = said.partition(b" ")
+        number, _, said = said.partition(b" ")
+        if verb == b"open":
+            limit, _, path = said.partition(b" ")
+            self.logs[number] = Log(os.fsdecode(path), int(limit))
+        elif verb == b"close":
+            log = self.logs.pop(number, None)
+            if log is not None:
+                log.close()
+        else:
+            log = self.logs.get(number)
+            if log is None:
+                super().feed(said + b"\n")
+            else:
+                log.flush(0, final=True)
+                log.write([({b"part": "u", b"note": "S"}.get(verb, "U"), said)])
+
+    def unfinished(self) -> bool:
+        return bool(self.rest or self.partial) or any(log.partial for log in self.logs.values())
+
+    def spread(self, data: bytes) -> None:
+        for log in list(self.logs.values()):
+            log.feed(data)
+        if not self.logs:
+            super().feed(data)
+
+    def flush(self, now: float, final: bool = False) -> None:
+        if self.rest and (final or (b"\x1e" not in self.rest and now - self.rest_since >= PARTIAL_FLUSH_SECONDS)):
+            self.spread(self.rest)
+            self.rest = b""
+        for log in self.logs.values():
+            log.flush(now, final)
+        super().flush(now, final)
+
+    def close(self) -> None:
+        self.flush(0, final=True)
+        for log in self.logs.values():
+            log.close()
+        self.logs.clear()
+        super().close()

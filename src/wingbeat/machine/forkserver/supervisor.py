@@ -1,0 +1,561 @@
+"""The zygote's event loop: serves the control socket, forks children, and records how they exit."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import json
+import os
+import platform
+import resource
+import selectors
+import signal
+import socket
+import struct
+import sys
+import time
+from typing import Any
+
+from .. import redirect
+from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, run_child, start_time
+from .output import Log, SharedLog
+from .sdk import Sdk, Unforkable, adapt
+
+PROTOCOL = 1
+MAX_REQUEST = 64 * 1024 * 1024
+LONGEST_START = 15.0
+"""Seconds after which a start-up counts as over, whatever it does."""
+MAX_BACKLOG = 16 * 1024 * 1024
+
+
+def write_json(path: str, value: Any) -> None:
+    """Write a file that is there whole or not at all."""
+    temporary = f"{path}.{os.getpid()}"
+    with open(temporary, "w") as file:
+        json.dump(value, file)
+    os.replace(temporary, path)
+
+
+class Child:
+    def __init__(self, request: dict[str, Any], log: Log) -> None:
+        self.token: str = request["token"]
+        self.folder: str = request["folder"]
+        self.log = log
+        self.output = -1
+        self.ready_pipe = -1
+        self.redirect: Any = None
+        self.ready = False
+        self.watch_threads = False
+        self.pid = 0
+        self.start = 0
+        self.started_at = time.time()
+        self.exited = False
+        self.exit: dict[str, Any] | None = None
+
+
+class Zygote:
+    def __init__(self, configuration: dict[str, Any]) -> None:
+        self.configuration = configuration
+        self.sdk: Sdk | None = None
+        self.why = configuration.get("why", "")
+        if configuration["mode"] == "fork":
+            try:
+                self.sdk = Sdk(configuration["preload"])
+                adapt(configuration["adapter"])
+            except Unforkable as error:
+                # A failed preload may leave threads behind. A fresh start of this file has none.
+                again = dict(configuration, mode="spawn", why=str(error))
+                os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:-1], json.dumps(again)])
+        self.redirecting = redirect
+        self.no_redirects: str | None = None
+        self.environment = Environment()
+        self.pid = os.getpid()
+        self.selector = selectors.DefaultSelector()
+        self.children: dict[str, Child] = {}
+        self.pids: dict[int, Child] = {}
+        self.clients: dict[socket.socket, tuple[bytearray, bytearray]] = {}
+        self.alone_since = time.monotonic() + 30  # for the server that started us to come
+        self.retired = False
+        self.ending_at = 0.0
+        self.inode = (0, 0)
+        # A few for each child; the children get the limit that we were given.
+        self.files = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with contextlib.suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (self.files[1], self.files[1]))
+
+    # - life -
+
+    def run(self) -> None:
+        become_subreaper()
+        wake_read, wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGTERM, lambda *_: self.end())
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        self.selector.register(wake_read, selectors.EVENT_READ, lambda _: self.woken(wake_read))
+        listener = self.listen(self.configuration["socket"])
+        gc.collect()
+        gc.freeze()
+        with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
+            file.write("wingbeat-zygote")
+        # Say that we are up, then let go of the pipe to the server, which may be gone long before us.
+        with contextlib.suppress(OSError):
+            os.write(1, json.dumps(self.hello()).encode() + b"\n")
+        null = os.open(os.devnull, os.O_RDWR)
+        os.dup2(null, 0)
+        os.dup2(null, 1)
+        os.close(null)
+        while not self.finished():
+            for key, events in self.selector.select(self.patience()):
+                key.data(events)
+            self.tick()
+        if self.socket_is_ours():
+            os.unlink(self.configuration["socket"])
+        listener.close()
+
+    def listen(self, path: str) -> socket.socket:
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        temporary = f"{path}.{os.getpid()}"
+        mask = os.umask(0o177)
+        try:
+            listener.bind(temporary)
+        finally:
+            os.umask(mask)
+        listener.listen(16)
+        listener.setblocking(False)
+        os.replace(temporary, path)
+        status = os.stat(path)
+        self.inode = (status.st_dev, status.st_ino)
+        self.selector.register(listener, selectors.EVENT_READ, lambda _: self.accept(listener))
+        return listener
+
+    def socket_is_ours(self) -> bool:
+        try:
+            status = os.stat(self.configuration["socket"])
+        except OSError:
+            return False
+        return (status.st_dev, status.st_ino) == self.inode
+
+    def busy(self) -> bool:
+        return any(not child.exited or child.output >= 0 for child in self.children.values())
+
+    def patience(self) -> float:
+        if any(child.watch_threads and not child.ready for child in self.pids.values()):
+            return 0.05
+        if any(child.log.unfinished() for child in self.children.values()):
+            return 0.25
+        return 0.25 if self.ending_at else 5.0
+
+    def tick(self) -> None:
+        now = time.monotonic()
+        for child in list(self.pids.values()):
+            if not child.ready and time.time() - child.started_at > LONGEST_START:
+                self.is_ready(child)
+            if child.watch_threads and not child.ready:
+                # A fresh `a0` is up when, beside the main thread and the SDK's loop, its controller's thread runs.
+                with contextlib.suppress(OSError):
+                    if len(os.listdir(f"/proc/{child.pid}/task")) > 2:
+                        self.is_ready(child)
+        for child in self.children.values():
+            child.log.flush(now)
+        if self.clients:
+            self.alone_since = now
+        elif self.pids and not self.ending_at and self.is_alone():
+            for child in self.pids.values():
+                child.log.note("no server came back, so it was ended")
+            self.end()
+        if self.ending_at and now > self.ending_at:
+            self.signal_all(signal.SIGKILL)
+        if not self.socket_is_ours():
+            self.retired = True
+
+    def finished(self) -> bool:
+        if self.busy():
+            return False
+        return bool(self.ending_at) or self.retired or (not self.clients and self.is_alone())
+
+    def is_alone(self) -> bool:
+        """No server for so long that none may ever come: what is left ends by itself, so that nothing runs for ever."""
+        return time.monotonic() - self.alone_since > float(self.configuration["orphan_seconds"])
+
+    def end(self) -> None:
+        if not self.ending_at:
+            self.ending_at = time.monotonic() + 5.0
+            self.signal_all(signal.SIGTERM)
+
+    def signal_all(self, number: int) -> None:
+        for child in self.pids.values():
+            with contextlib.suppress(OSError):
+                os.killpg(child.pid, number)
+
+    # - clients -
+
+    def accept(self, listener: socket.socket) -> None:
+        try:
+            client, _ = listener.accept()
+        except OSError:
+            return
+        _, uid, _ = struct.unpack("3i", client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        if uid != os.getuid():
+            client.close()
+            return
+        client.setblocking(False)
+        self.clients[client] = (bytearray(), bytearray())
+        self.selector.register(client, selectors.EVENT_READ, lambda events: self.serve(client, events))
+
+    def drop(self, client: socket.socket) -> None:
+        if self.clients.pop(client, None) is not None:
+            self.selector.unregister(client)
+            client.close()
+
+    def serve(self, client: socket.socket, events: int) -> None:
+        if client not in self.clients:
+            return None
+        received, pending = self.clients[client]
+        try:
+            if events & selectors.EVENT_WRITE:
+                del pending[: client.send(pending)]
+                self.expect(client, pending)
+            if events & selectors.EVENT_READ:
+                data = client.recv(1 << 20)
+                if not data:
+                    return self.drop(client)
+                received += data
+        except BlockingIOError:
+            return None
+        except OSError:
+            return self.drop(client)
+        if len(received) > MAX_REQUEST:
+            return self.drop(client)
+        while (end := received.find(b"\n")) >= 0:
+            line = bytes(received[:end])
+            del received[: end + 1]
+            self.send(client, self.answer(line))
+        return None
+
+    def expect(self, client: socket.socket, pending: bytearray) -> None:
+        wanted = selectors.EVENT_READ | (selectors.EVENT_WRITE if pending else 0)
+        if self.selector.get_key(client).events != wanted:
+            self.selector.modify(client, wanted, lambda events: self.serve(client, events))
+
+    def send(self, client: socket.socket, message: dict[str, Any]) -> None:
+        if client not in self.clients:
+            return None
+        pending = self.clients[client][1]
+        pending += json.dumps(message).encode() + b"\n"
+        try:
+            del pending[: client.send(pending)]
+        except BlockingIOError:
+            pass
+        except OSError:
+            return self.drop(client)
+        if len(pending) > MAX_BACKLOG:
+            return self.drop(client)
+        return self.expect(client, pending)
+
+    def tell(self, event: str, child: Child) -> None:
+        for client in list(self.clients):
+            message = {"event": event, "token": child.token, "pid": child.pid, "start": child.start}
+            self.send(client, dict(message, exit=child.exit))
+
+    def answer(self, line: bytes) -> dict[str, Any]:
+        number = None
+        try:
+            request = json.loads(line)
+            number = request.get("id")
+            handler = getattr(self, "do_" + str(request.get("op")), None)
+            if handler is None:
+                raise ValueError("this zygote knows no request {!r}".format(request.get("op")))
+            return {"id": number, "ok": True, **handler(request)}
+        except Exception as error:
+            return {"id": number, "ok": False, "error": f"{type(error).__name__}: {error}"}
+
+    # - requests -
+
+    def hello(self) -> dict[str, Any]:
+        version = ""
+        if self.sdk is not None:
+            version = getattr(sys.modules["flyte"], "__version__", "")
+        elif self.configuration["mode"] == "spawn":
+            with contextlib.suppress(Exception):
+                from importlib.metadata import version as installed
+
+                version = installed("flyte")
+        return {
+            "protocol": PROTOCOL,
+            "pid": os.getpid(),
+            "start": start_time(os.getpid()),
+            "mode": "fork" if self.sdk is not None else "spawn",
+            "why": self.why,
+            "sdk": version,
+            "python": platform.python_version(),
+            "lean": self.sdk is not None and self.sdk.lean,
+            "marker": self.configuration["marker"],
+            "interpreter": self.configuration["interpreter"],
+            "preload": self.configuration["preload"],
+        }
+
+    def do_hello(self, _: dict[str, Any]) -> dict[str, Any]:
+        return self.hello()
+
+    def do_list(self, _: dict[str, Any]) -> dict[str, Any]:
+        return {
+            "children": [
+                {"token": c.token, "pid": c.pid, "start": c.start, "ready": c.ready, "exit": c.exit}
+                for c in self.children.values()
+            ]
+        }
+
+    def do_note(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Write a line of ours into the log of a launch."""
+        child = self.children.get(request["token"])
+        if child is None or child.log.broken:
+            return {"written": False}
+        child.log.note(request["text"])
+        return {"written": True}
+
+    def do_forget(self, request: dict[str, Any]) -> dict[str, Any]:
+        for token in request["tokens"]:
+            child = self.children.get(token)
+            if child is not None and child.exited:
+                self.close_output(child)
+                child.log.close()
+                del self.children[token]
+        return {}
+
+    def do_redirects(self, _: dict[str, Any]) -> dict[str, Any]:
+        """Can a launch listen elsewhere than it believes?"""
+        if self.no_redirects is None:
+            self.no_redirects = self.redirecting.why_not()
+        return {"why_not": self.no_redirects}
+
+    def do_retire(self, _: dict[str, Any]) -> dict[str, Any]:
+        """End as soon as no child is left."""
+        self.retired = True
+        return {}
+
+    def do_shutdown(self, _: dict[str, Any]) -> dict[str, Any]:
+        self.end()
+        return {}
+
+    def do_launch(self, request: dict[str, Any]) -> dict[str, Any]:
+        token = request["token"]
+        known = self.children.get(token)
+        if known is not None:
+            return {"state": "known", "pid": known.pid, "start": known.start, "ready": known.ready, "exit": known.exit}
+        if os.path.exists(os.path.join(request["folder"], "start.json")):
+            return {"state": "claimed"}
+        argv = list(request["argv"])
+        program = os.path.basename(argv[0])
+        log, limit = request["log_path"], request["log_limit"]
+        child = Child(request, SharedLog(log, limit, token) if program == SCRIPT else Log(log, limit))
+        is_sdk = program in SDK_PROGRAMS
+        fresh = is_sdk and (self.sdk is None or needs_fresh_interpreter(request["env"]))
+        if is_sdk and not fresh:
+            try:
+                Sdk.threads()
+            except Unforkable as error:
+                fresh = True
+                child.log.note(f"started with a fresh interpreter, because in the preloaded one {error}")
+        elif fresh and self.sdk is not None:
+            child.log.note(f"started with a fresh interpreter, because the environment sets {fresh}")
+        output_read, output_write = os.pipe2(os.O_CLOEXEC)
+        ready_read, ready_write = os.pipe2(os.O_CLOEXEC)
+        ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
+        redirect_ours, redirect_theirs = socket.socketpair() if ports else (None, None)
+        sys.stdout.flush()
+        sys.stderr.flush()
+        # A signal to the newborn must not run the zygote's handlers in it: it is held until it has its own.
+        held = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        try:
+            pid = os.fork()
+        except OSError:
+            for end in (output_read, output_write, ready_read, ready_write):
+                os.close(end)
+            if redirect_ours is not None and redirect_theirs is not None:
+                redirect_ours.close()
+                redirect_theirs.close()
+            child.log.close()
+            raise
+        finally:
+            if os.getpid() == self.pid:
+                signal.pthread_sigmask(signal.SIG_SETMASK, held)
+        if pid == 0:
+            run_child(self, request, argv, is_sdk, bool(fresh), output_write, ready_write, redirect_theirs)
+        os.close(output_write)
+        os.close(ready_write)
+        child.pid, child.start = pid, start_time(pid)
+        child.output, child.ready_pipe = output_read, ready_read
+        if redirect_ours is not None and redirect_theirs is not None:
+            redirect_theirs.close()
+            self.selector.register(
+                redirect_ours, selectors.EVENT_READ, lambda _: self.redirects(child, redirect_ours, ports)
+            )
+        child.watch_threads = program == "a0" and (bool(fresh) or not (self.sdk and self.sdk.reports_ready))
+        self.children[token] = self.pids[pid] = child
+        child.log.note((f"attempt {request['attempt']} " if request["attempt"] else "") + f"started, pid {pid}")
+        os.set_blocking(output_read, False)
+        self.selector.register(output_read, selectors.EVENT_READ, lambda _: self.pump(child))
+        self.selector.register(ready_read, selectors.EVENT_READ, lambda _: self.ready_closed(child))
+        return {"state": "started", "pid": pid, "start": child.start}
+
+    # - children -
+
+    def redirects(self, child: Child, end: socket.socket, ports: dict[int, int]) -> None:
+        """The child has put itself under a redirection of ports, could not, or has ended before."""
+        self.selector.unregister(end)
+        with end, contextlib.suppress(OSError):
+            _, descriptors, _, _ = socket.recv_fds(end, 1, 1)
+            if descriptors:
+                child.redirect = self.redirecting.Redirect(descriptors[0], ports)
+                self.selector.register(descriptors[0], selectors.EVENT_READ, lambda _: self.redirect(child))
+
+    def redirect(self, child: Child) -> None:
+        listened = child.redirect.listens
+        if child.redirect.answer():
+            if child.redirect.listens and not listened:
+                self.tell("listens", child)
+        else:
+            self.selector.unregister(child.redirect.descriptor)
+            child.redirect.close()
+            child.redirect = None
+
+    def ready_closed(self, child: Child) -> None:
+        self.close_ready(child)
+        if not child.watch_threads:
+            self.is_ready(child)
+
+    def is_ready(self, child: Child) -> None:
+        if not child.ready:
+            child.ready = True
+            if not child.exited:
+                self.tell("ready", child)
+
+    def close_ready(self, child: Child) -> None:
+        if child.ready_pipe >= 0:
+            self.selector.unregister(child.ready_pipe)
+            os.close(child.ready_pipe)
+            child.ready_pipe = -1
+
+    def close_output(self, child: Child) -> None:
+        if child.output >= 0:
+            self.selector.unregister(child.output)
+            os.close(child.output)
+            child.output = -1
+
+    def pump(self, child: Child, rounds: int = 4) -> None:
+        """Move output to the log; a few pieces at a time, so that a flood from one does not starve the others."""
+        for _ in range(rounds):
+            if child.output < 0:
+                return
+            try:
+                data = os.read(child.output, 1 << 16)
+            except BlockingIOError:
+                return
+            if not data:
+                self.close_output(child)
+                child.log.flush(0, final=True)
+                if child.exited:
+                    child.log.close()
+                return
+            child.log.feed(data)
+
+    def woken(self, wake: int) -> None:
+        with contextlib.suppress(BlockingIOError):
+            while os.read(wake, 4096):
+                pass
+        while True:
+            try:
+                pid, status, usage = os.wait4(-1, os.WNOHANG)
+            except ChildProcessError:
+                return
+            if pid == 0:
+                return
+            child = self.pids.pop(pid, None)
+            if child is not None:
+                self.reaped(child, status, usage)
+
+    def strays(self, child: Child) -> bool:
+        """Does anything of the launch seem to live on? Errs on the side of yes; the server looks closely then."""
+        if child.output >= 0:
+            return True
+        try:
+            os.killpg(child.pid, 0)
+            return True
+        except OSError:
+            pass
+        try:
+            with open(f"/proc/self/task/{os.getpid()}/children") as file:
+                return any(int(pid) not in self.pids for pid in file.read().split())
+        except OSError:
+            return True
+
+    def reaped(self, child: Child, status: int, usage: Any) -> None:
+        self.close_ready(child)
+        self.pump(child, rounds=1 << 12)
+        code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else None
+        number = os.WTERMSIG(status) if os.WIFSIGNALED(status) else None
+        if not self.claimed_by(child):
+            # Another process had this token before, or it was called off: this one ran no user code.
+            child.exited = True
+            self.close_output(child)
+            child.log.close()
+            self.children.pop(child.token, None)
+            return self.tell("refused", child)
+        child.exit = {
+            "pid": child.pid,
+            "start": child.start,
+            "code": code,
+            "signal": number,
+            "started_at": child.started_at,
+            "ended_at": time.time(),
+            "max_rss": usage.ru_maxrss * 1024,
+            "cpu_seconds": usage.ru_utime + usage.ru_stime,
+            "strays": self.strays(child),
+            "free": free_bytes(child.folder),
+        }
+        with contextlib.suppress(OSError):
+            write_json(os.path.join(child.folder, "exit.json"), child.exit)
+        if number is not None:
+            child.log.note(f"ended by signal {number} ({signal_name(number)})")
+        elif code:
+            child.log.note(f"ended with exit code {code}")
+        # From here on, the end of the output closes the log.
+        child.exited = True
+        if child.output < 0:
+            child.log.close()
+        return self.tell("exit", child)
+
+    @staticmethod
+    def claimed_by(child: Child) -> bool:
+        try:
+            with open(os.path.join(child.folder, "start.json")) as file:
+                claim = json.load(file)
+            return bool(claim["pid"] == child.pid and claim["start"] == child.start)
+        except (OSError, ValueError, KeyError):
+            return False
+
+
+def free_bytes(folder: str) -> int | None:
+    """On the disk now: whoever hears of the end later cannot know whether there was room for outputs."""
+    try:
+        disk = os.statvfs(folder)
+    except OSError:
+        return None
+    return disk.f_bavail * disk.f_frsize
+
+
+def signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name
+    except ValueError:
+        return "unknown"
+
+
+def become_subreaper() -> None:
+    """What a child forks away comes to us, not to init, so that it can be found and reaped."""
+    with contextlib.suppress(Exception):
+        import ctypes
+
+        ctypes.CDLL(None, use_errno=True).prctl(36, 1, 0, 0, 0)
