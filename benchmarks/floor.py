@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
+from wingbeat.machine.variables import host_variables
 from wingbeat.machine.zygotes import INHERITED, NO_TOKEN, SOURCE, TOKEN_ROOM
 from wingbeat.storage import COPYING_SCRIPT
 
@@ -34,7 +35,7 @@ class Floor:
 
     def __enter__(self) -> Floor:
         self.home.mkdir(parents=True, exist_ok=True)
-        env = {name: os.environ[name] for name in INHERITED if name in os.environ}
+        env = {name: os.environ[name] for name in INHERITED if name in os.environ} | host_variables()
         env |= {"FSSPEC_FILE": '{"auto_mkdir": true}', DATA_VARIABLE: "floor", TOKEN_VARIABLE: NO_TOKEN * TOKEN_ROOM}
         configuration = {
             "socket": str(self.home / "z.sock"),

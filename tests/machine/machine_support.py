@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import os
 import sys
+import tarfile
 import time
+import zlib
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -90,3 +93,43 @@ async def reached(machine: LocalMachine, token: str, *states: ProcessState, seco
 
 async def ended(machine: LocalMachine, token: str, seconds: float = 30.0) -> ProcessStatus:
     return await reached(machine, token, ProcessState.EXITED, ProcessState.LOST, seconds=seconds)
+
+
+def a0(folders: Folders, bundle: Path, token: str, task: str, module: str = "tiny_tasks", **env: str) -> LaunchSpec:
+    root = bundle.parent
+    out = root / "out" / token
+    out.mkdir(parents=True)
+    argv = f"""a0 --inputs {root}/inputs.pb --outputs-path {out} --version v1 --raw-data-path {root}/raw
+        --checkpoint-path {out}/checkpoints --prev-checkpoint "" --run-name r1 --name {token}
+        --run-start-time 2026-01-01T00:00:00Z --tgz {bundle} --dest .
+        --resolver flyte._internal.resolvers.default.DefaultTaskResolver mod {module} instance {task}"""
+    return folders.spec(
+        token,
+        *argv.split(),
+        env={
+            "PATH": os.environ["PATH"],
+            "_U_EP_OVERRIDE": "http://127.0.0.1:1",
+            "_U_INSECURE": "1",
+            "_U_ORG_NAME": "local",
+            "_U_RUN_BASE": f"{root}/base",
+            "_U_USE_ACTIONS": "1",
+            "FLYTE_INTERNAL_EXECUTION_PROJECT": "flytesnacks",
+            "FLYTE_INTERNAL_EXECUTION_DOMAIN": "development",
+            "RUN_NAME": "r1",
+            "ACTION_NAME": token,
+            "FSSPEC_FILE": '{"auto_mkdir": true}',
+            **env,
+        },
+    )
+
+
+def pack(folder: Path, files: dict[str, str]) -> Path:
+    """A code bundle for `a0`, named by its content as the SDK's are."""
+    path = folder / f"code-{zlib.crc32(repr(files).encode())}.tar.gz"
+    with tarfile.open(path, "w:gz") as archive:
+        for name, text in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(text.encode())
+            archive.addfile(entry, io.BytesIO(text.encode()))
+    (folder / "inputs.pb").write_bytes(b"")
+    return path

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import io
-import os
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
-from machine_support import Folders, ended, reached, until
+from machine_support import Folders, a0, ended, pack, reached, until
 
-from wingbeat.machine import LaunchSpec, LocalMachine, ProcessState
+from wingbeat.machine import LocalMachine, ProcessState
 
 TASKS = """
 import asyncio, os, sys, time
@@ -46,41 +43,7 @@ def hangs() -> int:
 
 @pytest.fixture
 def bundle(tmp_path: Path) -> Path:
-    path = tmp_path / "code.tar.gz"
-    with tarfile.open(path, "w:gz") as archive:
-        entry = tarfile.TarInfo("tiny_tasks.py")
-        entry.size = len(TASKS)
-        archive.addfile(entry, io.BytesIO(TASKS.encode()))
-    (tmp_path / "inputs.pb").write_bytes(b"")
-    return path
-
-
-def a0(folders: Folders, bundle: Path, token: str, task: str, module: str = "tiny_tasks", **env: str) -> LaunchSpec:
-    root = bundle.parent
-    out = root / "out" / token
-    out.mkdir(parents=True)
-    argv = f"""a0 --inputs {root}/inputs.pb --outputs-path {out} --version v1 --raw-data-path {root}/raw
-        --checkpoint-path {out}/checkpoints --prev-checkpoint "" --run-name r1 --name {token}
-        --run-start-time 2026-01-01T00:00:00Z --tgz {bundle} --dest .
-        --resolver flyte._internal.resolvers.default.DefaultTaskResolver mod {module} instance {task}"""
-    return folders.spec(
-        token,
-        *argv.split(),
-        env={
-            "PATH": os.environ["PATH"],
-            "_U_EP_OVERRIDE": "http://127.0.0.1:1",
-            "_U_INSECURE": "1",
-            "_U_ORG_NAME": "local",
-            "_U_RUN_BASE": f"{root}/base",
-            "_U_USE_ACTIONS": "1",
-            "FLYTE_INTERNAL_EXECUTION_PROJECT": "flytesnacks",
-            "FLYTE_INTERNAL_EXECUTION_DOMAIN": "development",
-            "RUN_NAME": "r1",
-            "ACTION_NAME": token,
-            "FSSPEC_FILE": '{"auto_mkdir": true}',
-            **env,
-        },
-    )
+    return pack(tmp_path, {"tiny_tasks.py": TASKS})
 
 
 def outputs(bundle: Path, token: str) -> list[str]:

@@ -8,6 +8,7 @@ import pytest
 from machine_support import GIB, Folders, action, ended, reached, until
 
 from wingbeat.machine import BudgetSettings, LaunchError, LaunchSpec, ProcessState
+from wingbeat.machine.variables import PASSED
 from wingbeat.resources import ActionId
 
 
@@ -25,7 +26,9 @@ async def test_a_command_runs_and_its_exit_code_and_output_are_kept(folders: Fol
         ]
 
 
-async def test_a_process_gets_its_environment_and_nothing_of_the_servers(folders: Folders) -> None:
+async def test_a_process_gets_its_environment_and_nothing_of_the_servers(folders: Folders, monkeypatch) -> None:
+    for name in PASSED:
+        monkeypatch.delenv(name, raising=False)
     code = """
 import json, os, resource
 print(json.dumps({"env": dict(os.environ), "cwd": os.getcwd(), "leader": os.getsid(0) == os.getpid(),
@@ -40,8 +43,9 @@ print(json.dumps({"env": dict(os.environ), "cwd": os.getcwd(), "leader": os.gets
         env = seen["env"]
         assert env.pop("PATH").split(":")[0] == str(Path(sys.executable).parent)
         assert Path(env.pop("HOME")).is_dir()
-        env.pop("LC_CTYPE", None)  # the interpreter's own
+        assert Path(env.pop("TMPDIR")).is_dir()
         assert env == {
+            "LANG": "C.UTF-8",
             "ONE": "1 = é",
             "PASSWORD": "hunter2",
             "PYTHONUNBUFFERED": "1",

@@ -29,19 +29,21 @@ async def test_a_line_that_has_not_ended_is_shown_after_a_while_and_goes_on(fold
         wait = f"printf 'name? '; while [ ! -e {go} ]; do sleep 0.02; done; echo Ada"
         await machine.launch(folders.spec("t1", "sh", "-c", wait))
         await until(lambda: folders.output("t1"))
+        followed = follow_log(folders.logs / "t1.log", lambda: machine.wait_ended("t1"))
+        lines = [await anext(followed), await anext(followed)]
         go.touch()
-        await ended(machine, "t1")
-        lines = [line for line in read_log(folders.logs / "t1.log") if line.originator == "user"]
-        assert [(line.text, line.complete) for line in lines] == [("name? ", False), ("Ada", True)]
+        lines += [line async for line in followed]
+        assert [(line.text, line.complete) for line in lines[1:]] == [("name? ", False), ("Ada", True)]
+        assert folders.output("t1") == ["name? Ada"]
 
 
-async def test_long_lines_and_strange_bytes_arrive_in_pieces_without_loss(folders: Folders) -> None:
+async def test_long_lines_and_strange_bytes_arrive_without_loss(folders: Folders) -> None:
     code = r"import os; os.write(1, b'x' * 100_000 + b'\n\n' + b'\xff\x00\r' + b'\n' + b'no end')"
     async with folders.running() as machine:
         await machine.launch(folders.python("t1", code))
         await ended(machine, "t1")
         lines = [line for line in read_log(folders.logs / "t1.log") if line.originator == "user"]
-        assert all(len(line.text) <= 16 * 1024 for line in lines)
+        assert all(line.complete for line in lines)
         text = "".join(line.text + ("\n" if line.complete else "") for line in lines)
         assert text == "x" * 100_000 + "\n\n\ufffd\x00\r\nno end\n"
 
@@ -115,3 +117,13 @@ async def test_a_full_or_closed_log_does_not_stop_the_process(folders: Folders) 
         await machine.launch(spec)
         assert (await ended(machine, "t1")).exit_code == 0
         assert os.path.exists(folders.state / "t1" / "work" / "proof")  # noqa: PTH110
+
+
+async def test_a_line_is_one_entry_up_to_4_mib_even_if_pieces_cut_a_character(folders: Folders) -> None:
+    async with folders.running() as machine:
+        await machine.launch(folders.python("t1", "print('報' * 100_000); print('x' * (5 << 20))"))
+        await ended(machine, "t1")
+        _, first, *rest = [line async for line in follow_log(folders.logs / "t1.log", lambda: asyncio.sleep(0))]
+        assert (first.text == "報" * 100_000, first.complete) == (True, True)
+        assert [line.complete for line in rest] == [False, True]
+        assert len(rest[0].text) <= 4 << 20 and len(rest[0].text + rest[1].text) == 5 << 20

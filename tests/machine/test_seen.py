@@ -13,7 +13,7 @@ from wingbeat.machine.local import SEEN
 
 pytestmark = pytest.mark.needs("user namespaces")
 
-CODE = f"import pathlib; print(pathlib.Path({SECRETS_FOLDER!r}, 'nest/key').read_text())"
+CODE = f"import pathlib; print(pathlib.Path({SECRETS_FOLDER!r}, 'nest/key').read_text().upper())"
 
 
 async def test_a_process_sees_its_secret_files_and_nothing_of_them_is_on_disk(folders):
@@ -21,7 +21,7 @@ async def test_a_process_sees_its_secret_files_and_nothing_of_them_is_on_disk(fo
     async with folders.running() as machine:
         await machine.launch(folders.python("t1", CODE, secret_files=content))
         assert (await ended(machine, "t1")).exit_code == 0
-        assert folders.output("t1") == ["moss and twigs"]
+        assert folders.output("t1") == ["MOSS AND TWIGS"]
         written = b"".join(path.read_bytes() for path in folders.state.rglob("*") if path.is_file())
         assert b"nest/key" in written and content["nest/key"].encode() not in written
 
@@ -30,7 +30,7 @@ LOOK = f"""
 import os, pathlib
 print(pathlib.Path("/image-data/deep/a.txt").read_text(), pathlib.Path("/usr/image/a.txt").read_text())
 print(os.path.isdir("/usr/bin"), os.path.isdir("/proc/self"), os.access("/dev/null", os.W_OK))
-print(pathlib.Path({SECRETS_FOLDER!r}, "key").read_text())
+print(pathlib.Path({SECRETS_FOLDER!r}, "key").read_text().upper())
 print(os.getcwd() == os.environ["PWD_THERE"], os.path.exists("mine"))
 open("mine", "w").close()
 """
@@ -45,7 +45,7 @@ async def test_folders_are_seen_at_absolute_paths_that_this_computer_has_not(fol
         env = {"PWD_THERE": str(work)}
         await machine.launch(folders.python("t1", LOOK, view=view, secret_files=secret, env=env))
         assert (await ended(machine, "t1")).exit_code == 0, folders.log("t1")
-        assert folders.output("t1") == ["moss moss", "True True True", "twigs", "True False"]
+        assert folders.output("t1") == ["moss moss", "True True True", "TWIGS", "True False"]
         assert (work / "mine").exists()
     assert not Path("/image-data").exists() and not Path("/usr/image").exists()
 

@@ -31,6 +31,7 @@ from wingbeat.images.steps import lines_of
 from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.images.tools import NEXT, NO_ROOM, code_text, tail
 from wingbeat.machine import DATA_VARIABLE, SECRETS_FOLDER, TOKEN_VARIABLE, LaunchSpec
+from wingbeat.machine.variables import FOR_CONTAINERS
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.container import client_variables, ending
 from wingbeat.plugins.process import Place
@@ -177,7 +178,7 @@ class Containers:
         # These the client needs for itself.
         own = {name: value for name, value in spec.env.items() if name in ("PATH", "HOME")}
         env = {name: value for name, value in spec.env.items() if name not in own}
-        names = sorted({*env, *spec.secret_env, "PYTHONUNBUFFERED", TOKEN_VARIABLE, DATA_VARIABLE})
+        names = sorted({*env, *spec.secret_env, *FOR_CONTAINERS, "PYTHONUNBUFFERED", TOKEN_VARIABLE, DATA_VARIABLE})
         command, *arguments = spec.argv
         volumes = [f"{folder}:{folder}" for folder in self._folders]
         volumes += [f"{SECRETS_FOLDER}:{SECRETS_FOLDER}:ro"] if spec.secret_files else []
@@ -195,7 +196,9 @@ class Containers:
             *(f"--volume={volume}" for volume in volumes),
             *(f"--entrypoint={command}", image, *arguments),
         ]
-        return msgspec.structs.replace(spec, argv=tuple(argv), env={**client_variables(), **env}, memory_elsewhere=True)
+        return msgspec.structs.replace(
+            spec, argv=tuple(argv), env={**client_variables(), **env}, memory_elsewhere=True, private_tmp=False
+        )
 
     async def remove(self, token: str) -> None:
         """What is left of a container whose client was killed."""

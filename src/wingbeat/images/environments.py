@@ -32,6 +32,7 @@ from wingbeat.images.resolve import (
 )
 from wingbeat.images.store import Environment, EnvironmentMissing, EnvironmentStore
 from wingbeat.images.variables import expand
+from wingbeat.machine.variables import DEFAULT_PATH
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.process import Pending, Place
 from wingbeat.plugins.process.pods import pod_of
@@ -122,7 +123,8 @@ class Environments:
             raise PermanentPluginError("SdkTooOld", problem)
         if isinstance(rule, Own):
             private = self._private if image == BUILDER else {}
-            return Place(interpreter=self._here.interpreter, reason=rule.reason, private=private)
+            launch = {"private_tmp": False} if image == BUILDER else {}
+            return Place(interpreter=self._here.interpreter, reason=rule.reason, private=private, launch=launch)
         if isinstance(rule, Refused):
             raise PermanentPluginError("ImageRefused", rule.message)
         if isinstance(rule, Foreign):
@@ -190,7 +192,11 @@ def place_of(environment: Environment, image: str) -> Place:
     """What a launch takes from an environment."""
     venv = str(Path(environment.interpreter).parent.parent)
     name = image.partition("@")[0].removeprefix("env:")
-    variables = expand(environment.variables, {"PATH": os.defpath}, venv=venv)
+    variables = expand(
+        environment.variables,
+        {"PATH": DEFAULT_PATH, "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", "")},
+        venv=venv,
+    )
     launch: dict[str, Any] = {}
     if environment.has_tree:
         tree = Path(venv) / "tree"

@@ -8,11 +8,13 @@ import datetime as dt
 import os
 import pwd
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
+from wingbeat.machine import variables
 from wingbeat.machine.budget import Claim, size
 from wingbeat.machine.facts import Exit, Facts
 from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
@@ -81,11 +83,11 @@ def devices_of(spec: LaunchSpec) -> tuple[str, ...]:
     return tuple(filter(None, spec.env.get(DEVICES_VARIABLE, "").split(","))) if spec.gpus else ()
 
 
-def environment(launch: Launch, marker: str) -> dict[str, str]:
+def environment(launch: Launch, marker: str, defaults: Mapping[str, str] | None = None) -> dict[str, str]:
     """All variables of its process: those of the task, its secrets, and what the machine adds."""
     spec = launch.spec
-    env = {**spec.env, **spec.secret_env}
-    env["PATH"] = os.pathsep.join([str(Path(spec.interpreter).parent), env.get("PATH") or os.defpath])
+    env = variables.merge(defaults or {}, {**spec.env, **spec.secret_env})
+    env["PATH"] = os.pathsep.join([str(Path(spec.interpreter).parent), env.get("PATH") or variables.DEFAULT_PATH])
     if not env.get("HOME"):
         env["HOME"] = str(launch.facts.folder / "work")
         with contextlib.suppress(KeyError):

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import errno
+import math
 import os
 import shutil
 import sys
@@ -22,7 +23,7 @@ import structlog
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
-from wingbeat.machine import limits, logs
+from wingbeat.machine import host, limits, logs, variables
 from wingbeat.machine.budget import Budget, BudgetSettings, size
 from wingbeat.machine.facts import TOKEN, Exit, Facts, all_tokens
 from wingbeat.machine.kill import Killer
@@ -47,6 +48,7 @@ from wingbeat.machine.protocol import (
     ProcessStatus,
     impossible,
 )
+from wingbeat.machine.scratch import PrivateFolder, Scratch
 from wingbeat.machine.sockets import listening
 from wingbeat.machine.turns import Turns
 from wingbeat.machine.zygotes import APART, PROMPT_SECONDS, Zygote, ZygoteError, Zygotes
@@ -97,6 +99,7 @@ class LocalMachine:
         kept_work: int = 20,
         zygote_idle: float = 600.0,
         interpreter: str = sys.executable,
+        pass_env: Sequence[str] = (),
         logger: Any = None,
     ) -> None:
         """`state_dir` holds a folder for each launch. `runtime_dir` holds the sockets, so its path must be short.
@@ -105,7 +108,11 @@ class LocalMachine:
         threads. `adapter` is the path of a file whose `install` function changes the SDK in task processes (and that
         runs a command of the SDK when it is the script itself). `interpreter_env` is added to the environment of the
         zygotes. With no server for `orphan_seconds`, a zygote without children ends; one without launches for
-        `zygote_idle` seconds too, except that of `interpreter`."""
+        `zygote_idle` seconds too, except that of `interpreter`. `pass_env` names more of the server's variables to
+        pass to launches."""
+        self._host_env = variables.host_variables(pass_env)
+        self._sockets = PrivateFolder(runtime_dir)
+        self._scratch = Scratch(marker)
         self._zygote_idle = zygote_idle
         self._interpreter = interpreter
         self._state_dir = state_dir
@@ -117,10 +124,10 @@ class LocalMachine:
         self._zygotes = Zygotes(
             runtime_dir,
             marker=marker,
-            mode=mode,
+            mode=mode if host.LINUX else "spawn",
             preload=preload or [],
             adapter=adapter,
-            interpreter_env=interpreter_env or {},
+            interpreter_env={**self._host_env, **(interpreter_env or {})},
             orphan_seconds=orphan_seconds,
             on_event=self._zygote_event,
             on_lost=self._zygote_lost,
@@ -149,9 +156,9 @@ class LocalMachine:
     # - life -
 
     async def start(self) -> None:
-        for folder in (self._state_dir, self._runtime_dir):
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            folder.chmod(0o700)
+        self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._state_dir.chmod(0o700)
+        self._sockets.ensure()
         self._zygotes.path(sys.executable)  # says now if the runtime folder's path is too long
         self._memory.choose()
         listed: dict[str, tuple[Zygote, dict[str, Any]]] = {}
@@ -173,6 +180,7 @@ class LocalMachine:
         if orphans:
             await asyncio.gather(*(self._end_orphan(launch) for launch in orphans))
         self._memory.sweep(set(self._launches))
+        await asyncio.to_thread(self._scratch.sweep, tokens)
         self._watcher = asyncio.create_task(self._watch_memory(), name="machine-memory")
 
     async def stop(self, *, keep: bool) -> None:
@@ -191,6 +199,8 @@ class LocalMachine:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._zygotes.close(end=not keep)
         await self._killer.close()
+        self._sockets.close()
+        await asyncio.to_thread(self._scratch.sweep, [launch.spec.token for launch in self._live()])
         if not keep:
             self._memory.close()
 
@@ -315,6 +325,7 @@ class LocalMachine:
                 await asyncio.wait_for(launch.answered.wait(), QUICK_SECONDS)
 
     async def _zygote(self, interpreter: str, preload: Sequence[str] = ()) -> Zygote:
+        self._sockets.ensure()
         try:
             return await self._zygotes.get(interpreter, preload)
         except ZygoteError as error:
@@ -324,6 +335,8 @@ class LocalMachine:
 
     async def _why_unseen(self, folder: str) -> str:
         """Why nothing can be shown there to one process alone; empty when it can. Found out once."""
+        if not host.LINUX:
+            return "mount namespaces need Linux"
         if folder not in self._unseen:
             with tempfile.TemporaryDirectory(dir=self._runtime_dir) as scratch:
                 trial = await asyncio.create_subprocess_exec(
@@ -396,6 +409,8 @@ class LocalMachine:
         try:
             if spec.files:
                 await asyncio.to_thread(lay_files, launch.facts.folder / "work", spec.files)
+            self._sockets.ensure()
+            env = self._environment(launch)
             zygote = launch.zygote = await self._zygotes.get(spec.interpreter, spec.preload)
             crash_point("launch.before-fork")
             answer = await zygote.request(
@@ -403,7 +418,8 @@ class LocalMachine:
                 token=spec.token,
                 folder=str(launch.facts.folder),
                 argv=spec.argv,
-                env=environment(launch, self._marker),
+                env=env,
+                masked=spec.masked,
                 interpreter=spec.interpreter,
                 attempt=spec.attempt,
                 log_path=spec.log_path,
@@ -436,6 +452,15 @@ class LocalMachine:
                 await self._note(launch, self._budget.reason(spec.token))
         else:
             await self._refused(launch)
+
+    def _environment(self, launch: Launch) -> dict[str, str]:
+        """Also creates its temporary folder. Raises OSError."""
+        spec, defaults = launch.spec, dict(self._host_env)
+        if spec.private_tmp:
+            defaults["TMPDIR"] = str(self._scratch.create(spec.token))
+        if spec.threads:
+            defaults |= dict.fromkeys(variables.THREADS, str(min(spec.threads, math.ceil(self._budget.settings.cpus))))
+        return environment(launch, self._marker, defaults)
 
     def _wait_again(self, launch: Launch, error: OSError) -> None:
         """Back into the queue, until `_watch_memory` has another look."""
@@ -610,8 +635,11 @@ class LocalMachine:
             if launch.zygote is not None:
                 launch.zygote.forget(token)
         if TOKEN.fullmatch(token):
-            facts = Facts(self._state_dir, token)
-            await asyncio.to_thread(facts.remove, keep_work=keep_work, kept=self._kept_work)
+            await asyncio.to_thread(self._remove_folders, token, keep_work)
+
+    def _remove_folders(self, token: str, keep_work: bool) -> None:
+        self._scratch.remove(token)
+        Facts(self._state_dir, token).remove(keep_work=keep_work, kept=self._kept_work)
 
     # - memory -
 

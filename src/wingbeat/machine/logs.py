@@ -15,7 +15,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from wingbeat.machine.forkserver.output import MAX_LINE
+
 BLOCK = 1 << 18
+MAX_JOINED = 4 << 20
+"""Bytes. Pieces are joined into one line up to this length."""
 POLL_SECONDS = 0.1
 FIRST_POLL_SECONDS = 0.02
 
@@ -109,7 +113,7 @@ async def follow_log(
     try:
         while True:
             last = ended.done()
-            while lines := await asyncio.to_thread(reader.read):
+            while lines := await asyncio.to_thread(reader.read, growing=not last):
                 pause = FIRST_POLL_SECONDS
                 for line in lines:
                     yield line
@@ -132,6 +136,10 @@ class _Reader:
         self._file: BinaryIO | None = None
         self._rest = b""
         self._time = dt.datetime.now(dt.UTC)
+        self._pieces = bytearray()
+        self._stamp = b""
+        self._cut = False
+        """The last piece ended because it was full, not because the process paused."""
 
     def skip_to_last(self, count: int) -> None:
         """Stand before the last `count` lines that are there now, or later where these are more than BLOCK bytes."""
@@ -151,8 +159,9 @@ class _Reader:
                     self._file.seek(start + sum(len(line) + 1 for line in lines[:skipped]))
                 return
 
-    def read(self) -> list[LogLine]:
-        """The next lines, about BLOCK bytes; empty when there are no more for now."""
+    def read(self, *, growing: bool = False) -> list[LogLine]:
+        """The next lines, about BLOCK bytes; empty when there are no more for now. In a `growing` log, a long line is
+        held back while the rest of it is being written."""
         while True:
             if self._file is None and not self._open():
                 return []
@@ -162,16 +171,39 @@ class _Reader:
             data = self._file.read(BLOCK)
             if data:
                 *lines, self._rest = (self._rest + data).split(b"\n")
-                if lines:
-                    return [self.parse(line) for line in lines]
+                if joined := list(self._join(lines)):
+                    return joined
                 continue
             if following is None:
-                return []
+                return [] if growing and self._cut else self._take(b"u")
             skipped = following - self._number - 1
             self.close()
             self._number = following
             if skipped:
-                return [LogLine(self._time, "system", "... the log passed its limit; a part is missing here ...")]
+                return [
+                    *self._take(b"u"),
+                    LogLine(self._time, "system", "... the log passed its limit; a part is missing here ..."),
+                ]
+
+    def _join(self, records: list[bytes]) -> Iterator[LogLine]:
+        for record in records:
+            stamp, _, rest = record.partition(b" ")
+            kind, _, text = rest.partition(b" ")
+            if kind == b"u" or (kind == b"U" and self._pieces):
+                if len(self._pieces) + len(text) > MAX_JOINED:
+                    yield from self._take(b"u")
+                self._pieces += text
+                self._stamp, self._cut = stamp, len(text) >= MAX_LINE
+                if kind == b"U":
+                    yield from self._take(kind)
+            else:
+                yield from self._take(b"u")
+                yield self.parse(record)
+
+    def _take(self, kind: bytes) -> list[LogLine]:
+        """The pieces collected so far, as one line."""
+        pieces, self._pieces = self._pieces, bytearray()
+        return [self.parse(b" ".join((self._stamp, kind, pieces)))] if pieces else []
 
     def _open(self) -> bool:
         path = self._path if self._number == 0 else self._path.with_name(f"{self._path.name}.{self._number}")

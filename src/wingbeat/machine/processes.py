@@ -1,4 +1,4 @@
-"""The processes of this computer, read from /proc in one pass: who descends from which launch."""
+"""The processes of this computer, read in one pass: who descends from which launch."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
+
+from wingbeat.machine import host
 
 PROC = Path("/proc")
 TOKEN_VARIABLE = "WINGBEAT_TOKEN"
@@ -42,9 +44,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 @functools.cache
 def boot_id() -> str:
     """Changes with every start of the computer."""
-    with contextlib.suppress(OSError):
-        return (PROC / "sys/kernel/random/boot_id").read_text().strip()
-    return ""
+    return host.boot_id()
 
 
 def start_time(pid: int) -> int | None:
@@ -60,29 +60,13 @@ def is_alive(pid: int, start: int) -> bool:
 
 
 def _read_stat(pid: int) -> Process | None:
-    try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            fields = file.read().rpartition(b")")[2].split()
-    except (OSError, ValueError):
-        return None
-    if len(fields) < 20:
-        return None
-    return Process(
-        pid=pid,
-        parent=int(fields[1]),
-        session=int(fields[3]),
-        start=int(fields[19]),
-        zombie=fields[0] in (b"Z", b"X"),
-    )
+    stat = host.stat(pid)
+    return Process(pid, *stat) if stat else None
 
 
 def _read_token(pid: int, marker: bytes) -> str:
     """The token in a process's environment, if it is of the data folder with this marker."""
-    try:
-        with open(f"/proc/{pid}/environ", "rb") as file:
-            block = file.read()
-    except OSError:
-        return ""
+    block = host.environ(pid)
     if marker not in block:
         return ""
     variables = block.split(b"\0")
@@ -114,10 +98,8 @@ class ProcessTable:
         """Look at all processes; `marker` is the id of the data folder."""
         wanted = f"{DATA_VARIABLE}={marker}".encode()
         found = []
-        for name in os.listdir(PROC):  # noqa: PTH208 - many times a second
-            if not name.isdigit():
-                continue
-            process = _read_stat(int(name))
+        for pid in host.pids():
+            process = _read_stat(pid)
             if process is None or process.parent == 2 or process.pid == 2:  # kernel threads
                 continue
             token = "" if process.zombie else _read_token(process.pid, wanted)
@@ -203,19 +185,8 @@ def send(process: Process, number: signal.Signals) -> bool:
 
 
 def memory(processes: Iterable[Process], enough: int) -> int:
-    """Bytes that a tree uses: the sum of its proportional set sizes. Reading those is slow, so the sum of the
-    resident sizes, which is never smaller, is returned where that is below `enough`."""
-    page = os.sysconf("SC_PAGE_SIZE")
-    processes = list(processes)
-    resident = 0
-    for process in processes:
-        with contextlib.suppress(OSError, ValueError, IndexError):
-            resident += int((PROC / str(process.pid) / "statm").read_text().split()[1]) * page
-    if resident < enough:
-        return resident
-    total = 0
-    for process in processes:
-        with contextlib.suppress(OSError, ValueError, IndexError):
-            text = (PROC / str(process.pid) / "smaps_rollup").read_text()
-            total += sum(int(line.split()[1]) for line in text.splitlines() if line.startswith("Pss:")) * 1024
-    return total
+    """Bytes of anonymous and shared memory that a tree uses. Reading those is slow, so the sum of the resident
+    sizes, which is never smaller, is returned where that is below `enough`."""
+    pids = [process.pid for process in processes]
+    resident = sum(map(host.resident_memory, pids))
+    return resident if resident < enough else sum(map(host.used_memory, pids))

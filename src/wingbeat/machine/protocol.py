@@ -56,8 +56,10 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     interpreter); anything else is executed as a command found on the environment's PATH."""
     env: dict[str, str]
     """The whole environment of the process, except what the machine itself adds (its marker, PATH of the
-    environment, HOME)."""
+    environment, HOME, TMPDIR and those of variables.py)."""
     cpus: float = 1.0
+    threads: int = 0
+    """Default size of thread pools; 0 leaves it to the libraries."""
     memory: int = 0
     """Bytes charged to the budget."""
     gpus: int = 0
@@ -84,6 +86,11 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Added to the environment of the process, never written to disk."""
     secret_files: dict[str, str] = {}
     """Files that only this process tree sees, in memory: names below `SECRETS_FOLDER`, contents in base64."""
+    masked: tuple[str, ...] = ()
+    """Names in `secret_env` whose values are masked in the log. Those of `secret_files` always are."""
+    private_tmp: bool = True
+    """Whether it gets a TMPDIR of its own, which is removed with it. Not for a container engine's client, which keeps
+    shared state there."""
     ports: dict[int, int] = {}
     """By port that the program listens on as it believes: the port it is given instead, on loopback. For its whole
     tree, and for its connections to itself. See `Machine.no_redirects`."""

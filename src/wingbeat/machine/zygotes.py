@@ -8,14 +8,14 @@ import hashlib
 import json
 import os
 import signal
-import socket
-import struct
 import subprocess
+import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 from wingbeat.crashpoints import crash_point
+from wingbeat.machine import host
 from wingbeat.machine.processes import DATA_VARIABLE, NO_TOKEN, TOKEN_VARIABLE, Process, is_alive, send
 
 SOURCE = Path(__file__).with_name("zygote.py")
@@ -28,13 +28,10 @@ ANSWER_SECONDS = 30.0
 PROMPT_SECONDS = 5.0
 """For what a zygote answers at once unless it is stuck, and nothing is lost when it does not."""
 FORGET_SECONDS = 0.1
-LONGEST_SOCKET_PATH = 107
+LONGEST_SOCKET_PATH = host.MAX_SOCKET_PATH
 APART = "wingbeat_apart_"
 """Begins a name among the modules to import that no module has: it makes another zygote, and nothing else."""
-INHERITED = frozenset(
-    {"HOME", "LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LD_LIBRARY_PATH", "LOGNAME", "PATH", "SSL_CERT_DIR"}
-    | {"SSL_CERT_FILE", "TMPDIR", "TZ", "USER", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_RUNTIME_DIR"}
-)
+INHERITED = frozenset({"HOME", "LD_LIBRARY_PATH", "PATH", "SSL_CERT_DIR", "SSL_CERT_FILE", "TMPDIR"})
 """What a zygote takes from the server's own environment; its children get theirs from the launch."""
 
 
@@ -70,8 +67,7 @@ class Zygote:
             reader, writer = await asyncio.open_unix_connection(str(self.path), limit=64 * 1024 * 1024)
         except OSError as error:
             raise ZygoteError(f"nothing answers on {self.path}: {error}") from error
-        peer: socket.socket = writer.get_extra_info("socket")
-        pid, uid, _ = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        pid, uid = host.peer(writer.get_extra_info("socket"))
         if uid != os.getuid():
             writer.close()
             raise ZygoteError(f"{self.path} belongs to another user (uid {uid})")
@@ -82,7 +78,7 @@ class Zygote:
             if self.hello.get("protocol") != PROTOCOL:
                 raise ZygoteError(f"the zygote on {self.path} speaks protocol {self.hello.get('protocol')}")
         except ZygoteError:
-            if self.hello == {} and not self.lost:
+            if pid and self.hello == {} and not self.lost:
                 # It holds the socket and does not answer: stopped, or stuck. Nothing will come of it.
                 with contextlib.suppress(OSError):
                     os.kill(pid, signal.SIGKILL)
@@ -254,7 +250,11 @@ class Zygotes:
             await asyncio.wait({self._stopping[path]})
         zygote = self._by_path.get(path)
         if zygote is not None and not zygote.lost:
-            return zygote
+            if path.exists():
+                return zygote
+            # Its socket was removed, so it exits after its last child.
+            zygote.path = path.with_suffix(f".{zygote.hello['pid']}.sock")
+            self._by_path[zygote.path] = self._by_path.pop(path)
         if path not in self._starting:
             self._starting[path] = asyncio.create_task(
                 self._start(interpreter, path, preload), name=f"start-{path.name}"
@@ -341,7 +341,7 @@ class Zygotes:
         # Not asyncio's: that one ends the process together with the loop.
         with open(log, "wb") as errors:
             return subprocess.Popen(
-                [interpreter, str(SOURCE), json.dumps(configuration)],
+                [interpreter if host.LINUX else sys.executable, str(SOURCE), json.dumps(configuration)],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=errors,

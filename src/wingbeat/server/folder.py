@@ -97,6 +97,7 @@ class DataFolder:
 
     def __init__(self, path: Path) -> None:
         self.path = path
+        self._runtime_dirs: dict[str, Path] = {}
         self.lock_file = path / "lock"
         self.log_file = path / "server.log"
         self.client_config = path / "flyte.yaml"
@@ -138,11 +139,19 @@ class DataFolder:
 
     @property
     def runtime_dir(self) -> Path:
-        """For sockets, whose paths must be short."""
-        base = os.environ.get("XDG_RUNTIME_DIR", "")
-        if base.startswith("/") and len(base) < 40 and os.access(base, os.W_OK):
-            return Path(base) / f"wingbeat-{self.id}"
-        return Path(tempfile.gettempdir()) / f"wingbeat-{os.geteuid()}-{self.id}"
+        """For sockets, whose paths must be short. Not below XDG_RUNTIME_DIR or TMPDIR, which may end with the login."""
+        id = self.id
+        if id not in self._runtime_dirs:
+            name = f"wingbeat-{os.geteuid()}-{id}"
+            # Earlier releases used these. Processes that they left running are adopted where they are.
+            earlier = [
+                Path(tempfile.gettempdir(), name),
+                Path(os.environ.get("XDG_RUNTIME_DIR", "/"), f"wingbeat-{id}"),
+            ]
+            usual = Path("/tmp", name) if os.access("/tmp", os.W_OK) else earlier[0]
+            in_use = (path for path in earlier if path != usual and any(map(is_listening, path.glob("*.sock"))))
+            self._runtime_dirs[id] = next(in_use, usual)
+        return self._runtime_dirs[id]
 
     # - who serves it -
 
@@ -275,14 +284,22 @@ def client_settings(endpoint: str, *, org: str, project: str, domain: str) -> di
     }
 
 
+def is_listening(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+        probe.settimeout(5)
+        try:
+            probe.connect(str(path))
+        except OSError:
+            return False
+    return True
+
+
 def process_start(pid: int) -> int:
     """When the process started, in clock ticks since boot; 0 for one that is gone."""
-    try:
-        # The second field is a name in parentheses, which may hold anything.
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except OSError:
-        return 0
-    return 0 if fields[0] in ("Z", "X") else int(fields[19])
+    from wingbeat.machine.host import stat
+
+    found = stat(pid)
+    return found.start if found and not found.zombie else 0
 
 
 BACKLOG = 2048

@@ -8,6 +8,7 @@ at rest keeps no task from starting, and a request can wake an app while tasks k
 from __future__ import annotations
 
 import base64
+import math
 from collections.abc import Mapping
 
 import msgspec
@@ -99,6 +100,7 @@ class Launcher:
                 argv=argv,
                 env=env,
                 cpus=0.0,
+                threads=math.ceil(revision.cpus),
                 memory=revision.memory,
                 gpus=revision.gpus,
                 memory_limit=revision.memory,
@@ -110,6 +112,7 @@ class Launcher:
                     **variables,
                 },
                 secret_files=files,
+                masked=tuple(secret.variable for secret in revision.secrets if not secret.as_file),
                 ports=ports,
                 preload=PRELOAD,
                 durable=False,  # whoever asks for the app waits, and after a loss of power it is started anew

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import resource
 import signal
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
 
+from wingbeat.machine import host
 from wingbeat.machine.processes import DATA_VARIABLE, Process, is_alive, pidfd, send, start_time
 
 POLL_SECONDS = 0.2
@@ -53,9 +53,7 @@ class OutlivingProcess:
                 start_new_session=True,
             )
         self.pid, self._start = self._child.pid, start_time(self._child.pid) or 0
-        _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-        with contextlib.suppress(OSError, ValueError):
-            resource.prlimit(self.pid, resource.RLIMIT_NOFILE, (most, most))
+        host.raise_open_files_limit(self.pid)
         partial = self._state.with_suffix(".tmp")
         partial.write_text(json.dumps({"pid": self.pid, "start": self._start, "configuration": configuration}))
         partial.replace(self._state)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import random
 import socket
 from collections import OrderedDict
 from collections.abc import Callable, Container
 from itertools import chain
+
+from wingbeat.machine import host
 
 FIRST, LAST = 20000, 32767
 """Below the range that the kernel takes for outgoing connections, so that none of these is in the way."""
@@ -63,11 +64,4 @@ def connections(port: int) -> int:
     """How many connections something on this computer has open to that port of ours, or is about to have: a busy
     program accepts them late. A data plane closes those that carry nothing as soon as the port is taken away from it,
     so the rest are requests under way."""
-    count = 0
-    wanted = f":{port:04X}"
-    for name in ("tcp", "tcp6"):
-        with contextlib.suppress(OSError), open(f"/proc/net/{name}") as table:
-            # Columns: number, local address, remote address, state. Seen from the client's end: 01 is established,
-            # though the program may have no room for it yet, and 02 asks to be let in.
-            count += len([1 for line in map(str.split, table) if line[2].endswith(wanted) and line[3] in ("01", "02")])
-    return count
+    return host.connections_to(port)

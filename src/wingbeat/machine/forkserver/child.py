@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
-import atexit
 import base64
+import codecs
 import contextlib
 import errno
 import importlib
+import io
 import json
+import locale
 import os
+import pkgutil
 import resource
 import signal
 import socket
 import sys
-import threading
+import tempfile
 import time
 import traceback
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from .. import seen
+from .. import host, seen
 from .sdk import Sdk, load
 
 if TYPE_CHECKING:
@@ -36,12 +40,15 @@ SDK_PROGRAMS = {"a0": "flyte._bin.runtime", "fserve": "flyte._bin.serve", SCRIPT
 # Read once, when the interpreter, the allocator or the SDK starts: a fork cannot follow a change of these.
 START_VARIABLES = ("LD_", "PYTHON", "MALLOC_", "GLIBC_TUNABLES", "FLYTE_IO_", "_F_TE_MAX_COROS", "OTEL_")
 FOLLOWED_VARIABLES = ("PYTHONUNBUFFERED", "PYTHONPATH", "PYTHONIOENCODING", "PYTHONDONTWRITEBYTECODE")
+LOCALE_VARIABLES = ("LC_ALL", "LC_CTYPE", "LANG")
 
 
 def start_time(pid: int) -> int:
     """When `pid` started, in clock ticks since boot; with the pid it names a process for good."""
-    with open(f"/proc/{pid}/stat", "rb") as file:
-        return int(file.read().rpartition(b")")[2].split()[19])
+    found = host.stat(pid)
+    if found is None:
+        raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}")
+    return found.start
 
 
 class Environment:
@@ -78,7 +85,46 @@ def needs_fresh_interpreter(env: dict[str, str]) -> str:
             and env.get(name) != os.environ.get(name)
         ):
             return name
+    if env.get("PYTHONUNBUFFERED") in ("", "0"):
+        return "PYTHONUNBUFFERED"
+    name = next((name for name in LOCALE_VARIABLES if env.get(name)), "")
+    if name and env[name] != os.environ.get(name) and not is_utf8_locale(env[name]):
+        return name
+    if env.get("PYTHONPATH") != os.environ.get("PYTHONPATH"):
+        found = top_level_modules(entry for entry in env.get("PYTHONPATH", "").split(os.pathsep) if entry[:1] == "/")
+        if any(name in sys.modules or name == "sitecustomize" for name in found):
+            return "PYTHONPATH"
     return ""
+
+
+def is_utf8_locale(name: str) -> bool:
+    before = locale.setlocale(locale.LC_CTYPE)
+    try:
+        locale.setlocale(locale.LC_CTYPE, name)
+        return locale.nl_langinfo(locale.CODESET) == "UTF-8"
+    except locale.Error:
+        return False
+    finally:
+        locale.setlocale(locale.LC_CTYPE, before)
+
+
+def top_level_modules(folders: Iterable[str]) -> set[str]:
+    """The modules and regular packages in these folders or archives."""
+    return {found.name for found in pkgutil.iter_modules([os.path.abspath(each) for each in folders])} - {"__main__"}
+
+
+def reopen_stderr() -> None:
+    """In the zygote, before anything keeps a reference to the stream. A stream remembers whether it can seek: ours is
+    a file and a child's is a pipe, where `reconfigure` would then fail. So open it on our stdout, which is a pipe."""
+    log = os.dup(2)
+    os.dup2(1, 2)
+    raw = io.FileIO(2, "wb", closefd=False)
+    raw.name = "<stderr>"
+    stream: Any = io.TextIOWrapper(raw, sys.stderr.encoding, "backslashreplace", "\n", write_through=True)
+    stream.mode = "w"
+    vars(sys).update(stderr=stream, __stderr__=stream)
+    os.dup2(log, 2)
+    os.close(log)
 
 
 def claim(folder: str) -> bool:
@@ -118,15 +164,18 @@ def run_child(
         os.dup2(output, 1)
         os.dup2(output, 2)
         # Everything of the zygote's goes: sockets, pipes of other children, the selector.
-        for name in os.listdir("/proc/self/fd"):
-            if int(name) > 2 and int(name) not in (ready, redirect.fileno() if redirect else ready):
+        for descriptor in host.open_descriptors():
+            if descriptor > 2 and descriptor not in (ready, redirect.fileno() if redirect else ready):
                 with contextlib.suppress(OSError):
-                    os.close(int(name))
+                    os.close(descriptor)
+        for other in zygote.children.values():
+            other.log.masker.erase()
+        for received, _ in zygote.clients.values():
+            received[:] = bytes(len(received))  # requests of other launches
         resource.setrlimit(resource.RLIMIT_NOFILE, zygote.files)
         zygote.environment.carry(request["token"])
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
-            file.write("500")
+        host.prefer_for_oom_kill()
         for path in request["cgroups"]:
             with open(path, "w") as file:
                 file.write("0")
@@ -147,6 +196,7 @@ def run_child(
             zygote.redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if is_sdk and not fresh:
             code = run_sdk(zygote.sdk, argv, env, ready)  # type: ignore[arg-type]
+            zygote.shutdown.run(code)
         else:
             if argv[0] == SCRIPT:
                 argv = [request["interpreter"], *argv[1:]]
@@ -199,12 +249,19 @@ def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int) -> int:
     os.environ.update(env)
     if "TZ" in changed:
         time.tzset()
-    sys.path[:0] = [entry for entry in env.get("PYTHONPATH", "").split(os.pathsep) if entry]
+    if changed.intersection(LOCALE_VARIABLES):
+        with contextlib.suppress(locale.Error):
+            locale.setlocale(locale.LC_CTYPE, "")
+    tempfile.tempdir = None
+    if env.get("PYTHONPATH"):
+        sys.path[:0] = map(os.path.abspath, env["PYTHONPATH"].split(os.pathsep))
+    sys.dont_write_bytecode = env.get("PYTHONDONTWRITEBYTECODE", "") not in ("", "0")
     sys.argv = argv
-    for stream in (sys.stdout, sys.stderr):
-        stream.reconfigure(line_buffering=True, write_through=bool(env.get("PYTHONUNBUFFERED")))  # type: ignore[union-attr]
-    with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
-        file.write(program)
+    if env.get("PYTHONIOENCODING"):
+        encoding, _, errors = env["PYTHONIOENCODING"].partition(":")
+        for stream, handler in ((sys.stdout, errors or "strict"), (sys.stderr, "backslashreplace")):
+            stream.reconfigure(encoding=codecs.lookup(encoding or "utf-8").name, errors=handler)  # type: ignore[union-attr]
+    host.set_process_name(program)
     if any(name.startswith("FSSPEC_") or name == "HOME" for name in changed):
         reload_fsspec()
     if "numpy" in sys.modules:
@@ -229,12 +286,6 @@ def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int) -> int:
     except BaseException:
         traceback.print_exc()
         code = 1
-    # As at the end of any interpreter: wait for threads, run what was registered; but free nothing, since touching
-    # every object would copy every page that is shared with the zygote.
-    ends: list[Any] = [getattr(threading, "_shutdown", None), getattr(atexit, "_run_exitfuncs", None)]
-    for last in filter(None, ends):
-        with contextlib.suppress(BaseException):
-            last()
     return code
 
 

@@ -6,6 +6,8 @@ import contextlib
 import os
 import time
 
+from .masking import Masker
+
 MAX_LINE = 16 * 1024
 """Longer lines of output are logged in pieces."""
 PARTIAL_FLUSH_SECONDS = 0.5
@@ -17,8 +19,11 @@ class Log:
     The first half of the limit is kept for good in the file itself. After that come numbered pieces (`<path>.1`, ...)
     of a quarter each, of which the newest two are kept: head and tail stay, and a reader sees where it was cut."""
 
-    def __init__(self, path: str, limit: int) -> None:
+    def __init__(self, path: str, limit: int, masker: Masker | None = None) -> None:
         self.path = path
+        self.masker = masker or Masker()
+        self.held = b""
+        """The end of the output so far, if it may be the beginning of a secret."""
         self.limit = max(limit, 4096)
         self.piece = 0
         self.partial = b""
@@ -56,6 +61,7 @@ class Log:
 
     def feed(self, data: bytes) -> None:
         """Take output of the process as it comes."""
+        data, self.held = self.masker.split(self.held + data)
         *whole, rest = (self.partial + data).split(b"\n")
         lines = []
         for line in whole:
@@ -76,6 +82,11 @@ class Log:
             self.write([("U" if final else "u", self.partial)])
             self.partial = b""
 
+    def release(self) -> None:
+        """At the end of the output: write everything."""
+        self.partial, self.held = self.partial + self.masker.mask(self.held), b""
+        self.flush(0, final=True)
+
     def unfinished(self) -> bool:
         """Whether a line waits for its end, or for the time to be written without it."""
         return bool(self.partial)
@@ -85,7 +96,7 @@ class Log:
         self.write([("S", text.encode(errors="replace"))])
 
     def close(self) -> None:
-        self.flush(0, final=True)
+        self.release()
         if self.fd >= 0:
             os.close(self.fd)
         self.fd, self.broken = -1, True
@@ -100,8 +111,8 @@ class SharedLog(Log):
     byte 30, the token and a blank. All other output (of subprocesses and C libraries) belongs to whatever is open; the
     process's own log has what remains."""
 
-    def __init__(self, path: str, limit: int, token: str) -> None:
-        super().__init__(path, limit)
+    def __init__(self, path: str, limit: int, token: str, masker: Masker | None = None) -> None:
+        super().__init__(path, limit, masker)
         self.mark = b"\x1e" + token.encode() + b" "
         self.logs: dict[bytes, Log] = {}
         self.rest = b""
@@ -126,7 +137,7 @@ class SharedLog(Log):
         number, _, said = said.partition(b" ")
         if verb == b"open":
             limit, _, path = said.partition(b" ")
-            self.logs[number] = Log(os.fsdecode(path), int(limit))
+            self.logs[number] = Log(os.fsdecode(path), int(limit), self.masker)
         elif verb == b"close":
             log = self.logs.pop(number, None)
             if log is not None:
@@ -135,9 +146,10 @@ class SharedLog(Log):
             log = self.logs.get(number)
             if log is None:
                 super().feed(said + b"\n")
+            elif verb == b"note":
+                log.note(self.masker.mask(said).decode(errors="replace"))
             else:
-                log.flush(0, final=True)
-                log.write([({b"part": "u", b"note": "S"}.get(verb, "U"), said)])
+                log.feed(said if verb == b"part" else said + b"\n")
 
     def unfinished(self) -> bool:
         return bool(self.rest or self.partial) or any(log.partial for log in self.logs.values())

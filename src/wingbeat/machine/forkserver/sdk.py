@@ -18,6 +18,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from .. import host
+
 PRELOAD = (
     "flyte",
     "flyte.errors",
@@ -97,7 +99,7 @@ class Sdk:
     def threads() -> None:
         """Make sure that there is one thread. A joined one may still be on its way out of the kernel: wait for that."""
         give_up = time.monotonic() + 5.0
-        while (count := len(os.listdir("/proc/self/task"))) != 1:
+        while (count := host.thread_count(os.getpid())) != 1:
             if threading.active_count() > 1 or time.monotonic() > give_up:
                 names = ", ".join(thread.name for thread in threading.enumerate())
                 raise Unforkable(f"{count} threads are running ({names}), and only one may when forking")

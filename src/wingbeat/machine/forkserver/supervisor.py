@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import gc
 import json
@@ -11,15 +12,18 @@ import resource
 import selectors
 import signal
 import socket
-import struct
+import subprocess
 import sys
 import time
 from typing import Any
 
-from .. import redirect
-from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, run_child, start_time
+from .. import host, redirect
+from ..host import become_subreaper
+from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
+from .masking import Masker
 from .output import Log, SharedLog
 from .sdk import Sdk, Unforkable, adapt
+from .shutdown import Shutdown
 
 PROTOCOL = 1
 MAX_REQUEST = 64 * 1024 * 1024
@@ -55,6 +59,7 @@ class Child:
 
 class Zygote:
     def __init__(self, configuration: dict[str, Any]) -> None:
+        reopen_stderr()
         self.configuration = configuration
         self.sdk: Sdk | None = None
         self.why = configuration.get("why", "")
@@ -66,8 +71,14 @@ class Zygote:
                 # A failed preload may leave threads behind. A fresh start of this file has none.
                 again = dict(configuration, mode="spawn", why=str(error))
                 os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:-1], json.dumps(again)])
+        self.python_version, self.sdk_version = (
+            (platform.python_version(), getattr(sys.modules["flyte"], "__version__", ""))
+            if self.sdk is not None
+            else versions(configuration["interpreter"])
+        )
+        self.shutdown = Shutdown()
         self.redirecting = redirect
-        self.no_redirects: str | None = None
+        self.no_redirects: str | None = None if host.LINUX else "port redirection needs Linux"
         self.environment = Environment()
         self.pid = os.getpid()
         self.selector = selectors.DefaultSelector()
@@ -87,7 +98,9 @@ class Zygote:
 
     def run(self) -> None:
         become_subreaper()
-        wake_read, wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        wake_read, wake_write = os.pipe()
+        os.set_blocking(wake_read, False)
+        os.set_blocking(wake_write, False)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.signal(signal.SIGTERM, lambda *_: self.end())
@@ -97,8 +110,7 @@ class Zygote:
         listener = self.listen(self.configuration["socket"])
         gc.collect()
         gc.freeze()
-        with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
-            file.write("wingbeat-zygote")
+        host.set_process_name("wingbeat-zygote")
         # Say that we are up, then let go of the pipe to the server, which may be gone long before us.
         with contextlib.suppress(OSError):
             os.write(1, json.dumps(self.hello()).encode() + b"\n")
@@ -152,11 +164,9 @@ class Zygote:
         for child in list(self.pids.values()):
             if not child.ready and time.time() - child.started_at > LONGEST_START:
                 self.is_ready(child)
-            if child.watch_threads and not child.ready:
-                # A fresh `a0` is up when, beside the main thread and the SDK's loop, its controller's thread runs.
-                with contextlib.suppress(OSError):
-                    if len(os.listdir(f"/proc/{child.pid}/task")) > 2:
-                        self.is_ready(child)
+            # A fresh `a0` is up when, beside the main thread and the SDK's loop, its controller's thread runs.
+            if child.watch_threads and not child.ready and host.thread_count(child.pid) > 2:
+                self.is_ready(child)
         for child in self.children.values():
             child.log.flush(now)
         if self.clients:
@@ -196,7 +206,7 @@ class Zygote:
             client, _ = listener.accept()
         except OSError:
             return
-        _, uid, _ = struct.unpack("3i", client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        _, uid = host.peer(client)
         if uid != os.getuid():
             client.close()
             return
@@ -274,22 +284,14 @@ class Zygote:
     # - requests -
 
     def hello(self) -> dict[str, Any]:
-        version = ""
-        if self.sdk is not None:
-            version = getattr(sys.modules["flyte"], "__version__", "")
-        elif self.configuration["mode"] == "spawn":
-            with contextlib.suppress(Exception):
-                from importlib.metadata import version as installed
-
-                version = installed("flyte")
         return {
             "protocol": PROTOCOL,
             "pid": os.getpid(),
             "start": start_time(os.getpid()),
             "mode": "fork" if self.sdk is not None else "spawn",
             "why": self.why,
-            "sdk": version,
-            "python": platform.python_version(),
+            "sdk": self.sdk_version,
+            "python": self.python_version,
             "lean": self.sdk is not None and self.sdk.lean,
             "marker": self.configuration["marker"],
             "interpreter": self.configuration["interpreter"],
@@ -349,7 +351,8 @@ class Zygote:
         argv = list(request["argv"])
         program = os.path.basename(argv[0])
         log, limit = request["log_path"], request["log_limit"]
-        child = Child(request, SharedLog(log, limit, token) if program == SCRIPT else Log(log, limit))
+        masker = masker_of(request)
+        child = Child(request, SharedLog(log, limit, token, masker) if program == SCRIPT else Log(log, limit, masker))
         is_sdk = program in SDK_PROGRAMS
         fresh = is_sdk and (self.sdk is None or needs_fresh_interpreter(request["env"]))
         if is_sdk and not fresh:
@@ -360,10 +363,10 @@ class Zygote:
                 child.log.note(f"started with a fresh interpreter, because in the preloaded one {error}")
         elif fresh and self.sdk is not None:
             child.log.note(f"started with a fresh interpreter, because the environment sets {fresh}")
-        output_read, output_write = os.pipe2(os.O_CLOEXEC)
-        ready_read, ready_write = os.pipe2(os.O_CLOEXEC)
+        output_read, output_write = os.pipe()
+        ready_read, ready_write = os.pipe()
         ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
-        redirect_ours, redirect_theirs = socket.socketpair() if ports else (None, None)
+        redirect_ours, redirect_theirs = socket.socketpair() if ports and host.LINUX else (None, None)
         sys.stdout.flush()
         sys.stderr.flush()
         # A signal to the newborn must not run the zygote's handlers in it: it is held until it has its own.
@@ -455,7 +458,7 @@ class Zygote:
                 return
             if not data:
                 self.close_output(child)
-                child.log.flush(0, final=True)
+                child.log.release()
                 if child.exited:
                     child.log.close()
                 return
@@ -485,11 +488,8 @@ class Zygote:
             return True
         except OSError:
             pass
-        try:
-            with open(f"/proc/self/task/{os.getpid()}/children") as file:
-                return any(int(pid) not in self.pids for pid in file.read().split())
-        except OSError:
-            return True
+        children = host.adopted_children()
+        return children is None or any(pid not in self.pids for pid in children)
 
     def reaped(self, child: Child, status: int, usage: Any) -> None:
         self.close_ready(child)
@@ -510,7 +510,7 @@ class Zygote:
             "signal": number,
             "started_at": child.started_at,
             "ended_at": time.time(),
-            "max_rss": usage.ru_maxrss * 1024,
+            "max_rss": usage.ru_maxrss * host.MAX_RSS_UNIT,
             "cpu_seconds": usage.ru_utime + usage.ru_stime,
             "strays": self.strays(child),
             "free": free_bytes(child.folder),
@@ -553,9 +553,20 @@ def signal_name(number: int) -> str:
         return "unknown"
 
 
-def become_subreaper() -> None:
-    """What a child forks away comes to us, not to init, so that it can be found and reaped."""
-    with contextlib.suppress(Exception):
-        import ctypes
+def versions(interpreter: str) -> tuple[str, str]:
+    """The versions of Python and of the SDK (empty if it is missing) in an environment."""
+    if interpreter == sys.executable:
+        from importlib.metadata import version
 
-        ctypes.CDLL(None, use_errno=True).prctl(36, 1, 0, 0, 0)
+        with contextlib.suppress(Exception):
+            return platform.python_version(), version("flyte")
+        return platform.python_version(), ""
+    code = "import importlib.metadata as m, platform; print(platform.python_version()); print(m.version('flyte'))"
+    output = subprocess.run([interpreter, "-c", code], capture_output=True, text=True, timeout=60).stdout
+    python, _, sdk = output.strip().partition("\n")
+    return python, sdk
+
+
+def masker_of(request: dict[str, Any]) -> Masker:
+    values = [os.fsencode(request["env"].get(name, "")) for name in request.get("masked", ())]
+    return Masker([*values, *map(base64.b64decode, request.get("secret_files", {}).values())])

@@ -1,0 +1,57 @@
+"""Replacing the values of secrets in output."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from urllib.parse import quote
+
+MASK = b"***"
+MIN_LENGTH = 4
+"""Masking a shorter value would garble ordinary text, and give the value away by where the masks appear."""
+MIN_LINE_LENGTH = 8
+"""The same for one line of a multi-line value, such as the brace of a JSON file."""
+
+
+def spellings(value: bytes) -> set[bytes]:
+    """How a value appears in a line of output: as it is, or escaped by repr, JSON or a URL."""
+    value = value.strip()
+    if len(value) < MIN_LENGTH:
+        return set()
+    text = value.decode(errors="replace")
+    escaped = (repr(text)[1:-1], repr(value)[2:-1], json.dumps(text)[1:-1], quote(value, safe=""))
+    lines = {line.strip() for line in value.splitlines() if len(line.strip()) >= MIN_LINE_LENGTH}
+    return {value, *lines, *(each.encode() for each in escaped)}
+
+
+class Masker:
+    def __init__(self, values: Iterable[bytes] = ()) -> None:
+        found = {each for value in values for each in spellings(value)}
+        self._secrets = [bytearray(each) for each in sorted(found, key=len, reverse=True)]
+
+    def mask(self, data: bytes) -> bytes:
+        for secret in self._secrets:
+            data = data.replace(secret, MASK)
+        return data
+
+    def split(self, data: bytes) -> tuple[bytes, bytes]:
+        """Of output so far: the masked part that can be written now, and the end that may begin a secret."""
+        cut = len(data)
+        for secret in self._secrets:
+            at = data.find(secret[0], max(0, len(data) - len(secret) + 1), cut)
+            while at >= 0 and not secret.startswith(memoryview(data)[at:]):
+                at = data.find(secret[0], at + 1, cut)
+            cut = at if at >= 0 else cut
+        # Never cut through a whole occurrence.
+        while (start := min(self._across(data, cut), default=cut)) < cut:
+            cut = start
+        return self.mask(data[:cut]), data[cut:]
+
+    def _across(self, data: bytes, cut: int) -> list[int]:
+        starts = (data.find(each, max(0, cut - len(each) + 1), cut + len(each) - 1) for each in self._secrets)
+        return [start for start in starts if start >= 0]
+
+    def erase(self) -> None:
+        """In a child that was forked for another launch."""
+        for secret in self._secrets:
+            secret[:] = bytes(len(secret))

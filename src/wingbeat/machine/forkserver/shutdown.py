@@ -1,0 +1,84 @@
+"""Ending a forked task as a normal interpreter would.
+
+Full finalization frees every object, which copies every page shared with the zygote and costs several times as much
+as a small task. So it runs only when the task left something that depends on it.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import ctypes
+import gc
+import io
+import os
+import sys
+import threading
+from importlib.machinery import ExtensionFileLoader
+from typing import Any
+
+from .. import host
+
+_RELEASE_ONLY = frozenset(
+    ("asyncio", "_asyncio", "socket", "ssl", "subprocess", "multiprocessing", "uvloop", "builtins")
+)
+"""Their finalizers only warn, or release what the kernel releases anyway."""
+
+
+class Shutdown:
+    """Created in the zygote, once everything is preloaded."""
+
+    def __init__(self) -> None:
+        self._packages = {*sys.modules, *sys.stdlib_module_names}
+        self._libraries = {name for path in host.mapped_files() for name in (path, os.path.basename(path))}
+        self._flush_c_streams = ctypes.CDLL(None).fflush
+
+    def run(self, code: int) -> None:
+        """Either exits, or returns with nothing left to do but `os._exit`."""
+        steps: list[Any] = [getattr(threading, "_shutdown", None), getattr(atexit, "_run_exitfuncs", None)]
+        for step in filter(None, steps):
+            with contextlib.suppress(BaseException):
+                step()
+        if self._objects_need_finalization() or self._loaded_native_code():
+            self._finalize(code)
+        self._flush_c_streams(None)
+
+    def _objects_need_finalization(self) -> bool:
+        objects = gc.get_objects()  # only the task's: the zygote's are frozen
+        kinds = {
+            kind
+            for kind in set(map(type, objects))
+            if issubclass(kind, ctypes.CDLL)
+            or (hasattr(kind, "__del__") and str(kind.__module__).partition(".")[0] not in _RELEASE_ONLY)
+        }
+        kinds -= {io.BytesIO, io.StringIO}
+        return bool(kinds) and any([self._unfinished(each) for each in objects if type(each) in kinds])  # noqa: C419
+
+    def _unfinished(self, thing: Any) -> bool:
+        """Also flushes a file, since finalization may close its layers in the wrong order."""
+        if isinstance(thing, ctypes.CDLL):
+            name = vars(thing).get("_name")
+            return bool(name) and name not in self._libraries
+        if isinstance(thing, io.IOBase):
+            with contextlib.suppress(Exception):
+                if thing.closed or not thing.writable():
+                    return False
+                thing.flush()
+        return True
+
+    def _loaded_native_code(self) -> bool:
+        """An extension module may have registered C-level exit handlers, as HDF5 and Fortran do to flush files."""
+        # Not getattr, which would load a lazy module.
+        return any(
+            isinstance(object.__getattribute__(module, "__dict__").get("__loader__"), ExtensionFileLoader)
+            for name, module in sys.modules.copy().items()
+            if name not in self._packages
+            and name.partition(".")[0] not in self._packages
+            and issubclass(type(module), type(sys))
+        )
+
+    @staticmethod
+    def _finalize(code: int) -> None:
+        gc.unfreeze()
+        # Not SystemExit: unwinding would close the zygote's sockets, whose descriptors the task has reused.
+        ctypes.pythonapi.Py_Exit(code)

@@ -1,0 +1,190 @@
+"""The operating system: Linux interfaces, each with a portable fallback.
+
+On Linux this reads /proc and needs the standard library only, because zygotes import it in task environments
+(Python 3.10 syntax). Elsewhere it uses psutil, tasks run in spawn mode, and the server's interpreter runs the zygote.
+Features without a fallback (cgroups, mount namespaces, port redirection) check `LINUX`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import resource
+import socket
+import struct
+import sys
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+
+def _proc(path: str) -> bytes:
+    """A file below /proc; empty if it cannot be read."""
+    try:
+        with open(f"/proc/{path}", "rb") as file:
+            return file.read()
+    except OSError:
+        return b""
+
+
+LINUX = sys.platform == "linux" and bool(_proc("self/stat"))
+if not LINUX:
+    import psutil
+
+UTF8_LOCALE = "en_US.UTF-8" if sys.platform == "darwin" else "C.UTF-8"
+MAX_RSS_UNIT = 1 if sys.platform == "darwin" else 1024
+MAX_SOCKET_PATH = 107 if LINUX else 103
+
+
+class Stat(NamedTuple):
+    parent: int
+    session: int
+    start: int
+    """Start time in hundredths of a second. With the pid, it identifies a process."""
+    zombie: bool
+
+
+def boot_id() -> str:
+    return _proc("sys/kernel/random/boot_id").decode().strip() if LINUX else str(int(psutil.boot_time()))
+
+
+def pids() -> list[int]:
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()] if LINUX else psutil.pids()
+
+
+def stat(pid: int) -> Stat | None:
+    """None if there is no such process."""
+    if LINUX:
+        fields = _proc(f"{pid}/stat").rpartition(b")")[2].split()
+        if len(fields) < 20:
+            return None
+        return Stat(int(fields[1]), int(fields[3]), int(fields[19]), fields[0] in (b"Z", b"X"))
+    try:
+        process = psutil.Process(pid)
+        zombie = process.status() == psutil.STATUS_ZOMBIE
+        return Stat(process.ppid(), 0 if zombie else os.getsid(pid), round(process.create_time() * 100), zombie)
+    except (psutil.Error, OSError, ValueError):
+        return None
+
+
+def environ(pid: int) -> bytes:
+    """The initial environment of a process, separated by NUL; empty if it cannot be read."""
+    if LINUX:
+        return _proc(f"{pid}/environ")
+    try:
+        return b"\0".join(os.fsencode(f"{name}={value}") for name, value in psutil.Process(pid).environ().items())
+    except (psutil.Error, OSError):
+        return b""
+
+
+def thread_count(pid: int) -> int:
+    """0 if there is no such process."""
+    with contextlib.suppress(OSError if LINUX else psutil.Error):
+        return len(os.listdir(f"/proc/{pid}/task")) if LINUX else psutil.Process(pid).num_threads()
+    return 0
+
+
+def resident_memory(pid: int) -> int:
+    """Bytes. Cheap to read, and never less than `used_memory`."""
+    with contextlib.suppress(IndexError if LINUX else psutil.Error):
+        if LINUX:
+            return int(_proc(f"{pid}/statm").split()[1]) * resource.getpagesize()
+        return int(psutil.Process(pid).memory_info().rss)
+    return 0
+
+
+def used_memory(pid: int) -> int:
+    """Bytes that the kernel cannot drop: the process's share of anonymous and shared memory, without mapped files."""
+    if not LINUX:
+        with contextlib.suppress(psutil.Error):
+            return int(psutil.Process(pid).memory_full_info().uss)
+        return resident_memory(pid)
+    # Kernels before 5.3 have no Pss_Anon.
+    for name, fields in (("smaps_rollup", (b"Pss_Anon:", b"Pss_Shmem:")), ("status", (b"RssAnon:", b"RssShmem:"))):
+        if sizes := [int(line.split()[1]) for line in _proc(f"{pid}/{name}").splitlines() if line.startswith(fields)]:
+            return sum(sizes) * 1024
+    return 0
+
+
+def _tcp_table() -> Iterator[tuple[int, int, bytes, str]]:
+    """Local port, remote port, state and /proc link target of every TCP socket."""
+    for name in ("net/tcp", "net/tcp6"):
+        for row in map(bytes.split, _proc(name).splitlines()[1:]):
+            yield int(row[1][-4:], 16), int(row[2][-4:], 16), row[3], f"socket:[{row[9].decode()}]"
+
+
+def _tcp_sockets(processes: Iterable[int]) -> Iterator[tuple[int, int, str]]:
+    """Local port, remote port and state. Per process, because macOS shows the whole table to root only."""
+    for pid in processes:
+        with contextlib.suppress(psutil.Error):
+            for each in psutil.Process(pid).net_connections("tcp"):
+                yield each.laddr.port if each.laddr else 0, each.raddr.port if each.raddr else 0, each.status
+
+
+def listening_ports(processes: Iterable[int]) -> list[int]:
+    if not LINUX:
+        return sorted({port for port, _, state in _tcp_sockets(processes) if state == "LISTEN"})
+    held = set()
+    for pid in processes:
+        with contextlib.suppress(OSError):
+            for name in os.listdir(f"/proc/{pid}/fd"):
+                with contextlib.suppress(OSError):
+                    held.add(os.readlink(f"/proc/{pid}/fd/{name}"))
+    return sorted({port for port, _, state, link in _tcp_table() if state == b"0A" and link in held})
+
+
+def connections_to(port: int) -> int:
+    """Established and pending connections from this machine to a port."""
+    if LINUX:
+        return sum(remote == port and state in (b"01", b"02") for _, remote, state, _ in _tcp_table())
+    return sum(remote == port and state in ("ESTABLISHED", "SYN_SENT") for _, remote, state in _tcp_sockets(pids()))
+
+
+def peer(connection: socket.socket) -> tuple[int | None, int]:
+    """Pid and uid at the other end of a Unix socket. The fallback relies on the socket's folder being private."""
+    if not LINUX:
+        return None, os.getuid()
+    pid, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return pid, uid
+
+
+def raise_open_files_limit(pid: int) -> None:
+    """Raise a process's soft limit to our hard limit. Without prlimit it keeps the limit that it inherited."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hasattr(resource, "prlimit"):
+        with contextlib.suppress(OSError, ValueError):
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def open_descriptors() -> list[int]:
+    """Includes the one used for the listing, which is closed by now."""
+    return [int(name) for name in os.listdir("/proc/self/fd" if LINUX else "/dev/fd")]
+
+
+def mapped_files() -> set[str]:
+    """Paths of the shared libraries and other files mapped into this process. Linux only."""
+    return {os.fsdecode(line[line.index(b"/") :]) for line in _proc("self/maps").splitlines() if b"/" in line}
+
+
+def become_subreaper() -> None:
+    """Have orphaned descendants reparented to this process, so that they can be found and reaped."""
+    if LINUX:
+        ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)
+
+
+def adopted_children() -> list[int] | None:
+    """The children of a single-threaded subreaper; None where they cannot all be known."""
+    with contextlib.suppress(OSError), open(f"/proc/self/task/{os.getpid()}/children") as file:
+        return [int(pid) for pid in file.read().split()]
+    return None
+
+
+def set_process_name(name: str) -> None:
+    with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
+        file.write(name)
+
+
+def prefer_for_oom_kill() -> None:
+    """When the machine runs out of memory, this process should be killed before the server."""
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+        file.write("500")
