@@ -31,6 +31,7 @@ class Launch(msgspec.Struct, kw_only=True):
     reason: str = ""
     note: str = ""
     """Something to say about it whatever its state (fewer CPUs than asked for)."""
+    imports: str = ""
     pid: int = 0
     start: int = 0
     started_at: dt.datetime | None = None
@@ -115,6 +116,7 @@ def status_of(launch: Launch, reason: str) -> ProcessStatus:
     return ProcessStatus(
         state=launch.state,
         reason=reason,
+        imports=launch.imports,
         pid=launch.pid,
         started_at=launch.started_at,
         ended_at=dt.datetime.fromtimestamp(ended.ended_at, dt.UTC) if ended else None,

@@ -38,8 +38,10 @@ from wingbeat.machine.launches import (
     with_devices,
 )
 from wingbeat.machine.memory import MemoryLimits
+from wingbeat.machine.preloading import Preloading
 from wingbeat.machine.processes import ProcessTable, Root, boot_id, is_alive
 from wingbeat.machine.protocol import (
+    APP_TOKEN,
     SCRIPT,
     SECRETS_FOLDER,
     LaunchError,
@@ -51,6 +53,7 @@ from wingbeat.machine.protocol import (
 from wingbeat.machine.scratch import PrivateFolder, Scratch
 from wingbeat.machine.sockets import listening
 from wingbeat.machine.turns import Turns
+from wingbeat.machine.warm_pool import WarmPool
 from wingbeat.machine.zygotes import APART, PROMPT_SECONDS, Zygote, ZygoteError, Zygotes
 from wingbeat.resources import ActionId
 
@@ -100,6 +103,7 @@ class LocalMachine:
         zygote_idle: float = 600.0,
         interpreter: str = sys.executable,
         pass_env: Sequence[str] = (),
+        auto_preload: bool = True,
         logger: Any = None,
     ) -> None:
         """`state_dir` holds a folder for each launch. `runtime_dir` holds the sockets, so its path must be short.
@@ -109,7 +113,7 @@ class LocalMachine:
         runs a command of the SDK when it is the script itself). `interpreter_env` is added to the environment of the
         zygotes. With no server for `orphan_seconds`, a zygote without children ends; one without launches for
         `zygote_idle` seconds too, except that of `interpreter`. `pass_env` names more of the server's variables to
-        pass to launches."""
+        pass to launches. For `auto_preload`, see preloading.py."""
         self._host_env = variables.host_variables(pass_env)
         self._sockets = PrivateFolder(runtime_dir)
         self._scratch = Scratch(marker)
@@ -133,6 +137,9 @@ class LocalMachine:
             on_lost=self._zygote_lost,
             logger=self._log,
         )
+        self._auto_preload = auto_preload and mode != "spawn" and host.LINUX
+        self._warm = WarmPool(self._zygotes, self._budget, self._scratch, self._started_up, self._log)
+        self._preloading = Preloading(self._warm, zygote_idle)
         self._killer = Killer(marker)
         self._memory = MemoryLimits(memory_limits, marker, self._log)
         self._launches: dict[str, Launch] = {}
@@ -197,6 +204,7 @@ class LocalMachine:
         for task in [*self._tasks, *([self._watcher] if self._watcher else [])]:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._warm.close()
         await self._zygotes.close(end=not keep)
         await self._killer.close()
         self._sockets.close()
@@ -411,7 +419,8 @@ class LocalMachine:
                 await asyncio.to_thread(lay_files, launch.facts.folder / "work", spec.files)
             self._sockets.ensure()
             env = self._environment(launch)
-            zygote = launch.zygote = await self._zygotes.get(spec.interpreter, spec.preload)
+            warm, imports = await self._preloading.choose(launch, env) if self._auto_preload else (None, None)
+            zygote = launch.zygote = warm or await self._zygotes.get(spec.interpreter, spec.preload)
             crash_point("launch.before-fork")
             answer = await zygote.request(
                 "launch",
@@ -419,6 +428,7 @@ class LocalMachine:
                 folder=str(launch.facts.folder),
                 argv=spec.argv,
                 env=env,
+                imports=imports,
                 masked=spec.masked,
                 interpreter=spec.interpreter,
                 attempt=spec.attempt,
@@ -448,6 +458,8 @@ class LocalMachine:
                 return
             if launch.note:
                 await self._note(launch, launch.note)
+            if warm and spec.token.startswith(APP_TOKEN):
+                await self._note(launch, launch.imports)
             if launch.over_budget:
                 await self._note(launch, self._budget.reason(spec.token))
         else:
@@ -495,8 +507,13 @@ class LocalMachine:
                 self._spawn(self._discover(zygote, message))
             return
         if event == "ready":
-            self._budget.ready(token)
-            self._admit()
+            self._started_up(token)
+        elif event == "imports":
+            self._preloading.learn(launch, message["report"])
+            if launch.imports:
+                self._changes(launch)
+                if token.startswith(APP_TOKEN):
+                    self._spawn(self._note(launch, launch.imports))
         elif event == "listens":
             self._changes(launch)
         elif event == "refused":
@@ -507,6 +524,11 @@ class LocalMachine:
             launch.pid, launch.start = launch.exit.pid, launch.exit.start
             self._spawn(self._finish(launch, ProcessState.EXITED, ""))
 
+    def _started_up(self, token: str) -> None:
+        """Free its start-up slot."""
+        self._budget.ready(token)
+        self._admit()
+
     async def _discover(self, zygote: Zygote, message: dict[str, Any]) -> None:
         """A request that an earlier server sent, and that the zygote read only now."""
         async with self._lock(message["token"]):
@@ -516,9 +538,10 @@ class LocalMachine:
     def _zygote_lost(self, zygote: Zygote) -> None:
         if self._stopping:
             return
-        self._log.error("zygote_lost", socket=str(zygote.path), pid=zygote.hello.get("pid"))
+        if not zygote.retired:
+            self._log.error("zygote_lost", socket=str(zygote.path), pid=zygote.hello.get("pid"))
         for launch in list(self._launches.values()):
-            if launch.zygote is zygote and launch.state in _RUNNING:
+            if launch.zygote is zygote and launch.state in _RUNNING and launch.exit is None:
                 self._lost[launch.spec.action] += 1
                 self._spawn(self._finish(launch, ProcessState.LOST, "its supervisor died, so it was ended"))
 
@@ -576,6 +599,7 @@ class LocalMachine:
         self._unwritten.pop(launch.spec.token, None)
         self._ahead.discard(launch.spec.token)
         self._budget.remove(launch.spec.token)
+        self._preloading.ended(launch.spec.token)
         if state is ProcessState.EXITED:
             self._lost.pop(launch.spec.action, None)
         # What this attempt waited for says nothing of the next.
@@ -613,6 +637,7 @@ class LocalMachine:
         if launch.state is ProcessState.STARTING:
             # Either the child has made its claim, or it never will. Which of these, the zygote is about to say.
             await self._call_off(launch.facts)
+            self._warm.release(launch.spec.token)
             with contextlib.suppress(TimeoutError):
                 # A server that stops waits for no zygote that is stuck.
                 await asyncio.wait_for(launch.answered.wait(), PROMPT_SECONDS if self._stopping else None)
@@ -649,6 +674,7 @@ class LocalMachine:
             if self._no_room:
                 self._admit()
             self._stop_idle()
+            self._preloading.maintain()
             running = [x for x in self._launches.values() if x.state is ProcessState.RUNNING and not x.ending]
             try:
                 over = await self._memory.look(running)

@@ -104,6 +104,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
 class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     state: ProcessState
     reason: str = ""
+    imports: str = ""
+    """Which libraries were preloaded, or why not."""
     pid: int = 0
     started_at: dt.datetime | None = None
     ended_at: dt.datetime | None = None

@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import json
 import os
+import secrets
 import signal
 import subprocess
 import sys
@@ -16,7 +17,8 @@ from typing import Any
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.machine import host
-from wingbeat.machine.processes import DATA_VARIABLE, NO_TOKEN, TOKEN_VARIABLE, Process, is_alive, send
+from wingbeat.machine.forkserver.stamps import changed
+from wingbeat.machine.processes import DATA_VARIABLE, NO_TOKEN, TOKEN_VARIABLE, Process, is_alive, send, signal_process
 
 SOURCE = Path(__file__).with_name("zygote.py")
 REDIRECT = Path(__file__).with_name("redirect.py")
@@ -49,6 +51,11 @@ class Zygote:
         self.hello: dict[str, Any] = {}
         self.process: subprocess.Popen[bytes] | None = None
         self.lost = False
+        self.retired = False
+        self.private = False
+        """Started by `start_private`, whose caller decides when it retires."""
+        self.cleanup: Callable[[], None] = lambda: None
+        """Called when it has exited."""
         self._on_event = on_event
         self._on_lost = on_lost
         self._answers: dict[int, asyncio.Future[dict[str, Any]]] = {}
@@ -60,6 +67,10 @@ class Zygote:
     @property
     def mode(self) -> str:
         return str(self.hello.get("mode", ""))
+
+    def usable(self) -> bool:
+        """False if its socket was removed, or packages were installed after it imported them."""
+        return not self.lost and self.path.exists() and not changed(self.hello.get("stamps", {}))
 
     async def connect(self) -> None:
         """Raises ZygoteError when nothing answers there, or something of another user's."""
@@ -118,9 +129,13 @@ class Zygote:
 
     def _tell_forgotten(self) -> None:
         tokens, self._forgotten = self._forgotten, []
+        self.notify("forget", tokens=tokens)
+
+    def notify(self, op: str, **fields: Any) -> None:
+        """Send a request without waiting for the response."""
         if self._writer is not None and not self.lost:
             with contextlib.suppress(OSError, RuntimeError):
-                self._writer.write(json.dumps({"id": 0, "op": "forget", "tokens": tokens}).encode() + b"\n")
+                self._writer.write(json.dumps({"id": 0, "op": op, **fields}).encode() + b"\n")
 
     async def _read(self, reader: asyncio.StreamReader) -> None:
         try:
@@ -239,6 +254,7 @@ class Zygotes:
             found.append(zygote)
             if path != self.path(str(zygote.hello.get("interpreter", "")), zygote.hello.get("preload", [])):
                 # Of another configuration or version of ours. It keeps its children and ends after them.
+                zygote.retired = True
                 with contextlib.suppress(ZygoteError):
                     await zygote.request("retire")
         return found
@@ -250,17 +266,43 @@ class Zygotes:
             await asyncio.wait({self._stopping[path]})
         zygote = self._by_path.get(path)
         if zygote is not None and not zygote.lost:
-            if path.exists():
+            if zygote.usable():
                 return zygote
-            # Its socket was removed, so it exits after its last child.
-            zygote.path = path.with_suffix(f".{zygote.hello['pid']}.sock")
-            self._by_path[zygote.path] = self._by_path.pop(path)
+            self.retire(zygote)
+        return await self._started(interpreter, path, preload, self._env)
+
+    async def start_private(self, interpreter: str, preload: Sequence[str], env: dict[str, str]) -> Zygote:
+        """A new zygote with these variables, which `get` never returns. Raises ZygoteError."""
+        zygote = await self._started(interpreter, self._random_path(), preload, env)
+        zygote.private = True
+        return zygote
+
+    async def _started(self, interpreter: str, path: Path, preload: Sequence[str], env: dict[str, str]) -> Zygote:
         if path not in self._starting:
             self._starting[path] = asyncio.create_task(
-                self._start(interpreter, path, preload), name=f"start-{path.name}"
+                self._start(interpreter, path, preload, env), name=f"start-{path.name}"
             )
             self._starting[path].add_done_callback(lambda _: self._starting.pop(path, None))
         return await asyncio.shield(self._starting[path])
+
+    def _random_path(self) -> Path:
+        return self._dir / f"z-{secrets.token_hex(6)}.sock"
+
+    def retire(self, zygote: Zygote) -> None:
+        """Have it exit after its last child. Its socket moves aside, where a restarted server still finds it."""
+        zygote.retired = True
+        if not zygote.private and self._by_path.get(zygote.path) is zygote:
+            old, zygote.path = zygote.path, self._random_path()
+            self._by_path[zygote.path] = self._by_path.pop(old)
+            with contextlib.suppress(OSError):
+                old.rename(zygote.path)
+        zygote.notify("retire")
+
+    @staticmethod
+    def kill(zygote: Zygote) -> None:
+        """For one without children that may be stuck in an import."""
+        zygote.retired = True
+        signal_process(zygote.hello["pid"], zygote.hello["start"], signal.SIGKILL)
 
     def all(self) -> list[Zygote]:
         return list(self._by_path.values())
@@ -272,7 +314,7 @@ class Zygotes:
         spared = self.path(spare)
         for zygote in self.all():
             used = self._used.setdefault(zygote.path, now)
-            if zygote in busy or zygote.path == spared:
+            if zygote in busy or zygote.private or zygote.path == spared:
                 self._used[zygote.path] = now
             elif now - used > after and zygote.path not in self._stopping:
                 self._log.info("zygote_idle", interpreter=zygote.hello.get("interpreter"), pid=zygote.hello.get("pid"))
@@ -287,10 +329,10 @@ class Zygotes:
         finally:
             del self._stopping[zygote.path]
 
-    async def _start(self, interpreter: str, path: Path, preload: Sequence[str]) -> Zygote:
+    async def _start(self, interpreter: str, path: Path, preload: Sequence[str], more: dict[str, str]) -> Zygote:
         env = {name: os.environ[name] for name in INHERITED if name in os.environ}
         env["FSSPEC_FILE"] = '{"auto_mkdir": true}'
-        env |= self._env
+        env |= more
         env[DATA_VARIABLE] = self._marker
         # Room that each forked child fills with its own token, see `Environment` in forkserver/child.py.
         env[TOKEN_VARIABLE] = NO_TOKEN * TOKEN_ROOM
@@ -357,6 +399,12 @@ class Zygotes:
         zygote.reap()
         if self._by_path.get(zygote.path) is zygote:
             del self._by_path[zygote.path]
+            self._used.pop(zygote.path, None)
+        if zygote.retired or zygote.private:
+            asyncio.get_running_loop().call_later(PROMPT_SECONDS, zygote.reap)  # its socket closes before it exits
+            for path in (zygote.path, zygote.path.with_suffix(".log")):
+                path.unlink(missing_ok=True)
+        zygote.cleanup()
         self._on_lost(zygote)
 
     @staticmethod
@@ -380,6 +428,8 @@ class Zygotes:
                 await self._shut(zygote)
             else:
                 await zygote.close()
+            if zygote.private:
+                zygote.path.with_suffix(".log").unlink(missing_ok=True)
         self._by_path.clear()
 
     async def _shut(self, zygote: Zygote) -> None:

@@ -11,7 +11,6 @@ import io
 import json
 import locale
 import os
-import pkgutil
 import resource
 import signal
 import socket
@@ -19,10 +18,13 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from .. import host, seen
+from . import libraries
+from .loading import LoadWatcher
+from .recording import Recorder
+from .replay import Verifier, top_level_modules
 from .sdk import Sdk, load
 
 if TYPE_CHECKING:
@@ -108,11 +110,6 @@ def is_utf8_locale(name: str) -> bool:
         locale.setlocale(locale.LC_CTYPE, before)
 
 
-def top_level_modules(folders: Iterable[str]) -> set[str]:
-    """The modules and regular packages in these folders or archives."""
-    return {found.name for found in pkgutil.iter_modules([os.path.abspath(each) for each in folders])} - {"__main__"}
-
-
 def reopen_stderr() -> None:
     """In the zygote, before anything keeps a reference to the stream. A stream remembers whether it can seek: ours is
     a file and a child's is a pipe, where `reconfigure` would then fail. So open it on our stdout, which is a pipe."""
@@ -195,22 +192,10 @@ def run_child(
         if redirect is not None and not enter_redirect(zygote.redirecting, redirect) and is_sdk and not fresh:
             zygote.redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if is_sdk and not fresh:
-            code = run_sdk(zygote.sdk, argv, env, ready)  # type: ignore[arg-type]
+            code = run_sdk(zygote.sdk, argv, env, ready, watcher_for(zygote, request, ready))  # type: ignore[arg-type]
             zygote.shutdown.run(code)
         else:
-            if argv[0] == SCRIPT:
-                argv = [request["interpreter"], *argv[1:]]
-            elif is_sdk:
-                program = os.path.basename(argv[0])
-                script = os.path.join(os.path.dirname(request["interpreter"]), program)
-                there = [script] if os.path.exists(script) else ["-m", SDK_PROGRAMS[program], program]
-                if zygote.configuration["adapter"]:
-                    there = [zygote.configuration["adapter"], program]
-                argv = [request["interpreter"], *there, *argv[1:]]
-            # What an interpreter ignores for itself, a command of another kind must not inherit as ignored.
-            for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):
-                signal.signal(number, signal.SIG_DFL)
-            code = execute(argv, env)
+            code = run_fresh(zygote, request)
     except BaseException:
         traceback.print_exc()
     finally:
@@ -218,6 +203,41 @@ def run_child(
             sys.stdout.flush()
             sys.stderr.flush()
         os._exit(code)
+
+
+def run_fresh(zygote: Zygote, request: dict[str, Any]) -> int:
+    """Replace this process with the command. Returns only if that fails."""
+    argv = request["argv"]
+    if argv[0] == SCRIPT:
+        argv = [request["interpreter"], *argv[1:]]
+    elif (program := os.path.basename(argv[0])) in SDK_PROGRAMS:
+        script = os.path.join(os.path.dirname(request["interpreter"]), program)
+        there = [script] if os.path.exists(script) else ["-m", SDK_PROGRAMS[program], program]
+        if zygote.configuration["adapter"]:
+            there = [zygote.configuration["adapter"], program]
+        argv = [request["interpreter"], *there, *argv[1:]]
+    # What an interpreter ignores for itself, a command of another kind must not inherit as ignored.
+    for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):
+        with contextlib.suppress(ValueError):  # not the main thread
+            signal.signal(number, signal.SIG_DFL)
+    return execute(argv, request["env"])
+
+
+def watcher_for(zygote: Zygote, request: dict[str, Any], ready: int) -> LoadWatcher | None:
+    def restart() -> None:
+        os.chdir(os.path.join(request["folder"], "work"))
+        os._exit(run_fresh(zygote, request))
+
+    imports = request.get("imports") or {}
+    if zygote.preloaded is not None:
+        return Verifier(ready, zygote.preloaded, imports.get("later", []), restart)
+    return Recorder(ready, request["env"].get("TMPDIR", "")) if imports.get("record") else None
+
+
+def signal_ready(pipe: int) -> None:
+    with contextlib.suppress(OSError):
+        os.write(pipe, b"\n")
+    os.close(pipe)
 
 
 def enter_redirect(redirecting: Any, end: socket.socket) -> bool:
@@ -241,7 +261,7 @@ def execute(argv: list[str], env: dict[str, str]) -> int:
         return 126 if error.errno == errno.EACCES else 127
 
 
-def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int) -> int:
+def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int, watcher: LoadWatcher | None = None) -> int:
     """Do in this process what a fresh `a0` or `fserve` would do, and return its exit code."""
     program = os.path.basename(argv[0])
     changed = {name for name in {*env, *os.environ} if env.get(name) != os.environ.get(name)}
@@ -264,17 +284,17 @@ def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int) -> int:
     host.set_process_name(program)
     if any(name.startswith("FSSPEC_") or name == "HOME" for name in changed):
         reload_fsspec()
-    if "numpy" in sys.modules:
-        # Its generator was seeded in the zygote: without this, every task would draw the same numbers.
-        sys.modules["numpy"].random.seed()
+    libraries.reseed()
     sdk.revive()
+    if watcher is not None:
+        watcher.start(program)
     if program == "fserve":
-        os.close(ready)
+        signal_ready(ready)
     elif program == "a0" and sdk.reports_ready:
-        sdk.on_ready(lambda: os.close(ready))
+        sdk.on_ready(lambda: signal_ready(ready))
     try:
         if program == SCRIPT:
-            load("_wingbeat_script", argv[1]).main(argv[2:], lambda: os.close(ready))
+            load("_wingbeat_script", argv[1]).main(argv[2:], lambda: signal_ready(ready))
         else:
             main = sdk.main if program == "a0" else importlib.import_module(SDK_PROGRAMS[program]).main
             main.main(args=argv[1:], prog_name=program)

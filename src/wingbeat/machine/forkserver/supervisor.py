@@ -22,13 +22,16 @@ from ..host import become_subreaper
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
 from .masking import Masker
 from .output import Log, SharedLog
+from .replay import Preloaded
 from .sdk import Sdk, Unforkable, adapt
 from .shutdown import Shutdown
+from .stamps import site_folders, stamps_of
 
 PROTOCOL = 1
 MAX_REQUEST = 64 * 1024 * 1024
 LONGEST_START = 15.0
 """Seconds after which a start-up counts as over, whatever it does."""
+MAX_REPORT = 2 * 1024 * 1024
 MAX_BACKLOG = 16 * 1024 * 1024
 
 
@@ -47,6 +50,7 @@ class Child:
         self.log = log
         self.output = -1
         self.ready_pipe = -1
+        self.report = b""
         self.redirect: Any = None
         self.ready = False
         self.watch_threads = False
@@ -77,6 +81,8 @@ class Zygote:
             else versions(configuration["interpreter"])
         )
         self.shutdown = Shutdown()
+        self.preloaded: Preloaded | None = None
+        self.stamps = stamps_of(site_folders())
         self.redirecting = redirect
         self.no_redirects: str | None = None if host.LINUX else "port redirection needs Linux"
         self.environment = Environment()
@@ -264,10 +270,10 @@ class Zygote:
             return self.drop(client)
         return self.expect(client, pending)
 
-    def tell(self, event: str, child: Child) -> None:
+    def tell(self, event: str, child: Child, **more: Any) -> None:
         for client in list(self.clients):
             message = {"event": event, "token": child.token, "pid": child.pid, "start": child.start}
-            self.send(client, dict(message, exit=child.exit))
+            self.send(client, dict(message, exit=child.exit, **more))
 
     def answer(self, line: bytes) -> dict[str, Any]:
         number = None
@@ -293,6 +299,7 @@ class Zygote:
             "sdk": self.sdk_version,
             "python": self.python_version,
             "lean": self.sdk is not None and self.sdk.lean,
+            "stamps": self.stamps,
             "marker": self.configuration["marker"],
             "interpreter": self.configuration["interpreter"],
             "preload": self.configuration["preload"],
@@ -331,6 +338,17 @@ class Zygote:
         if self.no_redirects is None:
             self.no_redirects = self.redirecting.why_not()
         return {"why_not": self.no_redirects}
+
+    def do_preload(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Become a warm zygote. Only before the first launch."""
+        if self.sdk is None:
+            raise Unforkable(self.why)
+        self.preloaded = Preloaded(request["steps"])
+        self.sdk.prepare_dataframes()
+        self.shutdown = Shutdown()
+        gc.collect()
+        gc.freeze()
+        return self.preloaded.describe()
 
     def do_retire(self, _: dict[str, Any]) -> dict[str, Any]:
         """End as soon as no child is left."""
@@ -399,6 +417,7 @@ class Zygote:
         self.children[token] = self.pids[pid] = child
         child.log.note((f"attempt {request['attempt']} " if request["attempt"] else "") + f"started, pid {pid}")
         os.set_blocking(output_read, False)
+        os.set_blocking(ready_read, False)
         self.selector.register(output_read, selectors.EVENT_READ, lambda _: self.pump(child))
         self.selector.register(ready_read, selectors.EVENT_READ, lambda _: self.ready_closed(child))
         return {"state": "started", "pid": pid, "start": child.start}
@@ -425,9 +444,20 @@ class Zygote:
             child.redirect = None
 
     def ready_closed(self, child: Child) -> None:
-        self.close_ready(child)
+        self.read_report(child)
         if not child.watch_threads:
             self.is_ready(child)
+
+    def read_report(self, child: Child) -> None:
+        """On its ready pipe, a child writes an empty line when it is up, and may write a line about its imports."""
+        with contextlib.suppress(BlockingIOError):
+            while child.ready_pipe >= 0:
+                data = os.read(child.ready_pipe, 1 << 16)
+                *lines, child.report = (child.report + data).split(b"\n")
+                for line in filter(None, lines):
+                    self.tell("imports", child, report=line.decode(errors="replace"))
+                if not data or len(child.report) > MAX_REPORT:
+                    self.close_ready(child)
 
     def is_ready(self, child: Child) -> None:
         if not child.ready:
@@ -492,6 +522,7 @@ class Zygote:
         return children is None or any(pid not in self.pids for pid in children)
 
     def reaped(self, child: Child, status: int, usage: Any) -> None:
+        self.read_report(child)
         self.close_ready(child)
         self.pump(child, rounds=1 << 12)
         code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else None

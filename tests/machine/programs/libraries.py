@@ -1,0 +1,54 @@
+"""For each library that may be preloaded: its import, and an expression that does real work with it."""
+
+CASES = {
+    "numpy": (
+        "import numpy as np, threadpoolctl",
+        "(np.ones((400, 400)) @ np.ones((400, 400))).sum(), np.random.seed(1), np.random.rand(), "
+        "{each['num_threads'] for each in threadpoolctl.threadpool_info()}",
+    ),
+    "scipy": ("from scipy import linalg, stats", "linalg.det(np.eye(300)), stats.norm.rvs(random_state=1)"),
+    "pandas": ("import pandas as pd", "pd.DataFrame({'k': list('aab'), 'v': [1, 2, 3]}).groupby('k').sum().to_dict()"),
+    "pyarrow": (
+        "import pyarrow as pa, pyarrow.parquet as pq",
+        "pq.write_table(pa.table({'n': range(9)}), 't'), pq.read_table('t').to_pydict(), pa.cpu_count()",
+    ),
+    "sklearn": (
+        "from sklearn.ensemble import HistGradientBoostingRegressor as Boost",
+        "Boost(max_iter=3).fit(np.arange(99.0)[:, None], np.arange(99)).predict([[5]])",
+    ),
+    "joblib": ("import joblib", "joblib.Parallel(2)(joblib.delayed(abs)(n) for n in (-1, -2)), joblib.cpu_count()"),
+    "PIL": ("from PIL import Image", "Image.new('L', (8, 8), 7).resize((2, 2)).tobytes()"),
+    "polars": (
+        "import polars as pl",
+        "pl.LazyFrame({'n': range(99999)}).sort('n').sum().collect().item(), pl.thread_pool_size()",
+    ),
+    "torch": (
+        "import torch, torch.utils.data",
+        "(torch.ones(400, 400) @ torch.ones(400, 400)).sum(), torch.get_num_threads(), torch.cuda.is_initialized(), "
+        "torch.manual_seed(1) and torch.rand(1), torch.ones(2, requires_grad=True).sum().backward(), "
+        "list(torch.utils.data.DataLoader(range(3), num_workers=1))",
+    ),
+    "xgboost": ("import xgboost", "xgboost.XGBRegressor(n_estimators=2).fit(np.eye(9), range(9)).predict(np.eye(9))"),
+    "lightgbm": (
+        "import lightgbm",
+        "lightgbm.train({'verbose': -1}, lightgbm.Dataset(np.arange(99.0)[:, None], np.arange(99)), 2).predict([[5]])",
+    ),
+    "statsmodels": ("import statsmodels.api as sm", "sm.OLS([2, 4, 6], [1, 2, 3]).fit().params"),
+    "matplotlib": (
+        "import matplotlib.pyplot as plt",
+        "len(plt.plot([1, 2])), plt.savefig('p.png'), os.path.getsize('p.png')",
+    ),
+    "seaborn": ("import seaborn", "len(seaborn.histplot([1, 2, 2]).patches)"),
+    "networkx": ("import networkx as nx", "nx.shortest_path(nx.path_graph(4), 0, 3)"),
+    "sympy": ("import sympy", "sympy.diff(sympy.Symbol('x') ** 3)"),
+    "xarray": ("import xarray", "float(xarray.DataArray([1, 2]).mean())"),
+}
+UNSEEDED = {
+    "numpy": "np.random.rand()",
+    "scipy": "stats.norm.rvs()",
+    "pandas": "pd.Series(range(999)).sample(9).tolist()",
+    "polars": "pl.Series(range(999)).sample(9).to_list()",
+    "torch": "torch.rand(3).tolist()",
+    "sympy": "sympy.randprime(2, 10**15)",
+}
+"""These must differ between attempts."""

@@ -1,0 +1,74 @@
+"""Differential test with real libraries: a fork of a warm zygote against a fresh interpreter.
+
+`.ci/run libraries` sets LIBRARIES_PYTHON to an environment with every library; by default ours are used."""
+
+import json
+import os
+import sys
+
+import msgspec
+from machine_support import a0, ended, pack
+from tests.machine.programs.libraries import CASES, UNSEEDED
+
+from wingbeat.machine.forkserver.libraries import FORK_SAFE
+from wingbeat.machine.preloading import PER_ATTEMPT
+from wingbeat.storage import COPYING_SCRIPT
+
+PYTHON = os.environ.get("LIBRARIES_PYTHON", sys.executable)
+NAMES = list(CASES) if "LIBRARIES_PYTHON" in os.environ else list(CASES)[:7]
+PROGRAM = """
+import json, os, random, warnings
+{top}
+import flyte
+env = flyte.TaskEnvironment(name="e")
+
+@env.task
+def work() -> None:
+    variables = {{k: v.replace(os.environ["TMPDIR"], "") for k, v in os.environ.items() if k not in {per_attempt}}}
+    unseeded = [repr(eval(each)) for each in {unseeded}]
+    same = {{name: repr(eval(each)) for name, each in {cases}.items()}}
+    same |= {{"env": variables, "warnings": sorted(map(str, warnings.filters))}}
+    print("RESULT", json.dumps([unseeded, same]))
+"""
+
+
+def test_every_listed_library_has_a_case():
+    assert set(CASES) == FORK_SAFE
+
+
+async def attempts(folders, root, mode, count, names, top="", **fields):
+    program = PROGRAM.format(
+        top="\n".join([top, *(CASES[name][0] for name in names)]),
+        per_attempt=sorted(PER_ATTEMPT),
+        unseeded=["random.random()", *(UNSEEDED[name] for name in names if name in UNSEEDED)],
+        cases={name: CASES[name][1] for name in names},
+    )
+    bundle, results = pack(root, {"tiny_tasks.py": program}), []
+    async with folders.running(mode=mode, adapter=str(COPYING_SCRIPT)) as machine:
+        for token in (f"{mode}{n}" for n in range(count)):
+            await machine.launch(
+                msgspec.structs.replace(a0(folders, bundle, token, "work"), interpreter=PYTHON, **fields)
+            )
+            status = await ended(machine, token, 300)
+            lines = [line[7:] for line in folders.output(token) if line.startswith("RESULT ")]
+            assert lines and status.exit_code == 0, "\n".join(folders.output(token))
+            results.append(json.loads(lines[0]))
+    return results, status.imports
+
+
+async def test_results_are_equal_and_unseeded_numbers_differ(folders, tmp_path):
+    forked, note = await attempts(folders, tmp_path, "zygote", 3, NAMES, threads=2)
+    [(_, fresh)], _ = await attempts(folders, tmp_path, "spawn", 1, NAMES, threads=2)
+    assert note.startswith("preloaded numpy, scipy, pandas") and NAMES[-1] in note.partition(";")[0], note
+    for _, same in forked:
+        assert same == fresh
+    assert fresh["numpy"].endswith(f"{{{min(2, len(os.sched_getaffinity(0)))}}})")
+    for values in zip(*(unseeded for unseeded, _ in forked), strict=True):
+        assert len(set(values)) == 3, values
+
+
+async def test_a_thread_count_set_above_the_import_wins(folders, tmp_path):
+    top = "os.environ['OMP_NUM_THREADS'] = '1'"
+    forked, note = await attempts(folders, tmp_path, "zygote", 3, ["numpy"], top, threads=2)
+    assert note.startswith("preloaded numpy")
+    assert all(same["numpy"].endswith("{1})") for _, same in forked)

@@ -1,0 +1,236 @@
+"""Tasks forked from a warm zygote see what they would see in a fresh interpreter.
+
+Most cases use a stand-in for a listed library, in a small environment of their own. It records the process and the
+variables that it was imported with."""
+
+import itertools
+import json
+import os
+import signal
+import sysconfig
+import venv
+
+import msgspec
+import pytest
+from machine_support import GIB, a0, ended, pack, until
+
+from wingbeat.machine import BudgetSettings, ProcessState, warm_pool
+from wingbeat.machine.processes import NO_TOKEN
+
+LIBRARY = "import os\nPID, MODE, state = os.getpid(), os.environ.get('MODE'), []\nos.environ.setdefault('LIB', 'on')\n"
+PROGRAM = """
+import json, os, sys, time
+{top}
+import flyte
+env = flyte.TaskEnvironment(name="e")
+
+@env.task
+def show() -> None:
+    networkx.state.append(1)
+    assert networkx.state == [1] and os.environ["LIB"] == "on"
+    print(json.dumps([networkx.MODE, "cold" if networkx.PID == os.getpid() else "warm"]))
+
+@env.task
+def wait() -> None:
+    print(os.getppid())
+    time.sleep(600)
+"""
+
+
+class Lab:
+    def __init__(self, folders, root):
+        venv.create(root / "venv", symlinks=True)
+        (self.site,) = root.glob("venv/lib/*/site-packages")
+        (self.site / "ours.pth").write_text(f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})")
+        self.install("networkx", LIBRARY)
+        self.folders, self.root, self.tokens = folders, root, (f"t{n}" for n in itertools.count())
+
+    def install(self, name, text):
+        (self.site / name).mkdir(exist_ok=True)
+        (self.site / name / "__init__.py").write_text(text)
+
+    def spec(self, top="import networkx", *, task="show", files=(), env=(), project="p", **fields):
+        bundle = pack(self.root, {"tiny_tasks.py": PROGRAM.format(top=top), **dict(files)})
+        spec = a0(self.folders, bundle, next(self.tokens), task, **dict(env))
+        action = msgspec.structs.replace(spec.action, project=project)
+        return msgspec.structs.replace(spec, interpreter=str(self.root / "venv/bin/python"), action=action, **fields)
+
+    async def run(self, machine, times, *arguments, **options):
+        """Per attempt: the library's MODE, and whether it was preloaded."""
+        seen = []
+        for _ in range(times):
+            spec = self.spec(*arguments, **options)
+            await machine.launch(spec)
+            self.note = (await ended(machine, spec.token, 60)).imports
+            lines = [line for line in self.folders.output(spec.token) if line.endswith(('"cold"]', '"warm"]'))]
+            assert len(lines) == 1, self.folders.log(spec.token)
+            seen.append("{} {}".format(*json.loads(lines[0])))
+        return seen
+
+    def zygotes(self):
+        return sum(each.token.startswith(NO_TOKEN) for each in self.folders.processes())
+
+
+@pytest.fixture
+def lab(folders, tmp_path):
+    return Lab(folders, tmp_path)
+
+
+@pytest.fixture
+async def machine(folders):
+    async with folders.running(mode="zygote") as machine:
+        yield machine
+
+
+async def test_zygotes_are_shared_only_with_the_same_variables_secrets_and_project(lab, machine):
+    assert await lab.run(machine, 3, env={"MODE": "a"}) == ["a cold", "a warm", "a warm"]
+    assert lab.note == "preloaded networkx"
+    assert await lab.run(machine, 2, "import networkx # edited", env={"MODE": "a"}) == ["a cold", "a warm"]
+    assert lab.zygotes() == 2
+    assert await lab.run(machine, 2, secret_env={"MODE": "hunter2"}) == ["hunter2 cold", "hunter2 warm"]
+    assert await lab.run(machine, 1, secret_env={"MODE": "rotated"}) == ["rotated cold"]
+    assert await lab.run(machine, 1) == ["None cold"]
+    assert await lab.run(machine, 2, env={"MODE": "a"}, project="other") == ["a cold", "a warm"]
+    assert lab.zygotes() == 4
+    stored = [path for folder in (lab.folders.state, lab.folders.runtime) for path in folder.rglob("*")]
+    assert not any(b"hunter2" in path.read_bytes() for path in stored if path.is_file())
+
+
+async def test_a_variable_set_above_the_import_takes_effect_even_when_it_changes(lab, machine):
+    mode = lab.root / "mode"
+    mode.write_text("a")
+    top = f"os.environ['MODE'] = open('{mode}').read()\nimport networkx\nos.environ['AFTER'] = str(os.getpid())"
+    assert await lab.run(machine, 3, top) == ["a cold", "a cold", "a warm"]
+    mode.write_text("b")
+    assert await lab.run(machine, 1, top) == ["b cold"]
+    assert "sets MODE differently" in lab.note and "restarted" in lab.note
+    assert await lab.run(machine, 1, top) == ["b cold"]
+    assert "restarted" not in lab.note
+
+
+async def test_a_file_that_departs_from_its_recording_restarts(lab, machine):
+    flag = lab.root / "flag"
+    tops = {
+        f"if os.path.exists('{flag}'): os.environ['MODE'] = 'own'\nimport networkx": "own cold",
+        f"if os.path.exists('{flag}'): sys.path.insert(0, 'lib')\nimport networkx": "own cold",
+        "assert 'networkx' not in sys.modules\nimport networkx": "None cold",
+    }
+    files = {"lib/networkx.py": LIBRARY + "MODE = 'own'"}
+    for top in tops:
+        await lab.run(machine, 1, top, files=files)
+    flag.touch()
+    for top, expected in tops.items():
+        assert await lab.run(machine, 1, top, files=files) == [expected]
+        assert "restarted" in lab.note
+
+
+async def test_what_cannot_be_replayed_takes_the_plain_path_with_a_reason(lab, machine):
+    lab.install("sympy", "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()")
+    lab.install("xarray", "device = open('/dev/null')")
+    lab.install("torch", "class cuda:\n    is_initialized = lambda: True")
+    reasons = {
+        "os.environ['ID'] = str(os.getpid())": "differently between attempts",
+        "sys.modules['blocked'] = None": "blocks a module",
+        "import warnings; warnings.simplefilter('error', UserWarning)": "warnings into errors",
+        "import sympy": "2 threads are running",
+        "import xarray": "device open",
+        "import torch": "initialized CUDA",
+    }
+    for top, reason in reasons.items():
+        assert await lab.run(machine, 3, f"{top}\nimport networkx") == ["None cold"] * 3
+        assert reason in lab.note and "restarted" not in lab.note
+    await until(lambda: lab.zygotes() == 1)
+
+
+async def test_an_unknown_package_is_imported_per_attempt_and_its_known_dependency_is_not(lab, machine):
+    lab.install("exotic", "import networkx, os\nPID = os.getpid()")
+    top = "import exotic, networkx\nassert exotic.PID == os.getpid()"
+    assert await lab.run(machine, 2, top) == ["None cold", "None warm"]
+    assert lab.note == "preloaded networkx; imported by each attempt: exotic (not known to be fork-safe)"
+
+
+async def test_a_module_of_the_task_shadows_a_library_or_its_dependency(lab, machine):
+    lab.install("networkx", LIBRARY + "from helper import MODE")
+    lab.install("helper", "MODE = 'installed'")
+    assert await lab.run(machine, 2) == ["installed cold", "installed warm"]
+    assert await lab.run(machine, 2, files={"networkx.py": LIBRARY + "MODE = 'own'"}) == ["own cold"] * 2
+    for top in ("import networkx", "import helper, networkx"):
+        assert await lab.run(machine, 2, top, files={"helper.py": "MODE = 'own'"}) == ["own cold"] * 2
+        assert "helper is the task's own module" in lab.note
+
+
+async def test_upgrades_and_edits_are_seen_while_older_tasks_keep_running(lab, machine, monkeypatch):
+    monkeypatch.setattr(warm_pool, "RECHECK_SECONDS", 0)
+    assert await lab.run(machine, 2) == ["None cold", "None warm"]
+    await machine.launch(old := lab.spec(task="wait"))
+    lab.install("networkx", LIBRARY + "MODE = MODE or 'patched'")
+    assert await lab.run(machine, 1) == ["patched warm"]
+
+    monkeypatch.setattr(warm_pool, "RECHECK_SECONDS", 600)
+    lab.install("networkx", LIBRARY + "MODE = MODE or 'v2'")
+    (lab.site / "networkx-2.dist-info").mkdir()
+    (lab.root / "checkout").mkdir()
+    (lab.site / "editable.pth").write_text(str(lab.root / "checkout"))
+    editable, top = lab.root / "checkout/team.py", "import team, networkx"
+    editable.write_text("import os, networkx; os.environ['MODE'] = 'edited'")
+    assert await lab.run(machine, 2, top) == ["v2 cold", "v2 warm"]
+    editable.write_text("import os; os.environ['MODE'] = 'edited'; import networkx")
+    assert await lab.run(machine, 1, top) == ["edited cold"]
+
+    assert (await machine.observe(old.token)).state is ProcessState.RUNNING
+    await machine.kill(old.token, why="done")
+    await until(lambda: lab.zygotes() == 2)
+
+
+async def test_zygotes_are_evicted_for_each_other_and_for_tasks(lab, machine, monkeypatch):
+    monkeypatch.setattr(warm_pool, "MAX_ZYGOTES", 1)
+    for mode in "ab":
+        assert await lab.run(machine, 2, env={"MODE": mode}) == [f"{mode} cold", f"{mode} warm"]
+    await until(lambda: lab.zygotes() == 2)
+    await machine.launch(lab.spec("", task="wait", memory=4 * GIB))
+    await until(lambda: lab.zygotes() == 1)
+
+
+async def test_an_idle_zygote_exits(lab, folders):
+    async with folders.running(mode="zygote", zygote_idle=1, interpreter=lab.spec().interpreter) as machine:
+        await machine.launch(parent := lab.spec(task="wait"))
+        await until(lambda: folders.output(parent.token))
+        assert await lab.run(machine, 1) == ["None warm"]
+        await machine.kill(parent.token, why="done")
+        await until(lambda: lab.zygotes() == 1)
+
+
+@pytest.mark.parametrize("setting", [{"auto_preload": False}, {"budget": BudgetSettings(cpus=2, memory=40 << 20)}])
+async def test_nothing_is_preloaded_when_turned_off_or_without_memory(lab, folders, setting):
+    async with folders.running(mode="zygote", **setting) as machine:
+        assert await lab.run(machine, 3) == ["None cold"] * 3
+
+
+async def test_a_warm_task_survives_a_server_restart_and_a_killed_zygote_is_replaced(lab, folders):
+    first = folders.machine(mode="zygote")
+    await first.start()
+    await lab.run(first, 1)
+    await first.launch(lost := lab.spec(task="wait"))
+    await until(lambda: folders.output(lost.token))
+    os.kill(int(folders.output(lost.token)[0]), signal.SIGKILL)
+    assert (await ended(first, lost.token)).state is ProcessState.LOST
+    await first.launch(kept := lab.spec(task="wait"))
+    await until(lambda: folders.output(kept.token))
+    assert (await first.observe(kept.token)).imports == "preloaded networkx"
+    await first.stop(keep=True)
+    async with folders.running(mode="zygote") as second:
+        assert (await second.observe(kept.token)).state is ProcessState.RUNNING
+        await second.kill(kept.token, why="done")
+        assert (await second.observe(kept.token)).signal == signal.SIGTERM
+        await until(lambda: lab.zygotes() == 1)
+
+
+async def test_a_task_can_be_aborted_while_its_zygote_hangs_in_an_import(lab, machine):
+    hang = lab.root / "hang"
+    lab.install("networkx", LIBRARY + f"if os.path.exists('{hang}'): os.remove('{hang}'); import time; time.sleep(600)")
+    await lab.run(machine, 1)
+    hang.touch()
+    await machine.launch(spec := lab.spec())
+    await until(lambda: not hang.exists())
+    await machine.kill(spec.token, why="abort")
+    assert (await machine.observe(spec.token)).reason == "it was called off before it started"
