@@ -17,6 +17,8 @@ PROGRAMS = (
     "idle",
     "latency",
     "fanout",
+    "libraries",
+    "more_libraries",
     "reusable",
     "bulk",
     "images",

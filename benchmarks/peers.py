@@ -1,9 +1,8 @@
-"""The same fan-out of trivial tasks in other engines, in turns with ours: tasks with a process each beside our isolated
-ones, tasks in warm processes beside our reusable ones.
+"""A fan-out of small scikit-learn fits in other engines, in turns with our isolated and our reusable tasks.
 
 Each peer lives in a virtual environment of its own, outside of the project: `--install` makes those that are missing,
 and a peer without one is said to be NOT RUN. Their servers are not started where they can do without, and what they
-keep is kept in SQLite.
+keep is kept in SQLite. Each runs in a network namespace with only loopback, because some probe the network.
 """
 
 from __future__ import annotations
@@ -18,16 +17,18 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass, field
+from importlib.metadata import version
 from pathlib import Path
 
-from benchmarks.fanout import fan_out
-from benchmarks.reusable import crowd
+from benchmarks.libraries import project, rate
 from benchmarks.serving import Server, folder
 from benchmarks.table import Row
+from benchmarks.workloads import WORKLOADS
 
 HOME = Path(os.environ.get("WINGBEAT_PEERS", Path(tempfile.gettempdir()) / "wingbeat-peers"))
 PROGRAMS = Path(__file__).parent / "programs"
 PACKAGES = {"prefect": "prefect", "dagster": "dagster", "dbos": "dbos", "dask": "distributed", "ray": "ray"}
+ISOLATED = ("unshare", "--net", "--map-root-user", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 LONGEST = 300.0
 """Seconds that a peer has for one round."""
 
@@ -46,14 +47,12 @@ class Peer:
 
 def peers() -> list[Peer]:
     return [
-        Peer("prefect", "process", "Prefect, process pool", warm=False),
-        Peer("dagster", "process", "Dagster, a process a step", warm=False),
-        Peer("prefect", "inprocess", "Prefect, threads"),
-        Peer("dagster", "inprocess", "Dagster, in process"),
-        Peer("dbos", "steps", "DBOS, steps one by one"),
-        Peer("dbos", "queue", "DBOS, queued workflows"),
-        Peer("dask", "processes", "Dask, a process a CPU; keeps nothing"),
-        Peer("ray", "processes", "Ray, a process a CPU; keeps nothing"),
+        Peer("prefect", "coldpool", "Prefect, process pool, started by the run", warm=False),
+        Peer("prefect", "process", "Prefect, process pool, already warm"),
+        Peer("dagster", "process", "Dagster, process per step, forkserver with preloads", warm=False),
+        Peer("dbos", "queue", "DBOS, queued workflows in threads"),
+        Peer("dask", "processes", "Dask, warm process per CPU, not durable"),
+        Peer("ray", "processes", "Ray, warm process per CPU, not durable"),
     ]
 
 
@@ -65,13 +64,16 @@ def make_environment(name: str) -> None:
         subprocess.run([*uv, "venv", "-q", "--python", sys.executable, str(place)], check=True)
         # Compiled now, or the first round would measure that.
         into = [*uv, "pip", "install", "-q", "--compile-bytecode", "--python", str(place)]
-        subprocess.run([*into, PACKAGES[name]], check=True)
+        subprocess.run(
+            [*into, PACKAGES[name], *(f"{each}=={version(each)}" for each in ("pandas", "scikit-learn", "pyarrow"))],
+            check=True,
+        )
     except BaseException:
         shutil.rmtree(place, ignore_errors=True)
         raise
 
 
-def play(peer: Peer, count: int, home: Path) -> None:
+def play(peer: Peer, count: int, home: Path, workload: Path) -> None:
     """One round: tasks a second, as the peer's own program has measured them."""
     env = {name: value for name, value in os.environ.items() if name in ("PATH", "LANG", "TMPDIR")}
     env |= {
@@ -84,13 +86,13 @@ def play(peer: Peer, count: int, home: Path) -> None:
         "DAGSTER_DISABLE_TELEMETRY": "yes",
         "DAGSTER_HOME": str(home / "dagster"),
         "RAY_USAGE_STATS_ENABLED": "0",
-        "PYTHONPATH": str(PROGRAMS),
+        "PYTHONPATH": f"{PROGRAMS}{os.pathsep}{workload}",
     }
     (home / "dagster").mkdir(exist_ok=True)
     (home / "dagster" / "dagster.yaml").write_text("telemetry:\n  enabled: false\n")
     command = [str(HOME / peer.name / "bin" / "python"), str(PROGRAMS / f"peer_{peer.name}.py"), peer.kind, str(count)]
     process = subprocess.Popen(
-        command,
+        [*ISOLATED, *command],
         env=env,
         cwd=home,
         stdout=subprocess.PIPE,
@@ -127,30 +129,22 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
                 for peer in chosen:
                     if peer.name == name:
                         peer.problem = "it is not installed; do so with: python -m benchmarks --install peers"
-    rounds, few, many = (1, 10, 50) if quick else (5, 40, 200)
+    rounds, count = 1 if quick else 5, 60
     isolated: list[float] = []
     reused: list[float] = []
     with folder() as home, Server(home) as server:
-        server.wait_zygote()
-        fan_out(server, 4)
-        crowd(server, 4)
+        place = project(home, *WORKLOADS["fit"])
+        rate(server, place, 4)
+        rate(server, place, count, "reused")
         for _ in range(rounds):
-            isolated.append(few / fan_out(server, few)["seconds"])
-            reused.append(many / crowd(server, many)["seconds"])
+            isolated.append(rate(server, place, count))
+            reused.append(rate(server, place, count, "reused"))
             for peer in chosen:
                 if not peer.problem:
-                    play(peer, many if peer.warm else few, home)
-    rows = [
-        Row(
-            f"{many} tasks in warm processes" if peer.warm else f"{few} tasks, a process each",
-            "tasks/s",
-            reused if peer.warm else isolated,
-            peer.rates,
-            peer.text,
-        )
-        for peer in chosen
-        if not peer.problem
-    ]
+                    play(peer, count, home, place)
+    ran = [peer for peer in chosen if not peer.problem]
+    rows = [Row(f"{count} fits, process per task", "tasks/s", isolated, peer.rates, peer.text) for peer in ran]
+    rows += [Row(f"{count} fits, reusable", "tasks/s", reused, peer.rates, peer.text) for peer in ran if peer.warm]
     versions = sorted({f"{peer.name} {peer.version}" for peer in chosen if peer.version})
     notes = [f"versions: {', '.join(versions)}"] if versions else []
     return rows, notes + [f"NOT RUN: {peer.text}: {peer.problem}" for peer in chosen if peer.problem]

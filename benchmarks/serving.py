@@ -48,6 +48,7 @@ class Server:
         self.data = home / "data"
         self.port = free_port()
         self.options = options
+        self.flyte = BIN / "flyte"
         kept = {name: value for name, value in os.environ.items() if name in ("PATH", "LANG", "TMPDIR")}
         self.env = {**kept, "PATH": f"{BIN}{os.pathsep}{kept['PATH']}", "HOME": str(home), "DO_NOT_TRACK": "1"}
         self.env |= {"COLUMNS": "200", "NO_COLOR": "1"}
@@ -199,11 +200,11 @@ class Server:
             time.sleep(0.05)
         return phase
 
-    def flyte_run(self, run: str, program: str, task: str, *arguments: str) -> None:
+    def flyte_run(self, run: str, program: str, task: str, *arguments: str, cwd: Path = PROGRAMS) -> None:
         """Submit a program of `programs/` through the real CLI."""
-        command = [str(BIN / "flyte"), "--config", str(self.data / "flyte.yaml"), "run", "--name", run]
+        command = [str(self.flyte), "--config", str(self.data / "flyte.yaml"), "run", "--name", run]
         done = subprocess.run(
-            [*command, f"{program}.py", task, *arguments], env=self.env, cwd=PROGRAMS, capture_output=True, text=True
+            [*command, f"{program}.py", task, *arguments], env=self.env, cwd=cwd, capture_output=True, text=True
         )
         if done.returncode != 0:
             raise RuntimeError(f"flyte run ended with {done.returncode}:\n{done.stdout}{done.stderr}")

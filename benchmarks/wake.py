@@ -116,10 +116,10 @@ async def started(machine: Recording, spec: LaunchSpec, taken: set[int]) -> floa
 
 
 @contextlib.asynccontextmanager
-async def house(home: Path) -> AsyncIterator[tuple[Recording, LocalBackend, int]]:
+async def house(home: Path, *, auto_preload: bool = True) -> AsyncIterator[tuple[Recording, LocalBackend, int]]:
     marker, port = uuid.uuid4().hex, free_port()
     budget = BudgetSettings(cpus=64, memory=1 << 40, startups=TOGETHER)
-    machine = Recording(home / "attempts", home / "run", marker=marker, budget=budget)
+    machine = Recording(home / "attempts", home / "run", marker=marker, budget=budget, auto_preload=auto_preload)
     plane = EnvoyDataPlane(
         Ingress(port=port, internal_port=free_port()),
         folder=home / "data-plane",
@@ -146,12 +146,32 @@ async def at_zero(backend: LocalBackend, number: int) -> None:
         await asyncio.sleep(0.05)
 
 
-async def rounds(home: Path, count: int) -> dict[str, list[float]]:
+def bundle(home: Path, program: str) -> Path:
     code = home / "code.tar.gz"
     with tarfile.open(code, "w:gz") as archive:
         entry = tarfile.TarInfo("program.py")
-        entry.size = len(PROGRAM)
-        archive.addfile(entry, io.BytesIO(PROGRAM.encode()))
+        entry.size = len(program)
+        archive.addfile(entry, io.BytesIO(program.encode()))
+    return code
+
+
+async def with_libraries(home: Path, count: int) -> Row:
+    """The same app with scikit-learn at the top of its file, on two servers in turn."""
+    code = bundle(home, f"import sklearn.linear_model{PROGRAM}")
+    times: tuple[list[float], list[float]] = ([], [])
+    async with house(home / "on") as on, house(home / "off", auto_preload=False) as off:
+        for _, backend, _ in (on, off):
+            await backend.apply(revision(0, code))
+            await at_zero(backend, 0)
+        for _ in range(count):
+            for (_, backend, port), taken in zip((on, off), times, strict=True):
+                taken.append(await woken(port, 0) * 1000)
+                await at_zero(backend, 0)
+    return Row("waking an app with scikit-learn", "ms", *times, "--no-auto-preload", "<= 0.3")
+
+
+async def rounds(home: Path, count: int) -> dict[str, list[float]]:
+    code = bundle(home, PROGRAM)
     times: dict[str, list[float]] = {"one": [], "one by hand": [], "all": [], "all by hand": []}
     async with house(home) as (machine, backend, port):
         for number in range(TOGETHER):
@@ -183,7 +203,9 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         processors=[structlog.processors.JSONRenderer()], wrapper_class=structlog.make_filtering_bound_logger(40)
     )
     with folder() as home:
-        times = asyncio.run(rounds(home, 2 if quick else 7))
+        times = asyncio.run(rounds(home, 2 if quick else 5))
+    with folder() as home:
+        heavy = asyncio.run(with_libraries(home, 2 if quick else 5))
     ms = {name: [value * 1000 for value in values] for name, values in times.items()}
     more = [ours - theirs for ours, theirs in zip(ms["one"], ms["one by hand"], strict=True)]
     return [
@@ -192,4 +214,5 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         Row(
             f"{TOGETHER} apps woken at once", "ms", ms["all"], ms["all by hand"], "the same replicas by hand", "<= 1.3"
         ),
+        heavy,
     ], []

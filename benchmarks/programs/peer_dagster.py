@@ -16,8 +16,10 @@ from dagster import (
     op,
     reconstructable,
 )
+from workload import work
 
 KIND, COUNT = sys.argv[1], int(sys.argv[2])
+FORK = {"forkserver": {"preload_modules": ["dagster", "dagster._core.storage.sqlite_storage", "workload"]}}
 
 
 @op(out=DynamicOut(int), config_schema={"count": int})
@@ -28,7 +30,7 @@ def numbers(context):
 
 @op
 def one(i: int) -> int:
-    return i
+    return work(i)
 
 
 @job(executor_def=in_process_executor)
@@ -36,7 +38,7 @@ def inprocess():
     numbers().map(one)
 
 
-@job(executor_def=multiprocess_executor.configured({"max_concurrent": os.cpu_count() or 2}))
+@job(executor_def=multiprocess_executor.configured({"max_concurrent": os.cpu_count() or 2, "start_method": FORK}))
 def process():
     numbers().map(one)
 

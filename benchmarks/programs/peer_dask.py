@@ -7,12 +7,13 @@ import time
 
 import distributed
 from distributed import Client, LocalCluster
+from workload import work
 
 COUNT = int(sys.argv[2])
 
 
 def one(i: int) -> int:
-    return i
+    return work(i)
 
 
 def wide(client: Client, count: int) -> float:

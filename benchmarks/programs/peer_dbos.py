@@ -6,6 +6,7 @@ import time
 from importlib.metadata import version
 
 from dbos import DBOS
+from workload import work
 
 KIND, COUNT = sys.argv[1], int(sys.argv[2])
 OFTEN = 0.01
@@ -15,7 +16,7 @@ DBOS(config={"name": "bench", "system_database_url": "sqlite:///dbos.sqlite", "l
 
 @DBOS.step()
 def step(i: int) -> int:
-    return i
+    return work(i)
 
 
 @DBOS.workflow()
@@ -25,7 +26,7 @@ def steps(count: int) -> int:
 
 @DBOS.workflow()
 def one(i: int) -> int:
-    return i
+    return work(i)
 
 
 def wide(count: int) -> float:

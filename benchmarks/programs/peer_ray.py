@@ -6,13 +6,14 @@ import sys
 import time
 
 import ray
+from workload import work
 
 COUNT = int(sys.argv[2])
 
 
 @ray.remote
 def one(i: int) -> int:
-    return i
+    return work(i)
 
 
 def wide(count: int) -> float:
