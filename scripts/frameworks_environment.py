@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from importlib.metadata import version
 from pathlib import Path
 
-from tool_cache import NOT_RUN, CannotBuild, alone_in, cached, last_line
+from tool_cache import NOT_RUN, CannotBuild, virtual_environment
 
 PLUGINS = ("dask", "ray", "spark", "pytorch", "polars")
 
@@ -17,16 +16,7 @@ def environment() -> Path:
     sdk = version("flyte")
     packages = [f"flyte=={sdk}", *(f"flyteplugins-{name}=={sdk}" for name in PLUGINS)]
     packages += ["scikit-learn", "pandas", "pyarrow", "kubernetes"]
-    folder = cached("frameworks", sys.version, *packages)
-    venv = folder / "env"
-    with alone_in(folder):
-        if not (folder / "complete").exists():
-            for step in (["venv", "--clear", venv], ["uv", "pip", "install", "-q", "--python", venv, *packages]):
-                result = subprocess.run([sys.executable, "-m", *step], capture_output=True, text=True)
-                if result.returncode:
-                    raise CannotBuild(f"cannot install Flyte's plugins: {last_line(result.stderr)}")
-            (folder / "complete").touch()
-    return venv
+    return virtual_environment("frameworks", packages)
 
 
 if __name__ == "__main__":

@@ -90,3 +90,17 @@ def wheel_file(requirement: str, suffix: str) -> Path:
                 unpacked = Path(archive.extract(member, folder))
             unpacked.chmod(0o755)
             return unpacked.rename(kept)
+
+
+def virtual_environment(name: str, packages: list[str]) -> Path:
+    """Raises CannotBuild."""
+    folder = cached(name, sys.version, *packages)
+    venv = folder / "env"
+    with alone_in(folder):
+        if not (folder / "complete").exists():
+            for step in (["venv", "--clear", venv], ["uv", "pip", "install", "-q", "--python", venv, *packages]):
+                result = subprocess.run([sys.executable, "-m", *step], capture_output=True, text=True)
+                if result.returncode:
+                    raise CannotBuild(f"cannot install the {name} environment: {last_line(result.stderr)}")
+            (folder / "complete").touch()
+    return venv

@@ -67,6 +67,9 @@ def check_tasks(cli, python):
 
 def test_tasks_behave_as_in_a_pod(cli):
     check_tasks(cli, sys.executable)
+    why = cli("why", "everyday").out
+    assert why.count("imported numpy; later attempts can have them preloaded") == 1, why
+    assert "imported by each attempt: httptools, threadpoolctl (not known to be fork-safe)" in why
 
 
 def test_tasks_apps_and_commands_work_without_linux_interfaces(cli, tmp_path):

@@ -20,3 +20,5 @@ def test_a_secret_in_an_exception_is_masked(server, secret, task):
     files = [path for path in server.data.rglob("error.pb") if seen["run"] in path.parts]
     assert len(files) == len(seen["actions"])
     assert not [path for path in files if VALUE.encode() in path.read_bytes()]
+    stored = [*server.data.glob("*.db*"), *server.data.glob("*.sqlite*"), *(server.data / "logs").rglob("*")]
+    assert not [path for path in stored if path.is_file() and VALUE.encode() in path.read_bytes()]

@@ -175,6 +175,12 @@ class Containers:
                 "secrets as files cannot be had in a container of docker; take it as a variable "
                 "(flyte.Secret(..., as_env_var=...)), or build with podman: wingbeat up --images podman",
             )
+        if spec.gpus:
+            raise PermanentPluginError(
+                "GPUInImageContainer",
+                f"the task requests a GPU, which Python tasks do not get under --images {self.engine}; "
+                "start the server without that option to run it as a process",
+            )
         # These the client needs for itself.
         own = {name: value for name, value in spec.env.items() if name in ("PATH", "HOME")}
         env = {name: value for name, value in spec.env.items() if name not in own}

@@ -133,6 +133,7 @@ class OnDemand:
                     memory_limit=self._memory_limit,
                     log_path=str(path),
                     secret_env=self._private,
+                    private_tmp=False,
                 )
             )
         except LaunchError as error:

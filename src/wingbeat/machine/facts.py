@@ -13,7 +13,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 import time
 from pathlib import Path
 from typing import TypeVar
@@ -22,6 +21,7 @@ import msgspec
 
 from wingbeat.machine.processes import boot_id
 from wingbeat.machine.protocol import LaunchSpec
+from wingbeat.machine.scratch import remove_tree
 
 TOKEN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,119}")
 KEPT = "+kept"
@@ -133,7 +133,7 @@ class Facts:
             home = self.state_dir / KEPT
             home.mkdir(mode=0o700, exist_ok=True)
             target = home / self.token
-            shutil.rmtree(target, ignore_errors=True)
+            remove_tree(target)
             with contextlib.suppress(OSError):
                 (self.folder / "work").rename(target)
                 os.utime(target)
@@ -146,7 +146,7 @@ class Facts:
             return
         except OSError:
             with contextlib.suppress(OSError):
-                shutil.rmtree(doomed, ignore_errors=True)
+                remove_tree(doomed)
                 self.folder.rename(doomed)
         # Most tasks leave nothing else, and to go through a folder takes three times as long.
         with contextlib.suppress(OSError):
@@ -155,7 +155,7 @@ class Facts:
             (doomed / "work").rmdir()
             doomed.rmdir()
             return
-        shutil.rmtree(doomed, ignore_errors=True)
+        remove_tree(doomed)
 
     def _read(self, name: str, kind: type[T]) -> T | None:
         try:
@@ -175,7 +175,7 @@ def prune(home: Path, keep: int) -> None:
     with contextlib.suppress(OSError):
         folders = sorted(home.iterdir(), key=lambda folder: folder.stat().st_mtime, reverse=True)
         for folder in folders[keep:]:
-            shutil.rmtree(folder, ignore_errors=True)
+            remove_tree(folder)
 
 
 def all_tokens(state_dir: Path) -> list[str]:
@@ -183,7 +183,7 @@ def all_tokens(state_dir: Path) -> list[str]:
     tokens = []
     for folder in state_dir.iterdir():
         if folder.name.startswith("+removed-"):
-            shutil.rmtree(folder, ignore_errors=True)
+            remove_tree(folder)
         elif TOKEN.fullmatch(folder.name) and folder.is_dir():
             tokens.append(folder.name)
     return sorted(tokens)

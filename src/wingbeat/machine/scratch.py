@@ -69,7 +69,7 @@ class Scratch:
     def remove(self, token: str) -> None:
         with contextlib.suppress(OSError):
             _check_owner(self._root.path)
-            _remove_tree(self._root.path / _digest(token))
+            remove_tree(self._root.path / _digest(token))
 
     def sweep(self, keep: Iterable[str]) -> None:
         """Remove the folders of all launches but `keep`, and the parent if that leaves it empty."""
@@ -79,7 +79,7 @@ class Scratch:
             _check_owner(self._root.path)
             for folder in self._root.path.iterdir():
                 if folder.name not in kept:
-                    _remove_tree(folder)
+                    remove_tree(folder)
             self._root.path.rmdir()
             self._short.unlink()
 
@@ -93,13 +93,12 @@ def _check_owner(path: Path) -> None:
         raise PermissionError(errno.EACCES, f"{path} belongs to another user; have it removed")
 
 
-def _remove_tree(path: Path) -> None:
+def remove_tree(path: Path) -> None:
     """Also with read-only folders in it. Links are not followed."""
-    try:
+    with contextlib.suppress(OSError):
         path.rmdir()
-    except FileNotFoundError:
-        pass
-    except OSError:
+        return
+    with contextlib.suppress(OSError):
         if path.is_symlink():
             path.unlink()
             return

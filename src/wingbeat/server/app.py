@@ -124,6 +124,8 @@ class Server:
             ),
             mode=settings.mode,
             preload=list(settings.preload),
+            auto_preload=settings.auto_preload,
+            pass_env=settings.pass_env,
             adapter=str(COPYING_SCRIPT),
             memory_limits=settings.memory_limits,
             zygote_idle=settings.zygote_idle,

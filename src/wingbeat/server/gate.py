@@ -154,7 +154,7 @@ class Gate:
                 *(f"{name}:{port}" for name in self._extra if ":" not in name.rpartition("]")[2]),
             ]
         )
-        self._knows_owners = sys.platform == "linux" and any(path.exists() for path in TCP_TABLES)
+        self._knows_owners = hasattr(socket, "AF_NETLINK") and any(path.exists() for path in TCP_TABLES)
 
     def _with_port(self, name: str) -> tuple[str, ...]:
         return (f"{name}:{self._port}", name) if self._port in (80, 443) else (f"{name}:{self._port}",)

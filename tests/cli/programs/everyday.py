@@ -11,6 +11,9 @@ from pathlib import Path
 import flyte
 import flyte.errors
 import flyte.remote
+import httptools  # noqa: F401
+import numpy  # noqa: F401
+import threadpoolctl
 
 env = flyte.TaskEnvironment(
     "everyday", resources=flyte.Resources(cpu=1), secrets=[flyte.Secret("tok", as_env_var="TOK")]
@@ -27,9 +30,6 @@ async def scratch(text: str) -> str:
 
 @env.task
 async def blas_threads() -> int:
-    import numpy  # noqa: F401
-    import threadpoolctl
-
     return threadpoolctl.threadpool_info()[0]["num_threads"]
 
 
@@ -56,6 +56,6 @@ async def main() -> str:
 if __name__ == "__main__":
     flyte.init_from_config(sys.argv[1], root_dir=Path(__file__).parent)
     flyte.remote.Secret.create(name="tok", value="hunter2-secret")
-    run = flyte.run(main)
+    run = flyte.with_runcontext(name="everyday").run(main)
     run.wait(quiet=True)
     print(json.dumps({**json.loads(run.outputs()[0]), "log": list(run.get_logs())}))

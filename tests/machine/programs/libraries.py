@@ -18,17 +18,13 @@ CASES = {
     ),
     "joblib": ("import joblib", "joblib.Parallel(2)(joblib.delayed(abs)(n) for n in (-1, -2)), joblib.cpu_count()"),
     "PIL": ("from PIL import Image", "Image.new('L', (8, 8), 7).resize((2, 2)).tobytes()"),
-    "polars": (
-        "import polars as pl",
-        "pl.LazyFrame({'n': range(99999)}).sort('n').sum().collect().item(), pl.thread_pool_size()",
-    ),
     "torch": (
         "import torch, torch.utils.data",
         "(torch.ones(400, 400) @ torch.ones(400, 400)).sum(), torch.get_num_threads(), torch.cuda.is_initialized(), "
         "torch.manual_seed(1) and torch.rand(1), torch.ones(2, requires_grad=True).sum().backward(), "
         "list(torch.utils.data.DataLoader(range(3), num_workers=1))",
     ),
-    "xgboost": ("import xgboost", "xgboost.XGBRegressor(n_estimators=2).fit(np.eye(9), range(9)).predict(np.eye(9))"),
+    "xgboost": ("import xgboost", "xgboost.XGBRegressor(n_estimators=2).fit(np.eye(9), [1] * 9).predict(np.eye(9))"),
     "lightgbm": (
         "import lightgbm",
         "lightgbm.train({'verbose': -1}, lightgbm.Dataset(np.arange(99.0)[:, None], np.arange(99)), 2).predict([[5]])",
@@ -47,7 +43,6 @@ UNSEEDED = {
     "numpy": "np.random.rand()",
     "scipy": "stats.norm.rvs()",
     "pandas": "pd.Series(range(999)).sample(9).tolist()",
-    "polars": "pl.Series(range(999)).sample(9).to_list()",
     "torch": "torch.rand(3).tolist()",
     "sympy": "sympy.randprime(2, 10**15)",
 }

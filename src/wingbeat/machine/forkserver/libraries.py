@@ -6,30 +6,12 @@ import os
 import sys
 
 FORK_SAFE = frozenset(
-    (
-        "numpy",
-        "scipy",
-        "pandas",
-        "pyarrow",
-        "polars",
-        "sklearn",
-        "joblib",
-        "torch",
-        "xgboost",
-        "lightgbm",
-        "statsmodels",
-        "matplotlib",
-        "seaborn",
-        "PIL",
-        "networkx",
-        "sympy",
-        "xarray",
-    )
+    {"numpy", "scipy", "pandas", "pyarrow", "sklearn", "joblib", "torch", "xgboost", "lightgbm", "statsmodels"}
+    | {"matplotlib", "seaborn", "PIL", "networkx", "sympy", "xarray"}
 )
 """By import name. Each has a case in tests/machine/programs/libraries.py. What they import is preloaded with them."""
-NEVER = frozenset(("tensorflow", "jax", "grpc", "cupy", "mpi4py", "duckdb", "gevent", "eventlet"))
-"""Not even as a dependency of the above."""
-_ALLOCATORS = ("JE_ARROW_MALLOC_CONF", "_RJEM_MALLOC_CONF")
+NEVER = frozenset(("tensorflow", "jax", "grpc", "cupy", "mpi4py", "duckdb", "polars", "gevent", "eventlet"))
+"""Not even as a dependency of the above. Polars, for one, starts a thread at import."""
 
 
 def obstacle(packages: set[str]) -> str:
@@ -44,8 +26,8 @@ def obstacle(packages: set[str]) -> str:
 
 
 def import_variables() -> dict[str, str]:
-    """Set during a zygote's imports only: the allocators of Arrow and Polars would start background threads."""
-    return {name: "background_thread:false" for name in _ALLOCATORS if name not in os.environ}
+    """Set during a zygote's imports only: Arrow's allocator would start a background thread."""
+    return {} if "JE_ARROW_MALLOC_CONF" in os.environ else {"JE_ARROW_MALLOC_CONF": "background_thread:false"}
 
 
 def reseed() -> None:

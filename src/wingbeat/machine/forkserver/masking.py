@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from urllib.parse import quote
+from urllib.parse import quote, quote_plus
 
 MASK = b"***"
 MIN_LENGTH = 4
@@ -19,9 +19,9 @@ def spellings(value: bytes) -> set[bytes]:
     if len(value) < MIN_LENGTH:
         return set()
     text = value.decode(errors="replace")
-    escaped = (repr(text)[1:-1], repr(value)[2:-1], json.dumps(text)[1:-1], quote(value, safe=""))
+    escaped = (repr(text)[1:-1], repr(value)[2:-1], json.dumps(text)[1:-1], quote(value), quote(value, safe=""))
     lines = {line.strip() for line in value.splitlines() if len(line.strip()) >= MIN_LINE_LENGTH}
-    return {value, *lines, *(each.encode() for each in escaped)}
+    return {value, quote_plus(value).encode(), *lines, *(each.encode() for each in escaped)}
 
 
 class Masker:

@@ -95,7 +95,7 @@ class ContainerSpecs(Specs):
             "adapter": str(COPYING_SCRIPT),
         }
         argv = (SCRIPT, str(RUNNER), json.dumps(request))
-        return msgspec.structs.replace(spec, argv=argv, env={**client_variables(), **spec.env})
+        return msgspec.structs.replace(spec, argv=argv, env={**client_variables(), **spec.env}, private_tmp=False)
 
 
 class ContainerPlugin(ProcessPlugin):

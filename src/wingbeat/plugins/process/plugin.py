@@ -61,7 +61,7 @@ class ProcessPlugin:
                 reason="accepted",
                 state={"v": STATE_VERSION, "token": launch_token(context)},
                 again=True,
-                reasons=self._differences(context),
+                reasons=differences(context, frameworks=bool(self.fallback_types)),
             )
         status = await self._machine.observe(token)
         said: tuple[Reason, ...] = ()
@@ -87,20 +87,11 @@ class ProcessPlugin:
                 )
             status = await self._machine.observe(token)
         transition = await self._seen(context, status)
+        state = context.state or {}
+        if status.started_at and status.imports != state.get("imports", ""):
+            said += (Reason(status.imports, status.started_at),) if status.imports else ()
+            transition = msgspec.structs.replace(transition, state={**state, "imports": status.imports})
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
-
-    def _differences(self, context: TaskExecutionContext) -> tuple[Reason, ...]:
-        """Events that say how this attempt differs from one on a cluster."""
-        job = local_job(context.template) if self.fallback_types else None
-        events = [Reason(job.summary, context.now)] if job else []
-        for what, ignored in (
-            ("pod template", pod_of(context.template).ignored),
-            ("plugin configuration", job.ignored if job else []),
-        ):
-            if ignored:
-                message = f"{what}: ignored on one machine: {', '.join(dict.fromkeys(ignored))}"
-                events.append(Reason(message, context.now, warning=True))
-        return tuple(events)
 
     async def _seen(self, context: TaskExecutionContext, status: ProcessStatus) -> Transition:
         """What the state of its process means for the action."""
@@ -145,6 +136,20 @@ class ProcessPlugin:
             await self._machine.forget(token)
             await self._settings.places.release(token)
         return len(stale)
+
+
+def differences(context: TaskExecutionContext, *, frameworks: bool = False) -> tuple[Reason, ...]:
+    """Events that say how this attempt differs from one on a cluster."""
+    job = local_job(context.template) if frameworks else None
+    events = [Reason(job.summary, context.now)] if job else []
+    for what, ignored in (
+        ("pod template", pod_of(context.template).ignored),
+        ("plugin configuration", job.ignored if job else []),
+    ):
+        if ignored:
+            message = f"{what}: ignored on one machine: {', '.join(dict.fromkeys(ignored))}"
+            events.append(Reason(message, context.now, warning=True))
+    return tuple(events)
 
 
 def _token_of(state: dict[str, Any] | None) -> str:

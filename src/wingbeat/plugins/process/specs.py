@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -15,7 +16,7 @@ from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.places import Place, Places
 from wingbeat.plugins.process.pods import pod_of, with_container
 from wingbeat.plugins.process.quantities import parse_quantity
-from wingbeat.plugins.process.secrets import Secrets, secret_sources, secrets_of
+from wingbeat.plugins.process.secrets import Secrets, placement, secret_sources, secrets_of
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
 from wingbeat.storage import task_variables
@@ -64,6 +65,7 @@ class Specs:
             argv=self.arguments(context),
             env=environment,
             cpus=requests.get(_CPU, limits.get(_CPU, DEFAULT_CPUS)),
+            threads=math.ceil(requests.get(_CPU, limits.get(_CPU, 0))),
             memory=int(requests.get(_MEMORY, limits.get(_MEMORY, 0))),
             gpus=int(requests.get(_GPU, limits.get(_GPU, 0))),
             memory_limit=memory_limit(container),
@@ -78,6 +80,9 @@ class Specs:
                 **variables,
             },
             secret_files=files,
+            masked=tuple(
+                name for each in context.template.security_context.secrets for name in placement(each).variables
+            ),
             **place.launch,
         )
         if self._frameworks and (job := local_job(context.template)):

@@ -10,11 +10,13 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.process import ProcessSettings, Secrets
 from wingbeat.plugins.process.classify import Outcome
-from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN
+from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
 from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import Specs, check_command, launch_token
 from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
@@ -61,7 +63,7 @@ class ReusablePlugin:
             return await self._run(context, pool, token, replica)
         replica, no_cpus = self.replicas.admit(context, pool, token)
         if replica:
-            return self._intent(token, replica)
+            return msgspec.structs.replace(self._intent(token, replica), reasons=differences(context))
         problem = await self.replicas.grow(context, pool)
         return Transition(
             phase=PluginPhase.WAITING_FOR_RESOURCES,
