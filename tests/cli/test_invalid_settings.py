@@ -33,3 +33,8 @@ def test_an_unclear_data_folder_does_not_fall_back_to_the_default(cli: Cli, text
     result = cli("stop", "--config", file, WINGBEAT_DATA_DIR="")
     assert result.code not in (0, 3)
     assert "data_dir" in result.err
+
+
+def test_config_hides_a_password_in_the_query_of_a_database_url(cli):
+    shown = cli("config", WINGBEAT_DATABASE="postgresql://db/flyte?password=hunter2&sslmode=require").out
+    assert "password=***&sslmode" in shown and "hunter2" not in shown

@@ -110,7 +110,7 @@ class Settings(BaseSettings):
     connector_jobs: int = Field(1000, ge=0, description="Jobs of one task type that connectors may have under way.")
     plugin_for: Names = Field((), description="Which plugin runs a task type, where several do: TYPE=PLUGIN,...")
     preload: Names = Field(
-        (), description="Modules that the warm process imports beforehand; none that start threads, as pandas does."
+        (), description="Modules to import in every zygote. They must not start threads. See also `auto_preload`."
     )
     auto_preload: bool = Field(
         True,
@@ -152,8 +152,8 @@ class Settings(BaseSettings):
     )
     deliveries: Links = Field(
         (),
-        description="Where notifications go that runs ask for by name: NAME=URL,..., each a webhook that takes "
-        '`{"text": ...}`, as those of Slack and Teams do, or `mailto:ADDRESS`.',
+        description="Named notification targets: NAME=URL,... A URL is a Slack-compatible webhook, a Teams Workflows "
+        "webhook or `mailto:ADDRESS`.",
     )
     mail_server: str = Field(
         "", description="What sends the mails of runs, e.g. smtp://USER:PASSWORD@mail.example.com:587. Default: none."
@@ -406,6 +406,7 @@ class Settings(BaseSettings):
 
 
 def _without_password(url: str) -> str:
+    url = re.sub(r"([?&]\w*(?:password|secret)=)[^&]*", r"\1***", url)
     password = urlsplit(url).password
     return url.replace(f":{password}@", ":***@") if password else url
 

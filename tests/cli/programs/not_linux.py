@@ -23,6 +23,8 @@ MISSING = {
 
 def hide(event, arguments):
     if event in ("open", "os.listdir", "os.scandir") and f"{arguments[0]}/".startswith(("/proc/", "/sys/")):
+        if sys._getframe(1).f_globals["__name__"] == "threadpoolctl":  # it goes by sys.platform
+            return
         raise FileNotFoundError(2, "No such file or directory", arguments[0])
 
 

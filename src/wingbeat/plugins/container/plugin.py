@@ -15,6 +15,7 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SCRIPT, LaunchSpec, Machine
+from wingbeat.machine.variables import FOR_CONTAINERS
 from wingbeat.plugins.container.engines import (
     INPUTS,
     OUTPUTS,
@@ -77,7 +78,9 @@ class ContainerSpecs(Specs):
             image=template.image,
             command=tuple(command[:split]),
             args=tuple(command[split:]),
-            variables=tuple(sorted({*own, *secret, "ACTION_NAME", "RUN_NAME", "FLYTE_ATTEMPT_NUMBER"})),
+            variables=tuple(
+                sorted({*own, *secret, *FOR_CONTAINERS, "ACTION_NAME", "RUN_NAME", "FLYTE_ATTEMPT_NUMBER"})
+            ),
             mounts=((INPUTS, told["input_path"]), (OUTPUTS, told["output_path"])),
             hidden=self._hidden,
             cpus=spec.cpus if template.resources.limits else 0.0,
