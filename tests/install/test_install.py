@@ -1,4 +1,4 @@
-"""The commands of docs/install.md give a working server, with the newest dependencies that they resolve to."""
+"""The commands of docs/start/install.md give a working server, with the newest dependencies that they resolve to."""
 
 import json
 import shutil

@@ -228,10 +228,10 @@ async def test_on_a_cluster_where_nothing_is_installed_it_says_what_is_missing(
 
 
 class Operator:
-    """Follows docs/how-to-kubernetes.md: its commands as they stand, but for the namespace."""
+    """Follows docs/kubernetes/migrate-from-flyte.md: its commands as they stand, but for the namespace."""
 
     def __init__(self, programs: Path, kubeconfig: Path, namespace: str) -> None:
-        text = (Path(__file__).parents[2] / "docs" / "how-to-kubernetes.md").read_text()
+        text = (Path(__file__).parents[2] / "docs" / "kubernetes" / "migrate-from-flyte.md").read_text()
         section = text.partition("## Take over from Flyte's executor")[2].partition("\n## ")[0]
         found = re.findall(r"^ +(kubectl .+)$", section, re.MULTILINE)
         self.commands = [re.sub(r"(-n |=|secrets\.)flyte\b(?!-)", rf"\g<1>{namespace}", each) for each in found]

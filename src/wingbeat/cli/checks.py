@@ -281,7 +281,7 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
         done = subprocess.run(trial, capture_output=True, text=True)
     if done.stdout or done.returncode:
         detail = "tasks cannot have file secrets, or image files at absolute paths"
-        yield Finding("mount namespaces", Level.WARN, detail, done.stdout.strip() or "see docs/hosts.md")
+        yield Finding("mount namespaces", Level.WARN, detail, done.stdout.strip() or "see docs/operations/hosts.md")
     else:
         yield Finding("mount namespaces", Level.OK, "available")
 

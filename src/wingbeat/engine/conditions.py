@@ -35,7 +35,7 @@ Announce = Callable[[TaskAction, Any], Awaitable[None]]
 def decide_condition(
     action: TaskAction, state: EngineState, *, timeout: float | None, problem: str, now: dt.datetime
 ) -> Decision:
-    """A condition action waits for a signal: paused, signalled or timed out (engine.md section 3).
+    """A condition action waits for a signal: paused, signalled or timed out.
 
     `timeout` is in seconds from creation, None for no limit; a signal that is there wins over a passed deadline.
     """

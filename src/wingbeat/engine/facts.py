@@ -101,7 +101,7 @@ _required = attrgetter(*_REQUIRED.values())
 
 
 def validation_problem(action: TaskAction) -> str:
-    """What is wrong with the spec of a task action, in one sentence; empty when nothing is (engine.md 1.5)."""
+    """What is wrong with the spec of a task action, in one sentence; empty when nothing is."""
     spec = action.spec
     if not all(given := _required(spec)):
         missing = [name for name, value in zip(_REQUIRED, given, strict=True) if not value]

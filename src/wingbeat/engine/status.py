@@ -49,7 +49,7 @@ _ENDS = frozenset({PluginPhase.SUCCESS, PluginPhase.PERMANENT_FAILURE, PluginPha
 
 
 def action_phase(phase: PluginPhase) -> ActionPhase:
-    """What clients see of a plugin phase (engine.md section 7)."""
+    """What clients see of a plugin phase."""
     return _ACTION_PHASE.get(phase, ActionPhase.UNSPECIFIED)
 
 

@@ -37,7 +37,7 @@ def explain(problem: str) -> str:
             if file.read().strip() == blocking:
                 return (
                     f"{problem}; this host restricts user namespaces: allow them with "
-                    f"`sudo sysctl -w {name}={allowing}` and restart the server (see docs/hosts.md)"
+                    f"`sudo sysctl -w {name}={allowing}` and restart the server (see docs/operations/hosts.md)"
                 )
     return problem
 

@@ -2,7 +2,7 @@
 
 The first bytes of a connection tell HTTP/2 (its fixed preface) from HTTP/1.1. HTTP/1.1, which the SDK, the CLI and
 task processes speak, goes to uvicorn's httptools protocol, which is fast; HTTP/2, which native gRPC clients need for
-trailers, goes to hypercorn's. Both run the same application. docs/decisions/0002 has the measurements.
+trailers, goes to hypercorn's. Both run the same application. See docs/decisions/0002-http-server.md.
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ class KnativeBackend:
             if error.status == 404:
                 raise BackendUnavailable(
                     "apps need Knative Serving, which this cluster does not have; install it (see "
-                    "docs/how-to-kubernetes.md), then deploy the app again: flyte deploy ..."
+                    "docs/kubernetes/apps.md), then deploy the app again: flyte deploy ..."
                 ) from error
             raise BackendUnavailable(f"apps cannot be served: {error}; see: wingbeat manifests --help") from error
         except Unreachable as error:
