@@ -5,7 +5,7 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.ready
 
-.PHONY: demo test setup lint format types layers rules lock clean bench
+.PHONY: demo test setup lint format types layers rules docs lock clean bench
 
 demo: $(STAMP)
 	@$(BIN)/python scripts/demo.py
@@ -34,6 +34,9 @@ layers: $(STAMP)
 
 rules: $(STAMP)
 	@$(BIN)/python scripts/rules.py
+
+docs: $(STAMP)
+	@$(BIN)/python scripts/reference_pages.py
 
 bench: $(STAMP)
 	@$(BIN)/python -m benchmarks

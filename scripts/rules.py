@@ -1,5 +1,4 @@
-"""Which rules have no test: every row of docs/engine-rules.md and docs/app-rules.md is tested by functions with its
-number in their names (`test_..._r6_9`). Prints what is missing, and ends with 1 where something is."""
+"""Checks that each rule in tests/RULES.md has a test with its ID in the name (`test_..._r6_9`). Exits with 1 if not."""
 
 from __future__ import annotations
 
@@ -9,7 +8,6 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-LISTS = ("engine-rules.md", "app-rules.md")
 ROW = re.compile(r"^\| ([ar]\d+_\d+) \| (.+?) \|(?: ([\w ]+) \|)?$", re.MULTILINE)
 NUMBER = re.compile(r"_([ar]\d+_\d+)(?=_[ar]\d|$)")
 EXCUSED_AT_MOST = 0.1
@@ -30,10 +28,10 @@ def tested(folder: Path) -> dict[str, list[str]]:
     return found
 
 
-def check(rules: str, decision: str, tests: dict[str, list[str]]) -> tuple[list[str], str]:
+def check(rules: str, exemptions: str, tests: dict[str, list[str]]) -> tuple[list[str], str]:
     """What is wrong, line by line, and the count in one line."""
     rows = {number: (words, where) for number, words, where in ROW.findall(rules)}
-    excused = {number: why for number, why, _ in ROW.findall(decision)}
+    excused = {number: why for number, why, _ in ROW.findall(exemptions)}
     here = [number for number, (_, where) in rows.items() if where != "cluster"]
     problems = [f"{n} has no test: {rows[n][0]}" for n in here if n not in tests and n not in excused]
     problems += [f"{n} has a test and is excused all the same: {tests[n][0]}" for n in excused if n in tests]
@@ -50,10 +48,8 @@ def check(rules: str, decision: str, tests: dict[str, list[str]]) -> tuple[list[
 
 
 def main() -> int:
-    docs = ROOT / "docs"
-    (decision,) = (docs / "decisions").glob("*-rules-without-tests.md")
-    rules = "\n".join((docs / name).read_text() for name in LISTS)
-    problems, summary = check(rules, decision.read_text(), tested(ROOT / "tests"))
+    rules, _, exemptions = (ROOT / "tests" / "RULES.md").read_text().partition("## Exemptions")
+    problems, summary = check(rules, exemptions, tested(ROOT / "tests"))
     print("\n".join([*problems, summary]))
     return 1 if problems else 0
 

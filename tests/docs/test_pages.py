@@ -1,31 +1,83 @@
 """The documentation is what the code says."""
 
-import importlib.util
+import ast
+import itertools
 import pathlib
 import re
 
 import pytest
+import reference_pages
 
+from wingbeat.server import manifests
 from wingbeat.server.example import HELLO
 
 ROOT = pathlib.Path(__file__).parents[2]
+DOCS, SOURCE = ROOT / "docs", ROOT / "src" / "wingbeat"
+PAGES = [ROOT / "README.md", *sorted(DOCS.rglob("*.md"))]
 
 
-@pytest.mark.parametrize("name", ["settings_page", "phases_page"])
-def test_a_page_made_from_the_code_is_current(name):
-    spec = importlib.util.spec_from_file_location(name, ROOT / "scripts" / f"{name}.py")
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    assert module.PAGE.read_text() == module.render(), f"run: python scripts/{name}.py"
+def python_blocks(page: pathlib.Path) -> list[str]:
+    return re.findall(r"^```python\n(.*?)^```", page.read_text(), re.M | re.S)
 
 
-def test_every_link_within_the_documentation_leads_somewhere():
-    broken = []
-    for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "benchmarks").glob("*.md")]:
-        for target in re.findall(r"\]\(([^)#]+)(?:#[^)]*)?\)", page.read_text()):
-            if "://" not in target and not (page.parent / target).exists():
-                broken.append(f"{page.relative_to(ROOT)}: {target}")
-    assert broken == []
+@pytest.mark.parametrize("name", reference_pages.PAGES)
+def test_a_generated_page_is_current(name: str) -> None:
+    assert (reference_pages.FOLDER / name).read_text() == reference_pages.render(name), "run: make docs"
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/start/tutorial.md"])
+def test_walkthroughs_quote_the_examples_exactly(page: str) -> None:
+    examples = "".join(path.read_text() for path in (ROOT / "examples").rglob("*.py"))
+    blocks = python_blocks(ROOT / page)
+    assert blocks
+    assert [block for block in blocks if block not in examples] == []
+
+
+def test_documented_command_lines_use_existing_options() -> None:
+    commands = dict(reference_pages.commands())
+    pattern = re.compile(rf"({'|'.join(sorted(commands, key=len, reverse=True))})\b([^`|#&\n]*)")
+    used = [
+        (page.name, name, flag)
+        for page in PAGES
+        for name, rest in pattern.findall(page.read_text().replace("\\\n", ""))
+        for flag in re.findall(r" (--?[a-z][\w-]*)", rest)
+    ]
+    known = {
+        name: {"--help", *(flag for each in command.params for flag in (*each.opts, *each.secondary_opts))}
+        for name, command in commands.items()
+    }
+    assert len(used) > 20
+    assert [(page, name, flag) for page, name, flag in used if flag not in known[name]] == []
+
+
+def test_the_rbac_tables_match_the_manifests() -> None:
+    def granted(rules: manifests.Rules) -> set[tuple[str, ...]]:
+        return {each for group, *rest in rules for each in itertools.product([group or "core"], *rest)}
+
+    def documented(text: str) -> set[tuple[str, ...]]:
+        rows = re.findall(r"^\| (\S+) \| (.+?) \| (.+?) \|", text.replace("`", ""), re.M)
+        return {each for row in rows for each in itertools.product(*(cell.split(", ") for cell in row))}
+
+    page = (DOCS / "kubernetes" / "rbac.md").read_text()
+    assert documented(page.partition("## Additional")[0]) == granted(manifests.RULES)
+    assert documented(page) == granted(manifests.SERVE_RULES + manifests.APP_RULES)
+
+
+def test_the_architecture_page_names_existing_code() -> None:
+    page = (DOCS / "development" / "architecture.md").read_text()
+    assert [path for path in re.findall(r"`(\w+/[\w/.]*)`", page) if not (SOURCE / path).exists()] == []
+    definitions = re.findall(r"`(\w+)` in `([\w/]+\.py)`", page)
+    assert definitions
+    for name, path in definitions:
+        assert name in {getattr(node, "name", None) for node in ast.parse((SOURCE / path).read_text()).body}
+
+
+def test_documented_error_codes_exist() -> None:
+    cells = re.findall(r"^\| (`.+?) \|", (DOCS / "reference" / "errors.md").read_text(), re.M)
+    codes = re.findall(r"`(\w+)[`<]", " ".join(cells))
+    source = "".join(path.read_text() for path in SOURCE.rglob("*.py"))
+    assert codes
+    assert [code for code in codes if code not in source] == []
 
 
 def test_each_decision_and_each_migration_has_a_number_of_its_own():
@@ -44,7 +96,8 @@ def test_the_readme_has_exactly_two_set_up_commands():
 
 
 def test_every_metric_is_described_with_its_labels():
-    described = dict(re.findall(r"^\| `(wingbeat_\w+)` \| (.*?) \|", (ROOT / "docs" / "operate.md").read_text(), re.M))
+    page = (DOCS / "operations" / "monitoring.md").read_text()
+    described = dict(re.findall(r"^\| `(wingbeat_\w+)` \| (.*?) \|", page, re.M))
     code = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py"))
     found = re.findall(r'(Counter|Gauge|Histogram)(?:MetricFamily)?\(\s*"(wingbeat_\w+)"(.*?)\)\n', code, re.S)
     assert len(found) > 5

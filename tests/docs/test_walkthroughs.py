@@ -1,0 +1,103 @@
+"""Runs the `sh` blocks of the README, the tutorial and the backup page against a real server.
+
+A `text` block must appear in the output of the command before it.
+"""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import urllib.request
+from collections import Counter
+from collections.abc import Callable, Iterator
+from importlib.metadata import distribution
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.commands import run_command
+
+ROOT = Path(__file__).parents[2]
+INSTALL = ("python3 -m venv ~/wingbeat-env && . ~/wingbeat-env/bin/activate", "pip install .")
+"""These need a package index, so the test's own environment stands in. tests/install covers installation."""
+
+pytestmark = [pytest.mark.client, pytest.mark.timeout(600)]
+
+
+class Reader:
+    """A user with an empty home folder and a copy of the examples."""
+
+    def __init__(self, home: Path, port: int, apps_port: int) -> None:
+        self.home, self.cwd, self.port, self.apps_port = home, home / "checkout", port, apps_port
+        shutil.copytree(ROOT / "examples", self.cwd / "examples", ignore=shutil.ignore_patterns(".*", "__pycache__"))
+        self.env = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(home),
+            "COLUMNS": "200",
+            "DO_NOT_TRACK": "1",
+            "WINGBEAT_PORT": str(port),
+            "WINGBEAT_APPS_PORT": str(apps_port),
+        }
+
+    def follow(self, page: str) -> None:
+        output = ""
+        for language, block in re.findall(r"^```(sh|text)\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S):
+            if language == "text":
+                assert block.strip() in output
+                continue
+            for line in block.replace("\\\n", "").splitlines():
+                if line not in INSTALL:
+                    output = "".join(self.run(command) for command in line.split(" && "))
+
+    def run(self, command: str) -> str:
+        words = shlex.split(command.replace(":30081", f":{self.apps_port}"), comments=True)
+        words = [str(self.home / word[2:]) if word.startswith("~/") else word for word in words]
+        match words:
+            case ["cd", folder]:
+                self.cwd /= folder
+                return ""
+            case ["pip", "install", "-r", file]:
+                assert all(distribution(name) for name in (self.cwd / file).read_text().split())
+                return ""
+        done = run_command(words, env=self.env, cwd=self.cwd, merge_output=True, timeout=300)
+        assert done.returncode == 0, f"{command}\n{done.stdout}"
+        return done.stdout
+
+    def statuses(self, run: str) -> list[dict[str, Any]]:
+        """The status of each action of a run."""
+        request = urllib.request.Request(
+            f"http://127.0.0.1:{self.port}/flyteidl2.workflow.RunService/ListActions",
+            json.dumps({"runId": {"project": "default", "domain": "development", "name": run}}).encode(),
+            {"content-type": "application/json"},
+        )
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return [action["status"] for action in json.load(response)["actions"]]
+
+
+@pytest.fixture
+def reader(tmp_path: Path, unused_tcp_port_factory: Callable[[], int]) -> Iterator[Reader]:
+    reader = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory())
+    yield reader
+    run_command(["wingbeat", "stop"], env=reader.env, cwd=tmp_path)
+
+
+def test_the_quick_start_runs_and_survives_backup_and_restore(reader: Reader) -> None:
+    reader.follow("README.md")
+    reader.run("flyte run --follow --name kept hello.py main --n 2")
+    reader.follow("docs/operations/backup.md")
+    assert (reader.home / ".local/share/wingbeat.old").is_dir()
+    assert "[0, 1], in sum 1" in reader.run("flyte get logs kept")
+    assert "[0, 1], in sum 1" in reader.run("flyte rerun kept --follow")
+
+
+@pytest.mark.skipif(shutil.which("curl") is None, reason="NOT RUN: needs curl")
+def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
+    reader.follow("docs/start/tutorial.md")
+    reader.run("wingbeat up --detach")
+    statuses = reader.statuses("second")
+    assert {status["phase"] for status in statuses} == {"ACTION_PHASE_SUCCEEDED"}
+    cache = Counter(status.get("cacheStatus") for status in statuses)
+    assert (cache["CACHE_HIT"], cache["CACHE_POPULATED"]) == (3, 2)
+    reports = (reader.home / ".local/share/wingbeat/storage").rglob("report.html")
+    assert sorted(report.read_text().count("<tr><td>") for report in reports) == [2, 4]
