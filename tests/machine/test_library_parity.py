@@ -18,6 +18,7 @@ PYTHON = os.environ.get("LIBRARIES_PYTHON", sys.executable)
 NAMES = list(CASES) if "LIBRARIES_PYTHON" in os.environ else list(CASES)[:7]
 PROGRAM = """
 import json, os, random, warnings
+warnings.simplefilter("ignore")
 {top}
 import flyte
 env = flyte.TaskEnvironment(name="e")
@@ -27,7 +28,7 @@ def work() -> None:
     variables = {{k: v.replace(os.environ["TMPDIR"], "") for k, v in os.environ.items() if k not in {per_attempt}}}
     unseeded = [repr(eval(each)) for each in {unseeded}]
     same = {{name: repr(eval(each)) for name, each in {cases}.items()}}
-    same |= {{"env": variables, "warnings": sorted(map(str, warnings.filters))}}
+    same |= {{"env": variables, "warnings": list(map(str, warnings.filters))}}
     print("RESULT", json.dumps([unseeded, same]))
 """
 
@@ -59,7 +60,7 @@ async def attempts(folders, root, mode, count, names, top="", **fields):
 async def test_results_are_equal_and_unseeded_numbers_differ(folders, tmp_path):
     forked, note = await attempts(folders, tmp_path, "zygote", 3, NAMES, threads=2)
     [(_, fresh)], _ = await attempts(folders, tmp_path, "spawn", 1, NAMES, threads=2)
-    assert note.startswith("preloaded numpy, scipy, pandas") and NAMES[-1] in note.partition(";")[0], note
+    assert note == f"preloaded {', '.join(sorted(NAMES))}"
     for _, same in forked:
         assert same == fresh
     assert fresh["numpy"].endswith(f"{{{min(2, len(os.sched_getaffinity(0)))}}})")

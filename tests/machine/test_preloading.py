@@ -104,8 +104,24 @@ async def test_a_variable_set_above_the_import_takes_effect_even_when_it_changes
     mode.write_text("b")
     assert await lab.run(machine, 1, top) == ["b cold"]
     assert "sets MODE differently" in lab.note and "restarted" in lab.note
-    assert await lab.run(machine, 1, top) == ["b cold"]
+    assert await lab.run(machine, 3, top) == ["b cold", "b cold", "b warm"]
+    mode.write_text("c")
+    assert await lab.run(machine, 4, top) == ["c cold"] * 4
     assert "restarted" not in lab.note
+
+
+async def test_warning_filters_are_in_the_order_of_a_plain_import(lab, machine):
+    add = (
+        "import warnings; warnings.filterwarnings('always', '{0}'); warnings.filterwarnings('once', '{0}', append=True)"
+    )
+    lab.install("networkx", LIBRARY + add.format("n"))
+    lab.install("sympy", add.format("s"))
+    top = (
+        f"{add.format('a')}\nimport networkx\n{add.format('b')}\nimport importlib\n"
+        "with warnings.catch_warnings(): importlib.import_module('sympy')\n"
+        "networkx.MODE = ''.join(each[1].pattern for each in warnings.filters if each[1])"
+    )
+    assert await lab.run(machine, 2, top) == ["bnaanb cold", "bnaanb warm"]
 
 
 async def test_a_file_that_departs_from_its_recording_restarts(lab, machine):
@@ -113,11 +129,14 @@ async def test_a_file_that_departs_from_its_recording_restarts(lab, machine):
     tops = {
         f"if os.path.exists('{flag}'): os.environ['MODE'] = 'own'\nimport networkx": "own cold",
         f"if os.path.exists('{flag}'): sys.path.insert(0, 'lib')\nimport networkx": "own cold",
+        f"if not os.path.exists('{flag}'): import sympy\nimport networkx": "None cold",
+        f"if os.path.exists('{flag}'): import networkx\nos.environ['MODE'] = 'late'\nimport networkx": "None cold",
         "assert 'networkx' not in sys.modules\nimport networkx": "None cold",
     }
     files = {"lib/networkx.py": LIBRARY + "MODE = 'own'"}
+    lab.install("sympy", "")
     for top in tops:
-        await lab.run(machine, 1, top, files=files)
+        await lab.run(machine, 2 if "late" in top else 1, top, files=files)
     flag.touch()
     for top, expected in tops.items():
         assert await lab.run(machine, 1, top, files=files) == [expected]
@@ -129,7 +148,7 @@ async def test_what_cannot_be_replayed_takes_the_plain_path_with_a_reason(lab, m
     lab.install("xarray", "device = open('/dev/null')")
     lab.install("torch", "class cuda:\n    is_initialized = lambda: True")
     reasons = {
-        "os.environ['ID'] = str(os.getpid())": "differently between attempts",
+        "os.environ['ID'] = str(os.getpid())": "sets ID differently between attempts",
         "sys.modules['blocked'] = None": "blocks a module",
         "import warnings; warnings.simplefilter('error', UserWarning)": "warnings into errors",
         "import sympy": "2 threads are running",

@@ -15,13 +15,16 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.machine.forkserver.libraries import FORK_SAFE
+from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.launches import Launch
 from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec
-from wingbeat.machine.warm_pool import NotWarm, Recipe, Step, WarmPool
+from wingbeat.machine.warm_pool import NotWarm, Recipe, WarmPool
 from wingbeat.machine.zygotes import APART, Zygote
 
 MAX_PROFILES = 1000
+MAX_RESTARTS = 2
 APP_IDLE_FACTOR = 6
 """An app's zygote is kept this many times longer than a task's: it is needed exactly after a pause."""
 PER_ATTEMPT = frozenset(
@@ -50,11 +53,33 @@ class Profile(msgspec.Struct, kw_only=True):
     cold: str = ""
     """Why nothing is preloaded."""
     restarted: bool = False
+    restarts: int = 0
     confirmed: bool = False
     expires: float = 0.0
 
-    def describe(self, *, warm: bool) -> str:
-        names = ", ".join(dict.fromkeys(module.partition(".")[0] for module, name, _ in self.steps if not name))
+    def follow(self, earlier: Profile | None) -> None:
+        """Decide whether to rely on this report, given the one before it."""
+        self.restarts = earlier.restarts if earlier else 0
+        if self.restarted:
+            # Once may be a changed configuration file or a passing failure: record again. Concurrent ones count once.
+            self.restarts += not (earlier and earlier.restarted)
+            self.confirmed = self.restarts >= MAX_RESTARTS
+        elif earlier and earlier.cold and earlier.confirmed:
+            self.cold, self.confirmed = earlier.cold, True
+        elif earlier is None or earlier.restarted:
+            # Values that the file computes may differ each time: see them twice.
+            self.confirmed = not any(step.variable for step in self.steps)
+        else:
+            self.confirmed = True
+            if names := {step.variable for step in set(self.steps) ^ set(earlier.steps) if step.variable}:
+                self.cold = (
+                    f"the task's file sets {min(names)} differently between attempts; "
+                    "give it a fixed value or set it below the imports"
+                )
+
+    def describe(self, warm: frozenset[str] = frozenset()) -> str:
+        """`warm` has the packages of the zygote that the launch forks from."""
+        names = ", ".join(sorted({step.package for step in self.steps if step.module} | (warm & FORK_SAFE)))
         parts = []
         if self.cold:
             parts.append(f"libraries not preloaded: {self.cold}")
@@ -110,10 +135,10 @@ class Preloading:
             else:
                 profile.expires = time.monotonic() + self._idle(token)
                 profile.skipped = {name: why for name, why in profile.skipped.items() if name not in warm.packages}
-                launch.imports = profile.describe(warm=True)
+                launch.imports = profile.describe(warm.packages)
                 return warm.zygote, {"later": profile.later}
             self._pool.release(token)
-        launch.imports = profile.describe(warm=False)
+        launch.imports = profile.describe()
         return None, None
 
     def learn(self, launch: Launch, report: str) -> None:
@@ -124,18 +149,12 @@ class Preloading:
         except (KeyError, msgspec.DecodeError):
             return
         earlier = self._profiles.pop(key, None)
-        sets_variables = any(name for _, name, _ in profile.steps)
-        if earlier is not None and not profile.cold:
-            profile.cold = earlier.cold
-            if sets_variables and earlier.steps != profile.steps:
-                profile.cold = "the task's file sets environment variables differently between attempts"
-        # Values that the file computes may differ each time: see them twice before relying on them.
-        profile.confirmed = earlier is not None or not sets_variables
+        profile.follow(earlier)
         profile.expires = time.monotonic() + self._idle(token)
         self._profiles[key] = profile
         if len(self._profiles) > MAX_PROFILES:
             del self._profiles[next(iter(self._profiles))]
-        launch.imports = profile.describe(warm=False) + ("; restarted in a fresh interpreter" * profile.restarted)
+        launch.imports = profile.describe() + ("; restarted in a fresh interpreter" * profile.restarted)
         if token.startswith(APP_TOKEN) and profile.confirmed and profile.steps and not profile.cold:
             self._pool.prepare(key.with_steps(profile), self._idle(token))  # no request should wait for it
 

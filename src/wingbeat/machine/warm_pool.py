@@ -13,6 +13,7 @@ import psutil
 
 from wingbeat.machine import host
 from wingbeat.machine.budget import Budget, size
+from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.scratch import Scratch
 from wingbeat.machine.zygotes import START_SECONDS, Zygote, ZygoteError, Zygotes
@@ -27,8 +28,6 @@ LOW_MEMORY = 0.05
 RECHECK_SECONDS = 1.0
 """Between checks for library files that were edited in place. Installs are noticed at every launch."""
 APPLIED_BY_CHILD = ("PYTHONPATH", "PYTHONIOENCODING")
-
-Step = tuple[str, str, str | None]
 
 
 class Recipe(msgspec.Struct, frozen=True):
@@ -85,8 +84,8 @@ class WarmPool:
         """The zygote is not evicted until `release(token)`. Raises NotWarm."""
         if recipe in self._ready and not self._ready[recipe].usable():
             self._evict(recipe, "its code changed or it exited")
-        if not self.prepare(recipe, idle_seconds):
-            raise NotWarm("too many warm zygotes are busy or starting", lasting=False)
+        if obstacle := self.prepare(recipe, idle_seconds):
+            raise NotWarm(obstacle, lasting=False)
         self._users[token] = recipe
         if recipe in self._ready:
             return self._ready[recipe]
@@ -99,17 +98,18 @@ class WarmPool:
             raise NotWarm("the launch was cancelled", lasting=False)
         return starting.result()
 
-    def prepare(self, recipe: Recipe, idle_seconds: float) -> bool:
-        """Start it in the background if needed. False if there is no room for it."""
+    def prepare(self, recipe: Recipe, idle_seconds: float) -> str:
+        """Start it in the background if needed. Returns why that is not possible now, if so."""
         if recipe in self._ready or recipe in self._starting:
-            return True
+            return ""
         busy = [self._ready[each].memory for each in self._ready.keys() & self._users.values()]
-        full = len(busy) + len(self._starting) >= MAX_ZYGOTES or sum(busy) + max(busy, default=0) > self._limit
-        if full or len(self._starting) >= MAX_STARTING:
-            return False
+        if len(busy) + len(self._starting) >= MAX_ZYGOTES or sum(busy) + max(busy, default=0) > self._limit:
+            return "the pool of warm zygotes is full, and all are busy"
+        if len(self._starting) >= MAX_STARTING:
+            return f"{MAX_STARTING} other warm zygotes are starting"
         task = self._starting[recipe] = asyncio.create_task(self._start(recipe, idle_seconds), name="warm-zygote")
         task.add_done_callback(lambda _: task.cancelled() or task.exception())  # nobody may be waiting
-        return True
+        return ""
 
     def touch(self, recipe: Recipe) -> None:
         if recipe in self._ready:

@@ -24,8 +24,8 @@ from .. import host, seen
 from . import libraries
 from .loading import LoadWatcher
 from .recording import Recorder
-from .replay import Verifier, top_level_modules
 from .sdk import Sdk, load
+from .verifying import Verifier, top_level_modules
 
 if TYPE_CHECKING:
     from .supervisor import Zygote

@@ -7,13 +7,28 @@ import importlib
 import json
 import os
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 LOADERS = {
     "a0": ("flyte._internal.runtime.entrypoints", ("load_task", "load_pkl_task")),
     "fserve": ("flyte._bin.serve", ("load_app_env", "load_pkl_app_env")),
 }
 """The SDK's functions that import the user's file."""
+
+
+class Step(NamedTuple):
+    """Something that happened while a task's file was imported: a library import or a write to the environment."""
+
+    origin: str
+    """The installed module that did it; empty for the user's code."""
+    module: str = ""
+    variable: str = ""
+    value: str | None = None
+    """None if the variable was unset."""
+
+    @property
+    def package(self) -> str:
+        return self.module.partition(".")[0]
 
 
 class LoadWatcher:

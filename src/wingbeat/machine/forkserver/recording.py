@@ -5,21 +5,21 @@ from __future__ import annotations
 import os
 import sys
 import threading
+import traceback
 import warnings
 from collections.abc import Callable
 from importlib.machinery import PathFinder
 from typing import Any
 
 from . import libraries
-from .loading import LoadWatcher, transparent
+from .loading import LoadWatcher, Step, transparent
 from .stamps import module_file, site_folders, stamps_of
 
 _OF_THE_SDK = ("wingbeat", "cloudpickle")
 
 
 class Recorder(LoadWatcher):
-    """Reports `steps` for `replay.py`: [module, "", None] for the import of a library, and [module, name, value]
-    for a variable that was set (None: unset) by an installed module, or ("") by the user's code."""
+    """Its report is a `Profile` of machine/preloading.py."""
 
     def __init__(self, pipe: int, tmp: str) -> None:
         super().__init__(pipe)
@@ -27,7 +27,7 @@ class Recorder(LoadWatcher):
         self._installed = (*self._sites, f"{os.path.dirname(os.__file__)}/")
         self._private = tuple(f"{each}/" for each in (os.getcwd(), tmp) if each)
         self._before = set(sys.modules)
-        self._steps: list[tuple[str, str, str | None]] = []
+        self._steps: list[Step] = []
         self._skipped: dict[str, str] = {}
         self._inside: set[int] = set()
         """Threads that are importing a library."""
@@ -69,7 +69,7 @@ class Recorder(LoadWatcher):
         if self._stopped:
             self._skipped[package] = self._stopped
         else:
-            self._steps.append((name, "", None))
+            self._steps.append(Step(self._origin(_importer()), name))
         return module
 
     @transparent
@@ -86,8 +86,8 @@ class Recorder(LoadWatcher):
                 self._skipped[name] = "not known to be fork-safe"
         return module
 
-    def _is_installed(self, name: str) -> bool:
-        return module_file(sys.modules.get(name)).startswith(self._installed)
+    def _origin(self, name: str) -> str:
+        return name if module_file(sys.modules.get(name)).startswith(self._installed) else ""
 
     def _obstacle(self, new: set[str]) -> str:
         if own := self._own(new):
@@ -107,17 +107,17 @@ class Recorder(LoadWatcher):
     def wrote(self, name: str, value: str | None) -> None:
         # Once recording has stopped, libraries are imported by each attempt, and so their writes are the task's.
         if threading.get_ident() not in self._inside or self._stopped:
-            self._steps.append((self._importing if self._is_installed(self._importing) else "", name, value))
+            self._steps.append(Step(self._origin(self._importing), variable=name, value=value))
 
     def loaded(self) -> None:
-        end = max((at + 1 for at, step in enumerate(self._steps) if not step[1]), default=0)
+        end = max((at + 1 for at, step in enumerate(self._steps) if step.module), default=0)
         own = self._own(sys.modules.keys() - self._before)
         paths = (*own.values(), *(os.path.abspath(entry) for entry in sys.path if isinstance(entry, str)))
         stdlib = os.path.dirname(os.__file__)
         self.finish(
             {
                 "steps": self._steps[:end],
-                "later": [name for _, name, _ in self._steps[end:]],
+                "later": [step.variable for step in self._steps[end:]],
                 "skipped": self._skipped,
                 "own": sorted({name.partition(".")[0] for name in own}),
                 "stamps": stamps_of(
@@ -127,6 +127,12 @@ class Recorder(LoadWatcher):
                 ),
             }
         )
+
+
+def _importer() -> str:
+    """The module whose code started the current import."""
+    names = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(sys._getframe()))
+    return next((name for name in names if not name.startswith(("importlib", "_frozen_", "_wingbeat."))), "")
 
 
 def _import_state() -> dict[str, object]:

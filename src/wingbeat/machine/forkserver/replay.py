@@ -1,40 +1,43 @@
-"""In a warm zygote: replaying the recorded imports, and checking that each forked task would have made the same."""
+"""In a warm zygote: replaying the recorded imports."""
 
 from __future__ import annotations
 
 import importlib
 import os
-import pkgutil
 import sys
-from collections.abc import Callable, Iterable
-from typing import Any
+import warnings
+from typing import Any, NamedTuple
 
 from .. import host
 from . import libraries
-from .loading import LoadWatcher
+from .loading import Step
 from .sdk import Sdk, Unforkable
 from .stamps import module_file, site_folders, stamps_of
+
+
+class Effect(NamedTuple):
+    """What a step changed outside its library. It is undone in the zygote, and redone when a task reaches the step."""
+
+    step: Step
+    variables: dict[str, str | None]
+    first_filters: list[Any]
+    last_filters: list[Any]
+    """Warning filters that it put before and after the existing ones."""
+    packages: set[str]
+    """The listed libraries that it loaded."""
 
 
 class Preloaded:
     """Imports the libraries. Raises Unforkable, or what an import raises; the zygote is then of no use."""
 
     def __init__(self, steps: list[list[Any]]) -> None:
-        self.writes: list[tuple[str, str | None]] = []
-        self.effects: list[dict[str, str | None]] = [{}]
-        """What the libraries wrote to the environment: before the task's first write, and after each."""
         self.tmp = os.environ.get("TMPDIR", "")
         modules, descriptors, initial = set(sys.modules), len(host.open_descriptors()), dict(os.environ)
-        changes = []
-        for module, name, value in steps:
-            changes.append({name: value} if name else _import(module))
-            apply(changes[-1])
-        for (module, name, value), change in zip(steps, changes, strict=True):
-            if module in sys.modules:  # a library, or a dependency that the file had imported ahead of it
-                self.effects[-1].update(change)
-            else:
-                self.writes.append((name, value))
-                self.effects.append({})
+        filters = list(warnings.filters)
+        self.effects = [_run(Step(*step)) for step in steps]
+        self.origins = {each.step.origin for each in self.effects} & sys.modules.keys()
+        """Their steps are not repeated by a task, because these modules are loaded already."""
+        set_filters(filters)
         os.environ.clear()
         os.environ.update(initial)
         if len(host.open_descriptors()) > descriptors:
@@ -54,6 +57,30 @@ class Preloaded:
         return {"packages": sorted(self.packages), "stamps": stamps_of(f for f in files if f.startswith(sites))}
 
 
+def _run(step: Step) -> Effect:
+    if not step.module:
+        apply({step.variable: step.value})
+        return Effect(step, {step.variable: step.value}, [], [], set())
+    before, loaded = list(warnings.filters), _loaded()
+    variables = _import(step.module)
+    after = list(warnings.filters)
+    cut = after.index(before[0]) if before and before[0] in after else len(after)
+    return Effect(
+        step, variables, after[:cut], [each for each in after[cut:] if each not in before], _loaded() - loaded
+    )
+
+
+def _loaded() -> set[str]:
+    return {
+        name for name in libraries.FORK_SAFE & sys.modules.keys() if type(sys.modules[name]).__name__ != "_LazyModule"
+    }
+
+
+def set_filters(filters: list[Any]) -> None:
+    warnings.resetwarnings()  # also invalidates the record of warnings already shown
+    warnings.filters.extend(filters)  # type: ignore[attr-defined]
+
+
 def _import(name: str) -> dict[str, str | None]:
     """Returns what the import changed in the environment."""
     ours, before = libraries.import_variables(), dict(os.environ)
@@ -70,59 +97,3 @@ def apply(changes: dict[str, str | None]) -> None:
             os.environ.pop(name, None)
         else:
             os.environ[name] = value
-
-
-def top_level_modules(folders: Iterable[str]) -> set[str]:
-    """The modules and regular packages in these folders or archives."""
-    return {found.name for found in pkgutil.iter_modules([os.path.abspath(each) for each in folders])} - {"__main__"}
-
-
-class Verifier(LoadWatcher):
-    """A library cannot be imported twice in one process. So if the task's file departs from the recording, the process
-    restarts as a fresh interpreter. Only the top of the file has run by then."""
-
-    def __init__(self, pipe: int, preloaded: Preloaded, later: list[str], restart: Callable[[], None]) -> None:
-        """`later` names the variables that the file sets after its last library import, to any value."""
-        super().__init__(pipe)
-        self._preloaded = preloaded
-        self._names = [*(name for name, _ in preloaded.writes), *later]
-        self._restart = restart
-        self._count = 0
-        self._applying = False
-
-    def start(self, program: str) -> None:
-        self._path = {".", os.getcwd(), *sys.path, *os.environ.get("_F_SYS_PATH", "").split(":")}
-        self._tmp = os.environ.get("TMPDIR", "")
-        self._apply_effects()
-        super().start(program)
-
-    def _apply_effects(self) -> None:
-        self._applying = True
-        for name, value in self._preloaded.effects[self._count].items():
-            apply({name: value.replace(self._preloaded.tmp, self._tmp) if value and self._preloaded.tmp else value})
-        self._applying = False
-
-    def wrote(self, name: str, value: str | None) -> None:
-        if self._applying:
-            return
-        at, writes = self._count, self._preloaded.writes
-        if self._names[at : at + 1] != [name] or (at < len(writes) and writes[at][1] != value):
-            self._give_up(f"the task's file sets {name} differently between attempts")
-        self._count += 1
-        if at < len(writes):
-            self._apply_effects()
-
-    def loaded(self) -> None:
-        if self._count < len(self._names):
-            self._give_up(f"the task's file sets {self._names[self._count]} differently between attempts")
-        added = [entry for entry in sys.path if isinstance(entry, str) and entry not in self._path]
-        if shadowed := top_level_modules(added) & self._preloaded.packages:
-            self._give_up(f"the task has its own {min(shadowed)}")
-        self.finish()
-
-    def failed(self) -> None:
-        self._give_up("the task's file failed to import with them")
-
-    def _give_up(self, reason: str) -> None:
-        self.finish({"cold": reason, "restarted": True})
-        self._restart()

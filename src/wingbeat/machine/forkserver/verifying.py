@@ -1,0 +1,127 @@
+"""In a fork of a warm zygote: following the task's file through the recorded steps."""
+
+from __future__ import annotations
+
+import builtins
+import os
+import pkgutil
+import sys
+import warnings
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from .libraries import FORK_SAFE
+from .loading import LoadWatcher, Step, transparent
+from .replay import Effect, Preloaded, apply, set_filters
+
+
+def top_level_modules(folders: Iterable[str]) -> set[str]:
+    """The modules and regular packages in these folders or archives."""
+    return {found.name for found in pkgutil.iter_modules([os.path.abspath(each) for each in folders])} - {"__main__"}
+
+
+class Verifier(LoadWatcher):
+    """A library cannot be imported twice in one process. So if the task's file departs from the recording, the process
+    restarts as a fresh interpreter. Only the top of the file has run by then."""
+
+    def __init__(self, pipe: int, preloaded: Preloaded, later: list[str], restart: Callable[[], None]) -> None:
+        """`later` names the variables that the file sets after its last library import, to any value."""
+        super().__init__(pipe)
+        self._preloaded = preloaded
+        self._pending = deque(preloaded.effects)
+        self._later = deque(later)
+        self._restart = restart
+        self._imported: set[str] = set()
+        self._applying = False
+
+    def start(self, program: str) -> None:
+        self._path = {".", os.getcwd(), *sys.path, *os.environ.get("_F_SYS_PATH", "").split(":")}
+        self._tmp = os.environ.get("TMPDIR", "")
+        self._advance(lambda _: False)
+        self.patch(builtins, "__import__", self._import_statement)
+        self.patch(sys.modules["_frozen_importlib"], "_gcd_import", self._import_module)
+        super().start(program)
+
+    @transparent
+    def _import_statement(
+        self,
+        original: Callable[..., Any],
+        name: str,
+        globals: Any = None,
+        locals: Any = None,
+        fromlist: Any = (),
+        level: int = 0,
+    ) -> Any:
+        # The SDK imports pandas because it finds it loaded; that says nothing about the file.
+        if not level and not str((globals or {}).get("__name__")).startswith("flyte."):
+            self._imports(name, fromlist or ())
+        return original(name, globals, locals, fromlist, level)
+
+    @transparent
+    def _import_module(self, original: Callable[..., Any], name: str, package: Any = None, level: int = 0) -> Any:
+        if not level:
+            self._imports(name, ())
+        return original(name, package, level)
+
+    def _imports(self, name: str, members: Iterable[str]) -> None:
+        if (package := name.partition(".")[0]) in FORK_SAFE:
+            self._imported.add(package)
+            names = [f"{name}.{member}." for member in ("", *members)]
+            self._advance(lambda step: any(each.startswith(f"{step.module}.") for each in names))
+
+    def _advance(self, reached: Callable[[Step], bool]) -> None:
+        """Redo the effects of the next steps, as far as the file has reached them."""
+        while self._pending and ((step := self._pending[0].step).origin in self._preloaded.origins or reached(step)):
+            self._redo(self._pending.popleft())
+
+    def _redo(self, effect: Effect) -> None:
+        self._applying, tmp = True, self._preloaded.tmp
+        apply(
+            {
+                name: value.replace(tmp, self._tmp) if value and tmp else value
+                for name, value in effect.variables.items()
+            }
+        )
+        self._applying = False
+        self._imported |= effect.packages
+        if effect.first_filters or effect.last_filters:
+            set_filters(list(dict.fromkeys([*effect.first_filters, *warnings.filters, *effect.last_filters])))
+
+    def _catch_up(self) -> None:
+        """The file must have imported the same libraries as in the recording up to here."""
+        self._advance(lambda step: step.package in self._imported)
+        differing = {name for effect in self._pending for name in effect.packages & self._imported}
+        if self._pending and self._pending[0].step.module:
+            differing.add(self._pending[0].step.package)
+        if differing:
+            self._give_up(f"the task's file imports {min(differing)} differently between attempts")
+
+    def wrote(self, name: str, value: str | None) -> None:
+        if self._applying:
+            return
+        self._catch_up()
+        if self._pending:
+            step = self._pending.popleft().step
+            same = (step.variable, step.value) == (name, value)
+        else:
+            same = bool(self._later) and self._later.popleft() == name
+        if not same:
+            self._give_up(f"the task's file sets {name} differently between attempts")
+        self._advance(lambda _: False)
+
+    def loaded(self) -> None:
+        self._catch_up()
+        if unset := [*(each.step.variable for each in self._pending), *self._later]:
+            self._give_up(f"the task's file sets {unset[0]} differently between attempts")
+        added = [entry for entry in sys.path if isinstance(entry, str) and entry not in self._path]
+        if shadowed := top_level_modules(added) & self._preloaded.packages:
+            self._give_up(f"the task has its own {min(shadowed)}")
+        self.finish()
+
+    def failed(self) -> None:
+        self._give_up("the task's file failed to import")
+
+    def _give_up(self, reason: str) -> None:
+        self.finish({"cold": reason, "restarted": True})
+        self._restart()
