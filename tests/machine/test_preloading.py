@@ -253,3 +253,10 @@ async def test_a_task_can_be_aborted_while_its_zygote_hangs_in_an_import(lab, ma
     await until(lambda: not hang.exists())
     await machine.kill(spec.token, why="abort")
     assert (await machine.observe(spec.token)).reason == "it was called off before it started"
+
+
+async def test_entry_points_in_the_code_bundle_are_found(lab, machine):
+    top = "import networkx, importlib.metadata as m\nnetworkx.MODE = len(m.entry_points(group='team'))"
+    assert await lab.run(machine, 2, top) == ["0 cold", "0 warm"]
+    files = {"own-1.dist-info/entry_points.txt": "[team]\na = os", "own-1.dist-info/METADATA": "Name: own"}
+    assert await lab.run(machine, 2, top, files=files) == ["1 cold", "1 warm"]

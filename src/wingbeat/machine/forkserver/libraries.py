@@ -12,6 +12,14 @@ FORK_SAFE = frozenset(
 """By import name. Each has a case in tests/machine/programs/libraries.py. What they import is preloaded with them."""
 NEVER = frozenset(("tensorflow", "jax", "grpc", "cupy", "mpi4py", "duckdb", "polars", "gevent", "eventlet"))
 """Not even as a dependency of the above. Polars, for one, starts a thread at import."""
+ON_FIRST_USE = {
+    "pyarrow.pandas_compat": ("pyarrow.lib", "pandas.core"),
+    "narwhals._pandas_like.namespace": ("narwhals", "pandas.core"),
+    "narwhals._interchange.dataframe": ("narwhals", "pandas.core"),
+    "narwhals.stable.v2._namespace": ("narwhals.stable.v2", "pandas.core"),
+    "flyte.io._dataframe.basic_dfs": ("pyarrow.lib", "pandas.core"),
+}
+"""Imported by the first use of a DataFrame, and read no settings. Each is preloaded if the modules beside it are."""
 
 
 def obstacle(packages: set[str]) -> str:

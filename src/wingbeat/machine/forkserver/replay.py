@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
 import sys
@@ -35,6 +36,10 @@ class Preloaded:
         modules, descriptors, initial = set(sys.modules), len(host.open_descriptors()), dict(os.environ)
         filters = list(warnings.filters)
         self.effects = [_run(Step(*step)) for step in steps]
+        for name, loaded in libraries.ON_FIRST_USE.items():
+            if sys.modules.keys() >= set(loaded):
+                with contextlib.suppress(ImportError):  # another version
+                    importlib.import_module(name)
         self.origins = {each.step.origin for each in self.effects} & sys.modules.keys()
         """Their steps are not repeated by a task, because these modules are loaded already."""
         set_filters(filters)

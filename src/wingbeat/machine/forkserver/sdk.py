@@ -133,12 +133,6 @@ class Sdk:
         if status != 0:
             raise Unforkable(f"a forked copy of it did not work (wait status {status})")
 
-    def prepare_dataframes(self) -> None:
-        """With pandas or pyarrow loaded, the SDK imports its DataFrame handlers in every task."""
-        with contextlib.suppress(Exception):
-            if any(map(sys.modules["flyte._utils.lazy_module"].is_imported, ("pandas", "pyarrow"))):
-                importlib.import_module("flyte.io._dataframe.basic_dfs")
-
     def on_ready(self, call: Callable[[], None]) -> None:
         """Call when the runtime is up and is about to load the task."""
         inner = self.entrypoints.load_and_run_task  # type: ignore[union-attr]

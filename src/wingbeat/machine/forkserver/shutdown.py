@@ -14,10 +14,11 @@ import io
 import os
 import sys
 import threading
-from importlib.machinery import ExtensionFileLoader
+from itertools import takewhile
 from typing import Any
 
 from .. import host
+from .stamps import module_file
 
 _RELEASE_ONLY = frozenset(
     ("asyncio", "_asyncio", "socket", "ssl", "subprocess", "multiprocessing", "uvloop", "builtins")
@@ -29,6 +30,7 @@ class Shutdown:
     """Created in the zygote, once everything is preloaded."""
 
     def __init__(self) -> None:
+        self._last_module = next(reversed(sys.modules))
         self._packages = {*sys.modules, *sys.stdlib_module_names}
         self._libraries = {name for path in host.mapped_files() for name in (path, os.path.basename(path))}
         self._flush_c_streams = ctypes.CDLL(None).fflush
@@ -39,9 +41,11 @@ class Shutdown:
         for step in filter(None, steps):
             with contextlib.suppress(BaseException):
                 step()
-        if self._objects_need_finalization() or self._loaded_native_code():
-            self._finalize(code)
-        self._flush_c_streams(None)
+        with contextlib.suppress(Exception):  # a daemon thread changed what was being inspected
+            if not self._objects_need_finalization() and not self._loaded_native_code():
+                self._flush_c_streams(None)
+                return
+        self._finalize(code)
 
     def _objects_need_finalization(self) -> bool:
         objects = gc.get_objects()  # only the task's: the zygote's are frozen
@@ -68,14 +72,10 @@ class Shutdown:
 
     def _loaded_native_code(self) -> bool:
         """An extension module may have registered C-level exit handlers, as HDF5 and Fortran do to flush files."""
-        # Not getattr, which would load a lazy module.
-        return any(
-            isinstance(object.__getattribute__(module, "__dict__").get("__loader__"), ExtensionFileLoader)
-            for name, module in sys.modules.copy().items()
-            if name not in self._packages
-            and name.partition(".")[0] not in self._packages
-            and issubclass(type(module), type(sys))
-        )
+        # From the end, so as not to touch, and thereby copy, the pages of the zygote's modules.
+        new = list(takewhile(self._last_module.__ne__, reversed(sys.modules)))
+        foreign = (name for name in new if name.partition(".")[0] not in self._packages)
+        return any(module_file(sys.modules.get(name)).endswith(".so") for name in foreign)
 
     @staticmethod
     def _finalize(code: int) -> None:

@@ -20,6 +20,7 @@ from typing import Any
 from .. import host, redirect
 from ..host import become_subreaper
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
+from .entry_points import cache_entry_points
 from .masking import Masker
 from .output import Log, SharedLog
 from .replay import Preloaded
@@ -344,7 +345,7 @@ class Zygote:
         if self.sdk is None:
             raise Unforkable(self.why)
         self.preloaded = Preloaded(request["steps"])
-        self.sdk.prepare_dataframes()
+        cache_entry_points()
         self.shutdown = Shutdown()
         gc.collect()
         gc.freeze()
