@@ -69,6 +69,12 @@ class Floor:
         self._socket.close()
         shutil.rmtree(self.home, ignore_errors=True)
 
+    def preload(self, *modules: str) -> None:
+        """Make it a warm zygote for a file that imports these, in this order."""
+        self._send({"id": 0, "op": "preload", "steps": [["", name] for name in modules]})
+        if not (answer := self._next())["ok"]:
+            raise RuntimeError(f"the zygote refused: {answer}")
+
     def run(self, count: int, side_by_side: int = 2) -> float:
         """Seconds for `count` launches."""
         begin = time.monotonic()
@@ -83,7 +89,7 @@ class Floor:
                     raise RuntimeError(f"a child of the floor failed: {message['exit']}")
                 ended += 1
                 self._send({"id": 0, "op": "forget", "tokens": [message["token"]]})
-            elif message.get("ok") is False:
+            elif message.get("ok") is False or message.get("event") == "imports":
                 raise RuntimeError(f"the zygote refused: {message}")
         return time.monotonic() - begin
 

@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from importlib.metadata import version
 from pathlib import Path
 
+from benchmarks.floor import Floor
 from benchmarks.libraries import project, rate
 from benchmarks.serving import Server, folder
 from benchmarks.table import Row
@@ -132,11 +133,17 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
     rounds, count = 1 if quick else 5, 60
     isolated: list[float] = []
     reused: list[float] = []
+    floors: list[float] = []
     with folder() as home, Server(home) as server:
         place = project(home, *WORKLOADS["fit"])
         rate(server, place, 4)
         rate(server, place, count, "reused")
+        server.flyte_run("remember", "sweep", "remember", "--path", str(home / "launch.json"), cwd=place)
+        server.wait_end("remember")
         for _ in range(rounds):
+            with Floor(home / "floor", json.loads((home / "launch.json").read_text())) as floor:
+                floor.preload("numpy", "pandas", "sklearn.linear_model")
+                floors.append(count / floor.run(count))
             isolated.append(rate(server, place, count))
             reused.append(rate(server, place, count, "reused"))
             for peer in chosen:
@@ -144,6 +151,7 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
                     play(peer, count, home, place)
     ran = [peer for peer in chosen if not peer.problem]
     rows = [Row(f"{count} fits, process per task", "tasks/s", isolated, peer.rates, peer.text) for peer in ran]
+    rows.append(Row(f"{count} fits, process per task", "tasks/s", isolated, floors, "fork floor, warm zygote"))
     rows += [Row(f"{count} fits, reusable", "tasks/s", reused, peer.rates, peer.text) for peer in ran if peer.warm]
     versions = sorted({f"{peer.name} {peer.version}" for peer in chosen if peer.version})
     notes = [f"versions: {', '.join(versions)}"] if versions else []

@@ -1,7 +1,10 @@
 """A fan-out of the workload that is copied beside this file."""
 
 import asyncio
+import json
+import os
 import pathlib
+import sys
 import time
 
 import flyte
@@ -28,3 +31,14 @@ async def wide(n: int, path: str, kind: str) -> None:
     begin = time.monotonic()
     assert sum(await asyncio.gather(*(task(i) for i in range(n)))) == n * (n - 1) // 2
     pathlib.Path(path).write_text(str(time.monotonic() - begin))
+
+
+@env.task
+async def launch(i: int) -> str:
+    return json.dumps({"argv": [*sys.argv[:-1], "isolated"], "env": dict(os.environ)})
+
+
+@env.task
+async def remember(path: str) -> None:
+    """Write how `isolated` is launched, for the fork floor."""
+    pathlib.Path(path).write_text(await launch(1))
