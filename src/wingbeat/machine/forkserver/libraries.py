@@ -14,6 +14,7 @@ NEVER = frozenset(("tensorflow", "jax", "grpc", "cupy", "mpi4py", "duckdb", "pol
 """Not even as a dependency of the above. Polars, for one, starts a thread at import."""
 ON_FIRST_USE = {
     "pyarrow.pandas_compat": ("pyarrow.lib", "pandas.core"),
+    "pyarrow.vendored.version": ("pyarrow.lib", "pandas.core"),
     "narwhals._pandas_like.namespace": ("narwhals", "pandas.core"),
     "narwhals._interchange.dataframe": ("narwhals", "pandas.core"),
     "narwhals.stable.v2._namespace": ("narwhals.stable.v2", "pandas.core"),

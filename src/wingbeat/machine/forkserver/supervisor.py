@@ -19,8 +19,8 @@ from typing import Any
 
 from .. import host, redirect
 from ..host import become_subreaper
+from .caches import cache_entry_points, cache_protocol_members
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
-from .entry_points import cache_entry_points
 from .masking import Masker
 from .output import Log, SharedLog
 from .replay import Preloaded
@@ -346,6 +346,7 @@ class Zygote:
             raise Unforkable(self.why)
         self.preloaded = Preloaded(request["steps"])
         cache_entry_points()
+        cache_protocol_members()
         self.shutdown = Shutdown()
         gc.collect()
         gc.freeze()

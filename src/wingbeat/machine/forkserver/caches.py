@@ -1,16 +1,28 @@
-"""Scanning entry points once in a warm zygote. The SDK and several libraries each read every package's metadata."""
+"""Work that every task would repeat, done once in a warm zygote."""
 
 from __future__ import annotations
 
 import functools
 import importlib.metadata
 import sys
+import typing
 from typing import Any
 
 from .stamps import changed, site_folders, stamps_of
 
 
+def cache_protocol_members() -> None:
+    """The SDK's clients make hundreds of Protocol checks. Before Python 3.12, each lists the members anew."""
+    original = getattr(typing, "_get_protocol_attrs", None)
+    interceptors = sys.modules.get("connectrpc._interceptor_async")
+    if sys.version_info < (3, 12) and original and interceptors:
+        protocols = [each for each in vars(interceptors).values() if getattr(each, "_is_protocol", False)]
+        known = {each: original(each) for each in protocols}
+        vars(typing)["_get_protocol_attrs"] = lambda cls: known.get(cls) or original(cls)
+
+
 def cache_entry_points() -> None:
+    """The SDK and several libraries each read the metadata of every installed package."""
     original, path, finders = importlib.metadata.entry_points, list(sys.path), list(sys.meta_path)
     stamps, everything = stamps_of(site_folders()), original()
 
