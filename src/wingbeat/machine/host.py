@@ -166,6 +166,23 @@ def mapped_files() -> set[str]:
     return {os.fsdecode(line[line.index(b"/") :]) for line in _proc("self/maps").splitlines() if b"/" in line}
 
 
+def collapse_heap() -> None:
+    """Move the fully used parts of this process's heap into huge pages, which makes fork and exit cheaper. Has no
+    effect before Linux 6.1, or where the administrator has turned transparent huge pages off."""
+    huge, madv_collapse, libc = 2 << 20, 25, ctypes.CDLL(None)
+    with contextlib.suppress(OSError), open("/sys/kernel/mm/transparent_hugepage/enabled") as setting:
+        if "[never]" in setting.read():
+            return
+        resident = ctypes.create_string_buffer(huge // resource.getpagesize())
+        for row in map(bytes.split, _proc("self/maps").splitlines()):
+            if row[1] == b"rw-p" and row[5:] in ([], [b"[heap]"]):
+                start, end = (int(each, 16) for each in row[0].split(b"-"))
+                for address in range(-(-start // huge) * huge, end - huge + 1, huge):
+                    block = (ctypes.c_void_p(address), ctypes.c_size_t(huge))
+                    if libc.mincore(*block, resident) == 0 and resident.raw.count(0) < len(resident) // 8:
+                        libc.madvise(*block, madv_collapse)
+
+
 def become_subreaper() -> None:
     """Have orphaned descendants reparented to this process, so that they can be found and reaped."""
     if LINUX:

@@ -350,6 +350,7 @@ class Zygote:
         self.shutdown = Shutdown()
         gc.collect()
         gc.freeze()
+        host.collapse_heap()
         return self.preloaded.describe()
 
     def do_retire(self, _: dict[str, Any]) -> dict[str, Any]:
