@@ -67,9 +67,11 @@ PHASES = """\
 | `RUNNING` | The task is executing |
 | `PAUSED` | A condition is waiting for a signal |
 | `SUCCEEDED` | Outputs are available, possibly from the cache |
-| `FAILED`, `TIMED_OUT` | Terminal, unless a retry follows |
+| `FAILED`, `TIMED_OUT` | Terminal: the last attempt failed or timed out |
 | `ABORTED` | Aborted directly, or because its run or parent ended |
-| `RECOVERED` | Reused from an earlier run; never changes |
+| `RECOVERED` | Terminal from creation, so not in the diagram: reused from an earlier run |
+
+When a retry follows, only the attempt is `FAILED` or `TIMED_OUT`. The action returns to `QUEUED`.
 
 Fast actions can skip phases. The diagram omits those shortcuts; `engine/transitions.py` lists every transition."""
 
