@@ -1,6 +1,6 @@
 """Makes fixtures/data-<version>.tar.gz: a data folder with something of everything, and an action that is not finished.
 
-    python tests/faults/make_fixture.py
+    python -m tests.faults.make_fixture
 
 Run it once for each released version, and never again for the same one: the point of a fixture is that it is old.
 What is in it is what test_old_data_folders.py expects: a finished run, a failed one, a deployed task, a secret, and a

@@ -1,6 +1,7 @@
 """A data folder that an earlier version made opens in this one, with everything in it, and its live actions go on.
 
-The folders are made by make_fixture.py, once for each version.
+The folders are made by make_fixture.py, once for each format: data-0.1.0 has schema 3, and the others were made by
+the code at 9137d5f (schema 9) and fb73b67 (schema 14).
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ def old(request, make_server):
 
 
 def test_the_folders_of_released_versions_are_kept():
-    assert "data-0.1.0.tar.gz" in FOLDERS
+    assert {"data-0.1.0.tar.gz", "data-schema-9.tar.gz", "data-schema-14.tar.gz"} <= set(FOLDERS)
 
 
 @pytest.mark.faults
