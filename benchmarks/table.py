@@ -72,7 +72,7 @@ def median_interval(values: list[float]) -> tuple[float, float]:
     return ordered[rank], ordered[-1 - rank]
 
 
-HEADS = ["what", "unit", "ours", "other", "ours / other", "the other is", "target"]
+HEADS = ["Measure", "Unit", "Wingbeat", "Baseline", "Ratio", "Compared with", "Target"]
 
 
 def markdown(rows: list[Row]) -> str:
