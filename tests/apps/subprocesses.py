@@ -141,7 +141,7 @@ class Subprocesses:
         await reading
         code = await process.wait()
         if running.phase is not RevisionPhase.RETIRED:
-            ending = Ending(reason="", message=f"it ended with exit code {code}")
+            ending = Ending(reason="", message=f"it exited with code {code}")
             said = [line.text for line in self._lines[app]]
             running.phase, running.message = RevisionPhase.FAILED, with_tail(ending, said).message
             self._changes.put_nowait(app)

@@ -102,7 +102,7 @@ async def test_a_server_says_which_domains_apps_may_take(start, make):
     for domain in ("example.com", "App.Example.com", "a.b.shop.test"):
         assert await shown(domain) == f"http://{domain.lower()}:30081"
     for domain, why in (
-        ("badexample.com", "allows example.com, shop.test and names below"),
+        ("badexample.com", "allows example.com, shop.test and subdomains"),
         ("shop.test.evil.com", "--apps-own-domains"),
         ("box.example.com", "a name of the server itself"),
     ):

@@ -107,7 +107,7 @@ async def test_a_newer_revision_that_does_not_start_fails_and_the_older_one_serv
     await backend.apply(revision(2, "raise SystemExit(3)"))
     seen = await until(backend, lambda seen: phase(seen, 2) is RevisionPhase.FAILED)
     assert seen.serving == 1
-    assert "exit code 3" in next(each.message for each in seen.revisions if each.number == 2)
+    assert "exited with code 3" in next(each.message for each in seen.revisions if each.number == 2)
 
 
 async def test_a_stopped_app_has_no_replicas_until_the_same_revision_is_applied_again(backend: AppBackend) -> None:

@@ -66,13 +66,13 @@ def test_the_last_condition_tells_the_fate_of_the_newest_revision_a17_24(case):
 
 
 def test_a_running_app_tells_what_its_back_end_has_to_say():
-    status = RevisionStatus(number=1, phase=R, message="it has one replica at most")
+    status = RevisionStatus(number=1, phase=R, message="limited to one replica")
     running = Observation(
         revisions=(status,),
         serving=1,
         replicas=(Replica(app=APP, revision=1, name="a", state=ReplicaState.ACTIVE),),
     )
-    assert judge(APP, True, 1, running).message == "running; it has one replica at most"
+    assert judge(APP, True, 1, running).message == "running; limited to one replica"
 
 
 def test_a_broken_update_says_which_revision_keeps_serving():

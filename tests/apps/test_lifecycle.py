@@ -115,7 +115,7 @@ async def test_an_update_made_from_an_old_revision_is_aborted_and_changes_nothin
     old.spec.CopyFrom(make.spec(greeting="grace"))
     error = await refused(serving.update(old))
     assert error.code is Code.ABORTED
-    assert "revision 2 by now" in error.message
+    assert "is now at revision 2" in error.message
     assert (await serving.get("web")).spec.container.env[0].value == "ada"
 
 
@@ -133,7 +133,7 @@ async def test_a_broken_update_is_told_as_failed_while_the_old_revision_serves_a
     await serving.until("web", ACTIVE)
     await serving.deploy("web", make.spec("raise SystemExit(3)"))
     failed = await serving.until("web", FAILED)
-    assert failed.status.conditions[-1].message.startswith("revision 1 keeps serving; it ended with exit code 3")
+    assert failed.status.conditions[-1].message.startswith("revision 1 keeps serving; it exited with code 3")
     assert failed.status.current_replicas == 1
 
 

@@ -69,7 +69,7 @@ async def test_a_failed_app_says_why_on_its_page(serving, site, make):
     await serving.until("web", S.DEPLOYMENT_STATUS_FAILED)
     page = (await read(site, f"{APPS}/web")).text
     said = re.search("<p>(.*?)</p><pre>(.*?)</pre>", page, re.S)
-    assert said and "it ended with exit code 3" in said[1]
+    assert said and "it exited with code 3" in said[1]
     assert said[2] == "in &lt;x&gt;\n  no model"
 
 
@@ -84,7 +84,7 @@ async def test_a_list_of_apps_notes_what_is_no_matter_of_course(start, make):
     while not notes.get("shop"):
         notes = {app.app.name: app.note for app in await serving.serving.overview()}
     assert notes["plain"] == ""
-    assert notes["shop"].startswith("this server does not let the app 'shop' have the custom domain 'shop.test'")
+    assert notes["shop"].startswith("this server does not let the app 'shop' use the custom domain 'shop.test'")
 
 
 async def test_the_apps_of_a_project_are_listed_and_linked_from_the_first_page(serving, site):
@@ -95,7 +95,7 @@ async def test_the_apps_of_a_project_are_listed_and_linked_from_the_first_page(s
 
 
 async def test_there_is_no_page_of_an_app_that_is_not_there(serving, site):
-    assert "There is no app web" in words(await read(site, f"{APPS}/web", 404))
+    assert "App web not found" in words(await read(site, f"{APPS}/web", 404))
 
 
 async def ask(site, verb, status=200, **body):
@@ -122,10 +122,10 @@ async def test_the_verbs_of_the_command_do_what_they_say(serving, site, make):
 
 async def test_what_the_command_asks_wrongly_is_answered_in_words(serving, site):
     web = {"project": "default", "domain": "development", "name": "web"}
-    assert "there is no app 'web'" in (await ask(site, "stop", 404, **web))["error"]
-    assert "which app?" in (await ask(site, "stop", 409))["error"]
-    assert "not understood" in (await ask(site, "stop", 400, colour="red"))["error"]
-    assert "no such verb" in (await ask(site, "dance", 404))["error"]
+    assert "app 'web' not found" in (await ask(site, "stop", 404, **web))["error"]
+    assert "the request must specify the app's project, domain and name" in (await ask(site, "stop", 409))["error"]
+    assert "invalid request" in (await ask(site, "stop", 400, colour="red"))["error"]
+    assert "unknown operation" in (await ask(site, "dance", 404))["error"]
 
 
 async def test_a_private_app_is_shown_with_its_internal_address(serving, site, make):

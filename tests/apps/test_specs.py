@@ -114,7 +114,7 @@ def test_an_app_says_by_variables_what_the_sdk_has_no_field_for(convert):
         for value in wrong:
             with pytest.raises(InvalidRequest, match=f"WINGBEAT_{name}"):
                 made(**{name: value})
-    with pytest.raises(InvalidRequest, match="write WINGBEAT_MAX_CONCURRENCY"):
+    with pytest.raises(InvalidRequest, match="use WINGBEAT_MAX_CONCURRENCY"):
         made(MAX_CONCURENCY="4")
     assert made(COLOUR="red").env["WINGBEAT_COLOUR"] == "red"
 
@@ -129,7 +129,7 @@ def test_a_request_has_five_minutes_unless_the_app_says_otherwise_and_never_more
 
     assert [convert().timeouts.request, seconds(0), seconds(7), seconds(3600)] == [300, 300, 7, 3600]
     for limit in (3601, -1):
-        with pytest.raises(InvalidRequest, match="up to 3600 s"):
+        with pytest.raises(InvalidRequest, match="the maximum is 3600 s"):
             seconds(limit)
 
 

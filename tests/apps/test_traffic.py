@@ -53,10 +53,10 @@ async def test_a_revision_that_gets_requests_is_kept_however_many_follow(serving
 
 WRONG = {
     "no revision 7": [Share(revision=7, percent=10)],
-    "come to 110 %": [Share(revision=1, percent=60), Share(revision=2, percent=50)],
-    "only one part": [Share(revision=1, percent=6), Share(revision=1, percent=5)],
+    "the traffic percentages add up to 110 %": [Share(revision=1, percent=60), Share(revision=2, percent=50)],
+    "only once in a traffic split": [Share(revision=1, percent=6), Share(revision=1, percent=5)],
     "1 to 100, or a tag": [Share(revision=1)],
-    "cannot be a tag": [Share(revision=1, tag="No Tag")],
+    "is not a valid tag": [Share(revision=1, tag="No Tag")],
     "two revisions": [Share(revision=1, tag="a"), Share(revision=2, tag="a")],
 }
 

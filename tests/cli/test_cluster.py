@@ -78,7 +78,7 @@ def test_an_address_of_a_connector_server_that_is_none(cli: Cli) -> None:
     for command in (("controller",), ("serve", "--data-dir", "/nowhere"), ("manifests", "--image", "wingbeat:1")):
         result = cli(*command, *NEEDED, "--connectors", "http://one:8000,two:8000")
         assert result.code == 2
-        assert "'two:8000' is no address such as" in result.err
+        assert "'two:8000' is not a URL such as" in result.err
 
 
 def test_an_address_for_apps_that_is_none(cli: Cli) -> None:
@@ -117,9 +117,9 @@ def test_the_folder_deploy_is_what_the_command_writes(cli: Cli, tmp_path: Path, 
 @pytest.mark.parametrize(
     ("links", "words"),
     [
-        ("Loki=loki.example/{{ .podName }}", "is no link such as"),
-        ("https://loki.example/{{ .podName }}", "is no link such as"),
-        ("Loki=https://loki.example/{{ .pod }}", "links know no variable '.pod', only .runName"),
+        ("Loki=loki.example/{{ .podName }}", "is not a link such as"),
+        ("https://loki.example/{{ .podName }}", "is not a link such as"),
+        ("Loki=https://loki.example/{{ .pod }}", "unknown link variable '.pod'; available: .runName"),
     ],
 )
 def test_a_link_that_would_lead_nowhere(cli: Cli, links: str, words: str) -> None:

@@ -118,7 +118,7 @@ def test_a_database_of_a_newer_version(cli: Cli, golden: Golden) -> None:
         connection.execute("INSERT INTO schema_migrations (number, name, applied_at) VALUES (9999, 'later', 0)")
     connection.close()
     result = cli("up")
-    result.err = re.sub(r"knows up to \d+", "knows up to N", result.err)
+    result.err = re.sub(r"supports up to \d+", "supports up to N", result.err)
     golden("newer-database", result, {"home": cli.home, "python": sys.executable, "checkout": CHECKOUT})
 
 
@@ -130,7 +130,7 @@ def test_a_corrupt_database(cli: Cli, golden: Golden) -> None:
     assert (cli.data / "wingbeat.db").read_bytes() == before
     found = cli("doctor")
     assert found.code == 1
-    assert f"{cli.data}/wingbeat.db is damaged: file is not a database" in found.out
+    assert f"{cli.data}/wingbeat.db is corrupt: file is not a database" in found.out
     assert f"-> mv {cli.data}/wingbeat.db" in found.out
 
 

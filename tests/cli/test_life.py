@@ -112,17 +112,17 @@ def test_a_second_up_names_the_first_ones_endpoint(cli: Cli) -> None:
     for arguments in (["up"], ["up", "--detach"], ["up", "--port", "1"]):
         result = cli(*arguments)
         assert result.code == 0
-        assert f"runs already (pid {first.pid})" in result.out
+        assert f"is already running (pid {first.pid})" in result.out
         assert first.endpoint in result.out
-        assert ("not used: --port=1" in result.err) is ("--port" in arguments)
+        assert ("ignored: --port=1" in result.err) is ("--port" in arguments)
         assert "installed" not in result.err
     assert server(cli) == first
 
     # As the server of an older release says it.
     cli.folder.announce(msgspec.structs.replace(first, version="0.0.9"))
     result = cli("up")
-    assert "Wingbeat 0.0.9 runs already" in result.out
-    assert f"Wingbeat {__version__} is installed; it runs after a stop" in result.err
+    assert "Wingbeat 0.0.9 is already running" in result.out
+    assert f"Wingbeat {__version__} is installed; restart the server to use it" in result.err
 
 
 def test_several_that_start_at_once_agree_on_one(cli: Cli) -> None:
@@ -143,7 +143,7 @@ def test_the_port_is_taken_again_and_another_one_only_when_it_must(cli: Cli, unu
     with socket.create_server(("127.0.0.1", int(first.rpartition(":")[2]))):
         assert cli("up", "--detach").code == 0
         assert server(cli).endpoint != first
-        assert "is taken by another program; using" in (cli.data / "server.log").read_text()
+        assert "is in use by another program; using" in (cli.data / "server.log").read_text()
     assert f"endpoint: {server(cli).endpoint}" in (cli.data / "flyte.yaml").read_text()
 
 
@@ -166,7 +166,7 @@ def test_what_a_server_left_running_is_taken_up_by_the_next_or_ended_by_stop_and
     assert cli("up", "--detach").code == 0
     wait(lambda: left() and "zygote_started" in (cli.data / "server.log").read_text())
     zygote = left()
-    assert "Its tasks run on" in cli("stop", "--keep-tasks").out
+    assert "Its tasks keep running" in cli("stop", "--keep-tasks").out
     assert left() == zygote
     assert cli("up", "--detach").code == 0
     assert set(zygote) <= set(left())
@@ -178,7 +178,7 @@ def test_what_a_server_left_running_is_taken_up_by_the_next_or_ended_by_stop_and
     wait(lambda: not cli.folder.is_served())
     assert left()
     result = cli("stop")
-    assert (result.code, "ended the tasks that an earlier server had left" in result.out) == (3, True)
+    assert (result.code, "terminated the tasks left by a previous server" in result.out) == (3, True)
     assert left() == []
 
 
@@ -264,7 +264,7 @@ def test_reset_asks_and_keeps_settings_port_and_what_is_outside(cli: Cli) -> Non
     (outside / "kept").write_text("x")
     assert cli("up", "--detach").code == 0
     running = cli("reset", "--yes")
-    assert (running.code, "a server uses the data folder" in running.err) == (1, True)
+    assert (running.code, "a server is using the data folder" in running.err) == (1, True)
     port = (cli.data / "port").read_text()
     assert cli("stop").code == 0
     (cli.data / "wingbeat.yaml").write_text("project: birds\n")
@@ -278,16 +278,16 @@ def test_reset_asks_and_keeps_settings_port_and_what_is_outside(cli: Cli) -> Non
     assert (outside / "kept").read_text() == "x"
     assert {path.name for path in cli.data.iterdir()} == {"wingbeat.yaml", "lock", "id", "layout", "port", "flyte.yaml"}
     assert (cli.data / "port").read_text() == port
-    assert "empty already" in cli("reset", "--yes").out
+    assert "already empty" in cli("reset", "--yes").out
 
 
 def test_reset_removes_nothing_of_a_folder_that_is_not_ours(cli: Cli) -> None:
     cli.data.mkdir()
     (cli.data / "thesis.tex").write_text("x")
     result = cli("reset", "--yes")
-    assert (result.code, "no data folder of Wingbeat" in result.err) == (1, True)
+    assert (result.code, "not a Wingbeat data folder" in result.err) == (1, True)
     assert (cli.data / "thesis.tex").exists()
 
 
 def test_reset_without_a_folder_is_fine(cli: Cli) -> None:
-    assert cli("reset", "--yes") == Result(0, f"There is no data folder {cli.data}: nothing to remove.\n", "")
+    assert cli("reset", "--yes") == Result(0, f"The data folder {cli.data} does not exist: nothing to remove.\n", "")

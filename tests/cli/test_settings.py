@@ -108,7 +108,7 @@ def test_a_size_is_read(text: str) -> None:
 @pytest.mark.parametrize("text", ["", "x", "1 x", "-1", "1e3", "GiB", "1..2M"])
 def test_what_is_no_size_and_no_duration_is_refused(text: str) -> None:
     for parse in (parse_size, parse_seconds):
-        with pytest.raises(ValueError, match=r"no size|no duration"):
+        with pytest.raises(ValueError, match=r"not a size|not a duration"):
             parse(text)
 
 

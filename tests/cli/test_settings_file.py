@@ -27,8 +27,8 @@ def test_a_boolean_is_never_taken_for_a_number_or_a_name(load, word):
     ("text", "message"),
     [
         ("keep_runs: 6M", "minutes or months"),
-        ("keep_runs: 1:30", "no duration"),
-        ("keep_runs: .nan", "no duration"),
+        ("keep_runs: 1:30", "not a duration"),
+        ("keep_runs: .nan", "not a duration"),
         ("keep_runs: 90d\nkeep_runs: 1", "set again in line 2"),
         ("memory: 8", "8 bytes"),
         ("image_disk: 100", "100 bytes"),

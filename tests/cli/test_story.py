@@ -43,13 +43,13 @@ def test_a_failure_names_its_error_and_the_child_to_look_at_next():
         record("bad", ActionPhase.FAILED, ended_at=at(3), error=error),
     ]
     told = story(root, children=children)
-    assert (told.summary, told.why) == ("failed, it took 3.0 s", "ValueError: no luck")
+    assert (told.summary, told.why) == ("failed, took 3.0 s", "ValueError: no luck")
     assert told.children == ("1 failed, 1 succeeded", "hello/bad  task_bad  failed")
     assert told.next == "wingbeat why hello/bad"
 
 
 def test_what_the_cache_had_is_told_for_tasks_that_ask_it():
-    assert story(record("a0", ActionPhase.SUCCEEDED, cache_status=CacheStatus.HIT)).cache == "from the cache"
+    assert story(record("a0", ActionPhase.SUCCEEDED, cache_status=CacheStatus.HIT)).cache == "cache hit"
     assert story(record("a0", ActionPhase.SUCCEEDED)).cache == ""
 
 
@@ -67,7 +67,7 @@ def test_attempts_are_told_in_their_order_with_their_own_errors():
     ]
     root = record("a0", ActionPhase.SUCCEEDED, attempts=2, started_at=at(10), ended_at=at(21), created_by="ada")
     told = story(root, attempts)
-    assert told.summary == "succeeded after 2 attempts, it took 11 s"
+    assert told.summary == "succeeded after 2 attempts, took 11 s"
     assert [(line.attempt, line.text) for line in told.lines] == [
         (0, "created by ada"),
         (1, "running"),
@@ -89,12 +89,12 @@ def test_what_waits_for_the_machine_says_for_what():
 )
 def test_a_parent_waits_for_the_children_that_have_not_ended(child, next):
     told = story(record("a0", ActionPhase.RUNNING, started_at=at(0)), children=[record("c1", child)])
-    assert (told.summary, told.why, told.next) == ("running, for 1 min 0 s", "it waits for 1 child", next)
+    assert (told.summary, told.why, told.next) == ("running, for 1 min 0 s", "waiting for 1 child", next)
 
 
 def test_a_condition_is_answered_by_a_signal():
     told = story(record("c1", ActionPhase.PAUSED))
-    assert (told.why, told.next) == ("it waits for a signal", "flyte signal condition hello c1")
+    assert (told.why, told.next) == ("waiting for a signal", "flyte signal condition hello c1")
 
 
 def test_an_abort_tells_its_reason_and_who_asked():

@@ -133,5 +133,5 @@ def test_an_app_that_does_not_start_fails_with_what_it_printed_last(apps):
     served = apps.server.flyte("serve", "broken.py", "broken", cwd=SERVING, check=False)
     assert served.code != 0
     message = apps.server.reader.ask("app", name="broken")["message"]
-    assert message.startswith("CrashLoop: 3 times in a row its process ended with exit code 1 before it answered")
+    assert message.startswith("CrashLoop: 3 times in a row its process exited with code 1 before it responded")
     assert "RuntimeError: no model here" in message

@@ -15,7 +15,7 @@ def test_the_story_of_a_failed_run_leads_to_the_child_that_failed(server, outcom
 def test_a_run_that_is_not_there_is_named_with_what_to_do(server):
     missing = why(server, "no-such-run", check=False)
     assert missing.code == 1
-    assert "there is no run 'no-such-run' in default/development" in missing.text
+    assert "run 'no-such-run' not found in default/development" in missing.text
     assert f"Next:  flyte --config {server.data}/flyte.yaml get run" in missing.text
 
 

@@ -26,7 +26,7 @@ async def test_children_wait_in_the_queue_of_their_parent_unless_they_name_anoth
 async def test_a_queue_that_is_not_there_is_told_among_the_events_of_the_run(plane):
     await plane.create("lost", run_spec={"queue": "nowhere"})
     attempt = (await plane.control.records.attempts(plane.id("lost")))[0]
-    assert ["there is no queue 'nowhere' here" in reason.message for reason in attempt.reasons] == [True]
+    assert ["queue 'nowhere' not found" in reason.message for reason in attempt.reasons] == [True]
 
 
 def value(**content):

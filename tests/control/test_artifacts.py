@@ -135,15 +135,15 @@ async def test_what_cannot_be_an_artifact_is_refused_and_leaves_nothing(plane):
     parent = {"parents": ("1",)}
     wrong = [
         (request("a model", "1"), "'a model' is not valid"),
-        (request("model", ""), "'' cannot be a version"),
-        (request("model", "latest"), "'latest' cannot be a version"),
+        (request("model", ""), "'' is not a valid version"),
+        (request("model", "latest"), "'latest' is not a valid version"),
         (request("model", "1", **parent), "model@1 cannot be a parent of model@1"),
         (request("model", "2", parents=("1", "1")), "model@1 cannot be a parent of model@2"),
         (CreateArtifactRequest(artifact_id=ArtifactIdentifier(name=named("model"), version="1")), "has no value"),
     ]
     elsewhere = request("model", "1")
     elsewhere.spec.source.task_action.action.run.project = "other"
-    wrong.append((elsewhere, "the run that made artifact model is of other/development"))
+    wrong.append((elsewhere, "the run that produced artifact model is in other/development"))
     for each, words in wrong:
         error = await refused(plane.artifacts.create_artifact(each))
         assert (error.code, words in error.message) == (Code.INVALID_ARGUMENT, True), error.message
@@ -382,11 +382,11 @@ async def test_what_cannot_be_registered_is_told_beside_the_attempt(plane, make)
     await plane.succeeds("r1", output_uri=bad)
     await plane.succeeds("r2", output_uri=plane.storage.join("nowhere"))
     assert await listed(plane) == ["7"]
-    (kept, is_warning), (refused, refused_warns) = sorted(await remarks(plane, "r1"), reverse=True)
-    assert (kept, is_warning) == ("there was an artifact model@7 already; it stays as it is", False)
+    (kept, is_warning), (refused, refused_warns) = sorted(await remarks(plane, "r1"))
+    assert (kept, is_warning) == ("artifact model@7 already exists and was not changed", False)
     assert refused.startswith("the output o0 was not registered as an artifact: the artifact name 'a model'")
     ((missing, missing_warns),) = await remarks(plane, "r2")
-    assert missing.startswith("its artifacts could not be registered: the outputs are not in the storage")
+    assert missing.startswith("its artifacts could not be registered: the outputs are missing from storage")
     assert refused_warns and missing_warns
 
 

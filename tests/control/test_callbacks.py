@@ -66,9 +66,9 @@ async def test_a_post_answers_the_condition(plane, type, sent, value):
 @pytest.mark.parametrize(
     ("sent", "words"),
     [
-        ({"json": "maybe"}, "wants a boolean, not string"),
+        ({"json": "maybe"}, "expects a boolean, not string"),
         ({"json": [True]}, 'such as {"value": true}'),
-        ({"content": b"yes"}, "the answer is no JSON"),
+        ({"content": b"yes"}, "the answer is not valid JSON"),
         ({"data": {"other": "true"}}, 'such as {"value": true}'),
     ],
 )
@@ -98,7 +98,7 @@ async def test_an_address_that_was_changed_is_good_for_nothing(plane):
     it = await site(plane)
     for url in (it.url[:-2], it.url + "AA", plane.url + "/signal", plane.url + "/signal/é"):
         answer = await it.client.post(url, json=True)
-        assert (answer.status_code, "copy all of it" in answer.text) == (404, True), url
+        assert (answer.status_code, "copy the whole URL" in answer.text) == (404, True), url
     assert await it.given() is None
 
 
@@ -130,10 +130,10 @@ async def test_without_a_payload_the_webhook_is_told_what_is_asked(plane):
 
 async def test_a_webhook_that_refuses_or_is_not_there_is_a_failure_in_words(plane):
     async with Receiver(status=500) as receiver:
-        with pytest.raises(WebhookFailed, match="it answered with 500"):
+        with pytest.raises(WebhookFailed, match="it returned status 500"):
             await announce(plane, receiver.url)
     action = await plane.store.get(plane.id("run", "ask"))
-    for url, words in (("http://127.0.0.1:1/x", "."), ("file:///etc/passwd", "it is no http")):
+    for url, words in (("http://127.0.0.1:1/x", "."), ("file:///etc/passwd", "not an http")):
         hooked = condition()
         hooked.webhook.url = url
         with pytest.raises(WebhookFailed, match=words):

@@ -139,13 +139,13 @@ async def test_a_missing_input_is_named(plane, make):
     error = await refused(plane.create("hello", inputs=make.inputs()))
     assert error.code is Code.INVALID_ARGUMENT
     assert error.message == (
-        "task env.main needs the input 'n' (integer), which is not given; give it: flyte run ... main --n VALUE"
+        "task env.main is missing the required input 'n' (integer); pass it: flyte run ... main --n VALUE"
     )
 
 
 async def test_an_unknown_input_is_named_with_those_there_are(plane, make):
     error = await refused(plane.create("hello", inputs=make.inputs(n=1, m=2)))
-    assert error.message == "task env.main has no input 'm'; it has n, see: flyte run ... main --help"
+    assert error.message == "task env.main has no input 'm'; its inputs are n, see: flyte run ... main --help"
 
 
 @pytest.mark.parametrize(

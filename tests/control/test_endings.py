@@ -222,7 +222,7 @@ async def test_a_signal_of_the_wrong_type_is_invalid(plane):
     error = await refused(signal(plane, string_value="yes"))
     assert (error.code, error.message) == (
         Code.INVALID_ARGUMENT,
-        "the condition 'ok?' wants a boolean, not string",
+        "the condition 'ok?' expects a boolean, not string",
     )
     assert (await refused(signal(plane))).code is Code.INVALID_ARGUMENT
 

@@ -112,7 +112,7 @@ async def test_a_child_that_has_ended_is_confirmed_even_when_its_action_is_gone(
 
 async def test_a_child_of_nobody_is_told_to_stop(plane):
     error = await refused(plane.enqueue("run", "child"))
-    assert (error.code, "parent a0 does not run" in error.message) == (Code.ABORTED, True)
+    assert (error.code, "parent a0 is not running" in error.message) == (Code.ABORTED, True)
 
 
 async def test_a_child_of_a_parent_that_is_being_aborted_is_told_to_stop(plane):
@@ -300,7 +300,7 @@ async def test_a_trace_out_of_time_or_before_its_end_is_refused(plane):
     odd.start_time.nanos = -1
     assert (await refused(plane.enqueue("run", "t1", trace=odd))).code is Code.INVALID_ARGUMENT
     running = trace(ActionPhase.RUNNING)
-    assert "before its end" in (await refused(plane.enqueue("run", "t1", trace=running))).message
+    assert "was reported in a non-terminal phase" in (await refused(plane.enqueue("run", "t1", trace=running))).message
 
 
 async def test_a_watch_of_a_traces_details_ends_by_itself(plane):

@@ -191,4 +191,4 @@ async def test_an_sdk_that_is_too_old_is_refused_with_the_minimum_version(plane,
     runtime = spec.task_template.metadata.runtime
     runtime.type, runtime.flavor, runtime.version = RuntimeMetadata.FLYTE_SDK, "python", version
     error = await refused(plane.create("hello", task_spec=spec))
-    assert f"flyte {version}, and Wingbeat needs flyte 2.5.5 or newer" in error.message
+    assert f"flyte {version}, but Wingbeat needs flyte 2.5.5 or newer" in error.message

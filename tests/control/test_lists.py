@@ -114,15 +114,15 @@ async def test_pages_are_complete_and_end(some):
 @pytest.mark.parametrize(
     ("fields", "words"),
     [
-        ({"limit": 201}, "at most 200"),
+        ({"limit": 201}, "maximum page size is 200"),
         ({"token": "-1"}, "token"),
         ({"token": "x"}, "token"),
         ({"token": "9" * 40}, "token"),
-        ({"filters": [where("nothing", Filter.EQUAL, "x")]}, "no field 'nothing'"),
+        ({"filters": [where("nothing", Filter.EQUAL, "x")]}, "unknown field 'nothing'"),
         ({"filters": [where("phase", Filter.EQUAL)]}, "has no value"),
         ({"filters": [where("phase", Filter.EQUAL, "x")]}, "phase"),
         ({"filters": [where("phase", Filter.EXISTS, "x")]}, "EXISTS"),
-        ({"sort_by": Sort(key="nothing")}, "no field 'nothing'"),
+        ({"sort_by": Sort(key="nothing")}, "unknown field 'nothing'"),
     ],
 )
 async def test_bad_list_requests_are_invalid_and_say_why(plane, fields, words):

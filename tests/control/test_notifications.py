@@ -194,15 +194,18 @@ async def test_who_asks_for_a_delivery_that_there_is_not_reads_how_to_add_it(pla
 
 async def test_a_variable_that_there_is_not_refuses_the_run(plane, receiver):
     wrong = Slack(on_phase=On.FAILED, webhook_url=receiver.url, message="{{.Run.Nmae}} failed")
-    with pytest.raises(ConnectError, match=r"has \{\{\.Run\.Nmae\}\}; what there is: .*\{\{\.Run\.Name\}\}"):
+    with pytest.raises(ConnectError, match=r"unknown variable \{\{\.Run\.Nmae\}\}; available: .*\{\{\.Run\.Name\}\}"):
         await plane.create("r1", run_spec=notified_by(wrong))
     assert await waiting(plane) == 0
 
 
 async def test_a_mail_address_or_method_that_cannot_be_refuses_the_run(plane, receiver):
     for wrong, words in (
-        (notified_by(Email(on_phase=On.FAILED, recipients=["ada\n@example.com"])), "a mail of this run cannot be sent"),
-        (notified_by(Webhook(on_phase=On.FAILED, url=receiver.url)), "no HTTP method 99"),
+        (
+            notified_by(Email(on_phase=On.FAILED, recipients=["ada\n@example.com"])),
+            "an email notification of this run cannot be sent",
+        ),
+        (notified_by(Webhook(on_phase=On.FAILED, url=receiver.url)), "unknown HTTP method 99"),
     ):
         for rule in wrong.notification_rules.rules:
             if rule.delivery_template.HasField("webhook"):
@@ -262,8 +265,8 @@ async def test_who_does_not_answer_is_told_again_later_and_given_up_in_the_end(p
     assert receiver.requests.qsize() == TRIES
     assert await waiting(plane) == 0
     assert await told(plane, "r1") == [
-        ("127.0.0.1 could not be notified, it is tried again: it answered with 500", True),
-        (f"127.0.0.1 could not be notified in {TRIES} tries: it answered with 500", True),
+        ("127.0.0.1 could not be notified, retrying: it returned status 500", True),
+        (f"127.0.0.1 could not be notified after {TRIES} attempts: it returned status 500", True),
     ]
 
 

@@ -142,8 +142,8 @@ async def test_traces_are_there_before_their_action_runs(plane):
 @pytest.mark.parametrize(
     ("spec", "code", "words"),
     [
-        (lambda plane: recovers(plane, "nowhere"), Code.NOT_FOUND, "there is no run 'nowhere'"),
-        (lambda plane: recovers(plane, ""), Code.INVALID_ARGUMENT, "does not name it"),
+        (lambda plane: recovers(plane, "nowhere"), Code.NOT_FOUND, "run 'nowhere' not found"),
+        (lambda plane: recovers(plane, ""), Code.INVALID_ARGUMENT, "does not specify a run"),
     ],
 )
 async def test_a_run_that_cannot_be_recovered_is_refused(plane, spec, code, words):

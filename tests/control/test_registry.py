@@ -277,14 +277,14 @@ async def test_a_trigger_of_a_stale_revision_or_without_end_is_refused(plane, ma
     endless.automation_spec.schedule.rate.value = 0
     endless.automation_spec.schedule.rate.unit = 1
     error = await refused(plane.triggers.deploy_trigger(endless))
-    assert (error.code, "would fire without end" in error.message) == (Code.INVALID_ARGUMENT, True)
+    assert (error.code, "the rate must be 1 or more" in error.message) == (Code.INVALID_ARGUMENT, True)
 
 
 async def test_a_trigger_on_an_artifact_says_on_which(plane, make):
     awaiting = DeployTriggerRequest(name=trigger_name())
     awaiting.automation_spec.artifact.version = "1"
     error = await refused(plane.triggers.deploy_trigger(awaiting))
-    assert (error.code, "which artifact" in error.message) == (Code.INVALID_ARGUMENT, True)
+    assert (error.code, "does not specify an artifact" in error.message) == (Code.INVALID_ARGUMENT, True)
 
 
 # --- secrets
@@ -323,7 +323,7 @@ async def test_the_narrowest_scope_wins(plane):
     assert await vault.resolve("local", "other", "development", "token") == b"domain"
     scoped = await plane.secrets.list_secrets(ListSecretsRequest(domain="development", project="default"))
     assert [s.id.project for s in scoped.secrets] == ["default"]
-    with pytest.raises(Missing, match="no secret 'nope'"):
+    with pytest.raises(Missing, match="secret 'nope' not found"):
         await vault.resolve("local", "default", "development", "nope")
 
 
@@ -356,7 +356,7 @@ async def test_a_value_that_was_moved_to_another_name_or_key_does_not_open(plane
     with pytest.raises(KeyUnusable, match="'other' cannot be decrypted"):
         await plane.control.vault.resolve("local", "p", "d", "other")
     (tmp_path / "damaged.key").write_bytes(b"short")
-    with pytest.raises(KeyDamaged, match="is damaged"):
+    with pytest.raises(KeyDamaged, match="is corrupt"):
         Vault(plane.db, tmp_path / "damaged.key")
 
 

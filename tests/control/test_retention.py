@@ -91,9 +91,9 @@ async def test_one_run_can_go_whenever_it_ended_and_only_once_it_has(plane):
     at_once, pruning = RetentionPolicy(runs=0), retention(plane, days=0)
     assert (await pruning.prune(at_once, [plane.id("wrong").run_id])).runs.count == 1
     assert await runs(plane) == {"right", "live"} and not await files(plane, "/wrong/")
-    with pytest.raises(NotNow, match="'live' goes on"):
+    with pytest.raises(NotNow, match="'live' is still running"):
         await pruning.prune(at_once, [plane.id("live").run_id])
-    with pytest.raises(Missing, match="no run 'wrong'"):
+    with pytest.raises(Missing, match="run 'wrong' not found"):
         await pruning.prune(at_once, [plane.id("right").run_id, plane.id("wrong").run_id])
     assert await runs(plane) == {"right", "live"}
 

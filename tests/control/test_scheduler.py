@@ -142,7 +142,7 @@ async def test_a_run_that_cannot_be_started_is_told_with_the_trigger_and_the_nex
     await plane.db.write(lambda c: c.execute("UPDATE tasks SET version = 'v0'"))
     clock.pass_minutes(1)
     await scheduler.fire()
-    trouble = "its last run could not be started: there is no task 'env.main' of version 'v1'"
+    trouble = "its last run could not be started: task 'env.main' version 'v1' not found"
     assert (await shown(plane)).description.startswith(trouble)
     await plane.db.write(lambda c: c.execute("UPDATE tasks SET version = 'v1'"))
     clock.pass_minutes(1)

@@ -68,9 +68,9 @@ def test_a_daily_schedule_is_due_once_each_day_when_the_clocks_change(item):
         ("0 9 * * * *", "", "five fields"),
         ("TZ=UTC 0 0 9 ? * MON", "", "five fields"),
         ("every day", "", "five fields"),
-        ("0 9 * * *", "Mars/Olympus", "no time zone 'Mars/Olympus'"),
-        ("0 9 * * *", "../../etc/passwd", "no time zone"),
-        ("@every soon", "", "no duration"),
+        ("0 9 * * *", "Mars/Olympus", "unknown time zone 'Mars/Olympus'"),
+        ("0 9 * * *", "../../etc/passwd", "unknown time zone"),
+        ("@every soon", "", "not a duration"),
     ],
 )
 def test_a_schedule_that_cannot_be_says_what_would_be_right(expression, zone, words):

@@ -245,10 +245,10 @@ async def test_a_report_that_cannot_be_read_is_named_and_does_not_keep_the_other
 
 async def test_only_tracked_runs_that_there_are_can_be_told_of(plane, update, tell):
     await plane.create("here")
-    with pytest.raises(ConnectError, match="runs here") as refused:
+    with pytest.raises(ConnectError, match="is executed by this server") as refused:
         await tell("here", update("here", "a0", P.SUCCEEDED))
     assert refused.value.code is Code.FAILED_PRECONDITION
-    with pytest.raises(ConnectError, match="there is no run 'gone'"):
+    with pytest.raises(ConnectError, match="run 'gone' not found"):
         await tell("gone", update("gone", "a0", P.RUNNING))
     assert (await record(plane, "here")).phase is P.QUEUED
 
@@ -257,7 +257,7 @@ async def test_a_name_that_is_taken_keeps_its_run_and_the_inputs_of_it(plane, be
     given = await upload(plane, "r1/a0/inputs.pb", b"first")
     await begin("r1")
     for attempt in (upload(plane, "r1/a0/inputs.pb", b"second"), begin("r1")):
-        with pytest.raises(ConnectError, match="there is a run 'r1'") as refused:
+        with pytest.raises(ConnectError, match="run 'r1' already exists") as refused:
             await attempt
         assert refused.value.code is Code.ALREADY_EXISTS
     assert await plane.storage.get(given) == b"first"

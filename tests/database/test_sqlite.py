@@ -75,7 +75,7 @@ async def test_a_file_that_is_no_database_is_said_to_be_damaged_and_left_alone(t
     path = tmp_path / "db"
     path.write_bytes(b"this is a letter, not a database. " * 200)
     before = path.read_bytes()
-    with pytest.raises(CorruptDatabase, match=r"db is damaged or is not a database .*before-"):
+    with pytest.raises(CorruptDatabase, match=r"db is corrupt or is not a database .*before-"):
         await open_database(path)
     assert path.read_bytes() == before
 
@@ -89,7 +89,7 @@ async def test_a_damaged_page_is_reported_where_it_is_met(tmp_path: Path) -> Non
     half = len(content) // 2 // 4096 * 4096
     content[half:] = b"\xff" * (len(content) - half)
     path.write_bytes(content)
-    with pytest.raises(CorruptDatabase, match="damaged"):
+    with pytest.raises(CorruptDatabase, match="corrupt"):
         db = await open_database(path)
         try:
             await db.read(lambda c: c.query("SELECT digest, length(data), data FROM blobs"))

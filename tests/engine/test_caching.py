@@ -185,7 +185,7 @@ async def test_a_catalog_that_is_down_delays_nothing_and_each_failure_is_reporte
     first = await world.phase("first", ActionPhase.SUCCEEDED)
     assert first.cache_status is CacheStatus.PUT_FAILURE
     (attempt,) = await world.records.attempts(first.id)
-    assert any("could not be kept in the cache" in r.message and r.warning for r in attempt.reasons)
+    assert any("could not be written to the cache" in r.message and r.warning for r in attempt.reasons)
 
 
 async def test_a_catalog_that_hangs_is_left_alone_for_a_while(world, monkeypatch):
@@ -234,7 +234,7 @@ async def test_of_serialized_attempts_with_one_key_one_runs_and_the_others_take_
     await world.phase("first", ActionPhase.RUNNING)
     for name in ("second", "third"):
         await world.task(name, cache_serializable=True)
-        assert "waits for the outputs of action first in run r1" in await world.waits(name)
+        assert "waiting for the outputs of action first in run r1" in await world.waits(name)
     await world.task("other", key="other", cache_serializable=True)
     await world.phase("other", ActionPhase.RUNNING)
     await world.ends("first")

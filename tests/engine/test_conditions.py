@@ -73,7 +73,7 @@ async def reasons(world, words: str) -> list[str]:
 
 async def test_the_webhook_is_told_once_when_the_pause_is_on_record(world, hook):
     await ask(world)
-    assert await reasons(world, "told http://hook") == ["told http://hook"]
+    assert await reasons(world, "notified http://hook") == ["notified http://hook"]
     world.controller.wake(RUN.action("ask"))
     await answer(world)
     await world.phase("ask", ActionPhase.SUCCEEDED)
@@ -83,15 +83,15 @@ async def test_the_webhook_is_told_once_when_the_pause_is_on_record(world, hook)
 async def test_a_failing_webhook_is_tried_again(world, hook):
     hook.fails = 2
     await ask(world)
-    lines = await reasons(world, "told http://hook")
-    assert sum("tried again: nobody is there" in line for line in lines) == 2
+    lines = await reasons(world, "notified http://hook")
+    assert sum("retrying: nobody is there" in line for line in lines) == 2
     assert len(hook.told) == 3
 
 
 async def test_a_webhook_that_is_given_up_leaves_a_condition_that_can_be_answered(world, hook):
     hook.fails = 99
     await ask(world)
-    assert any("flyte signal condition r1 ask VALUE" in line for line in await reasons(world, "in 5 tries"))
+    assert any("flyte signal condition r1 ask VALUE" in line for line in await reasons(world, "after 5 attempts"))
     assert len(hook.told) == 5
     await answer(world)
     assert (await world.phase("ask", ActionPhase.SUCCEEDED)).signalled_by == "ada"
@@ -129,7 +129,7 @@ async def test_a_new_server_tells_a_webhook_that_the_old_one_may_not_have_told(w
     hook.gate = None
     world.controller = world.new_controller(announce=hook.announce)
     await world.controller.start()
-    await reasons(world, "told http://hook")
+    await reasons(world, "notified http://hook")
     assert hook.told == ["ask", "ask"]
 
 

@@ -81,7 +81,7 @@ async def test_a_plugin_that_says_nothing_is_a_system_failure(world):
     await world.create(new_action("a0"))
     record = await world.phase("a0", ActionPhase.SUCCEEDED)
     (attempt,) = await world.records.attempts(record.id)
-    assert any("the plugin handmade said nothing for 0.05 s" in r.message for r in attempt.reasons)
+    assert any("plugin handmade timed out after 0.05 s" in r.message for r in attempt.reasons)
 
 
 async def test_system_failures_without_end_fail_the_action_r21_5(world):

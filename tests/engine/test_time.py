@@ -120,7 +120,7 @@ async def test_an_abort_that_never_works_is_given_up_and_says_what_is_left_r21_1
     await world.store.delete(RUN.action("a0"))
     record = await world.phase("a0", ActionPhase.ABORTED)
     (attempt,) = await world.records.attempts(record.id)
-    assert any("may go on: the process does not end" in reason.message for reason in attempt.reasons)
+    assert any("may still be running: the process does not end" in reason.message for reason in attempt.reasons)
 
 
 # -- clocks ----------------------------------------------------------------------------------------------------------

@@ -92,8 +92,8 @@ def test_an_error_names_every_input_that_is_wrong():
     with pytest.raises(BadArguments) as caught:
         render_inputs(["{{.inputs.b}} {{.inputs.z}} {{.inputs.a}}"], {"a": literal("map", {}), "n": literal("int", 1)})
     assert str(caught.value) == (
-        "the command line cannot be filled in: the input 'a' is a map, which has no text; there is no input 'b'; "
-        "there is no input 'z' (its inputs: a, n)"
+        "cannot render the command template: the input 'a' is a map, which has no string form; unknown input 'b'; "
+        "unknown input 'z' (its inputs: a, n)"
     )
 
 

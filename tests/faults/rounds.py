@@ -177,7 +177,7 @@ class Round:
         try:
             self.ask(RUNS + "CreateRun", request)
         except Refused as error:
-            reasons = ("full", "another process holds it")
+            reasons = ("full", "locked by another process")
             assert any(reason in str(error) for reason in reasons), f"refused for no reason: {error}"
             return False
         except (OSError, http.client.HTTPException, json.JSONDecodeError):

@@ -78,7 +78,7 @@ def test_unruly_apps_are_contained_told_of_and_ended(server: Server) -> None:
         server.up("--apps-port", str(port), "--log-limit", "2000000")
         refused = server.flyte("deploy", "unruly.py", "unruly", check=False)
         said = " ".join((refused.stdout + refused.stderr).replace("│", " ").split())
-        assert f"port {port}: another program has it" in said
+        assert f"port {port}: it is in use by another program" in said
     server.flyte("deploy", "unruly.py", "unruly")
     url = str(server.ask("app", name="stubborn")["endpoint"])
     found = answers(url)
@@ -88,7 +88,7 @@ def test_unruly_apps_are_contained_told_of_and_ended(server: Server) -> None:
     data_plane = server.data / "apps" / "data-plane" / "process.json"
     os.kill(json.loads(data_plane.read_text())["pid"], signal.SIGKILL)
     found = answers(url)
-    until(lambda: "does not listen" in server.ask("app", name="mute")["message"], 60, "what the mute one waits for")
+    until(lambda: "not listening" in server.ask("app", name="mute")["message"], 60, "what the mute one waits for")
     folder = server.data / "apps" / "replicas"
     assert sum(path.stat().st_size for path in folder.rglob("*") if path.is_file()) < 20_000_000
     # Deleting them ends all that they have started.

@@ -88,7 +88,7 @@ def test_a_build_on_a_full_disk_says_so_and_succeeds_when_there_is_room(tmp_path
         pytest.skip(f"a small disk can only be made by one who may mount: {mounted.stderr.strip()}")
     try:
         builds = Builds(place / "images")
-        with pytest.raises(BuildFailed, match="no room left on the disk") as caught:
+        with pytest.raises(BuildFailed, match="the disk that holds the environments is full") as caught:
             builds.build(spec())
         assert caught.value.code == "DiskFull" and "wingbeat images prune" in caught.value.message
         assert list((builds.store.root / "envs").iterdir()) == []

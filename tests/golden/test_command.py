@@ -44,7 +44,7 @@ def test_a_refusal_is_shown_in_words_and_leaves_nothing(server, golden, name):
 
 def without_versions(text):
     """What Pythons a computer has is its own matter."""
-    text = re.sub(r"; it has [\d., ]+\. ", "; it has <versions>. ", text)
+    text = re.sub(r"; available: [\d., ]+\. ", "; available: <versions>. ", text)
     return re.sub(r"python_version=\(\d, \d+\)", "python_version=<version>", text)
 
 

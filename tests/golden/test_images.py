@@ -25,7 +25,7 @@ def test_an_image_that_cannot_be_built_says_which_layer_and_what_to_do(server, g
     assert result.code != 0
     # The client itself says why, and where all of it is.
     assert "the image could not be built: " in result.text, result.text
-    build = re.search(r"all of it: flyte get logs (\w+)", result.text)
+    build = re.search(r"full log: flyte get logs (\w+)", result.text)
     assert build, result.text
     error = shown_error(server, build[1], "a0")
     shown = re.sub(r"\S*/images/envs/\w+", "<environment>", without_versions(error))

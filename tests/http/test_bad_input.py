@@ -42,7 +42,7 @@ async def test_a_body_that_is_not_the_gzip_it_claims_to_be_is_an_invalid_argumen
     answer = await post(started, UNARY, half, content_type="application/proto", content_encoding="gzip")
     assert (answer.status_code, answer.json()["message"]) == (
         400,
-        "the body is not gzip (it ends too early); is the client one of Flyte 2? See: flyte --version",
+        "the body is not gzip (it is truncated); check that the client is Flyte 2: flyte --version",
     )
 
 

@@ -54,7 +54,7 @@ async def test_a_rebound_name_is_refused_in_words(started, host):
     answer = await call(started, host=host.format(port=started.port))
     assert answer.status_code == 403
     assert answer.json()["code"] == "permission_denied"
-    assert "does not answer to the name" in answer.json()["message"]
+    assert "is not allowed. Use" in answer.json()["message"]
     assert f"127.0.0.1:{started.port}" in answer.json()["message"]
 
 
@@ -74,14 +74,14 @@ async def test_a_grpc_client_with_a_foreign_authority_is_refused(started):
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await ClusterServiceStub(channel).SelectCluster(SelectClusterRequest())
     assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
-    assert "does not answer to the name" in (caught.value.details() or "")
+    assert "is not allowed. Use" in (caught.value.details() or "")
 
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null", "http://localhost:1", "file://"])
 async def test_a_page_of_another_origin_is_refused(started, origin):
     answer = await call(started, origin=origin)
     assert answer.status_code == 403
-    assert "another origin" in answer.json()["message"]
+    assert "cross-origin" in answer.json()["message"]
 
 
 async def test_a_preflight_of_another_origin_is_refused_without_any_cors_header(started):

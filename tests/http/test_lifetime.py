@@ -75,7 +75,7 @@ async def test_a_stopped_server_no_longer_listens_and_its_port_can_be_taken_agai
 
 
 async def test_a_taken_port_is_named(started, start):
-    with pytest.raises(PortTaken, match=f"port {started.port} is taken by another program") as caught:
+    with pytest.raises(PortTaken, match=f"port {started.port} is in use by another program") as caught:
         await start(port=started.port)
     assert caught.value.port == started.port
 

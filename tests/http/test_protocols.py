@@ -67,7 +67,7 @@ async def test_an_unforeseen_exception_is_internal_never_unknown(started, protoc
     with pytest.raises(ConnectError) as caught:
         await caller.select_cluster(asks("boom"))
     assert caught.value.code is Code.INTERNAL
-    assert "SelectCluster failed inside the server (ZeroDivisionError: boom)" in caught.value.message
+    assert "SelectCluster failed with an internal error (ZeroDivisionError: boom)" in caught.value.message
 
 
 async def test_a_native_grpc_client_calls_streams_and_reads_errors(started):
@@ -97,7 +97,7 @@ async def test_an_unknown_service_is_unimplemented_in_every_protocol(started):
     assert answer.status_code == 501
     assert answer.json() == {
         "code": "unimplemented",
-        "message": "this server does not offer flyteidl2.nothing.Service (yet)",
+        "message": "this server does not implement flyteidl2.nothing.Service",
     }
     async with grpc.aio.insecure_channel(f"127.0.0.1:{started.port}") as channel:
         call = channel.unary_unary(method, request_serializer=bytes, response_deserializer=bytes)
@@ -110,7 +110,7 @@ async def test_an_unknown_service_is_unimplemented_in_every_protocol(started):
 async def test_an_unknown_path_is_404_in_words(started):
     async with httpx.AsyncClient() as http:
         answer = await http.get(started.url + "/nothing/here")
-    assert (answer.status_code, answer.text) == (404, "there is nothing at /nothing/here\n")
+    assert (answer.status_code, answer.text) == (404, "path not found: /nothing/here\n")
 
 
 async def test_a_body_compressed_by_the_http_client_is_accepted(started):

@@ -51,22 +51,22 @@ def packages(*names: str, **options: object) -> Layer:
         (packages("a", extra_args="--target /etc"), "installs outside"),
         (packages("a", extra_args="-t/etc"), "installs outside"),
         (packages("a", extra_args="--python=/usr/bin/python3"), "another Python"),
-        (packages("a", extra_args="-r /etc/passwd"), "files of this computer are not read"),
+        (packages("a", extra_args="-r /etc/passwd"), "files on the server are not read"),
         (packages("a", extra_args="-e /srv/code"), "not kept"),
         (packages("a", extra_args="'unclosed"), "cannot be read"),
-        (packages("a", index_url="--system"), "not the URL"),
+        (packages("a", index_url="--system"), "not a package index URL"),
         (Layer(requirements=Requirements(file="../../etc/passwd")), "not a path within"),
         (Layer(requirements=Requirements(file="/etc/passwd")), "not a path within"),
         (Layer(python_wheels=PythonWheels(dir="dist/../..", package_name="a")), "not a path within"),
-        (Layer(python_wheels=PythonWheels(dir="dist", package_name="-r x")), "not the name of a package"),
-        (Layer(uv_project=UVProject(pyproject="a", source_dir="b")), "does not hold the project"),
+        (Layer(python_wheels=PythonWheels(dir="dist", package_name="-r x")), "not a valid package name"),
+        (Layer(uv_project=UVProject(pyproject="a", source_dir="b")), "does not contain the project"),
         (Layer(poetry_project=PoetryProject(pyproject="..", poetry_lock="x")), "not a path within"),
         (Layer(copy_config=CopyConfig(src="../..", dst="/")), "not a path within"),
         (Layer(copy_config=CopyConfig(src="a", dst="/x\0y")), "NUL"),
-        (Layer(apt_packages=AptPackages(packages=["vim; reboot"])), "not the name of a Debian package"),
-        (Layer(env=Env(env_variables={"A B": "x"})), "not a name for an environment variable"),
-        (Layer(commands=Commands(cmd=["ls"], secret_mounts=[Secret(key="../../x")])), "not a name for a secret"),
-        (Layer(), "not known here"),
+        (Layer(apt_packages=AptPackages(packages=["vim; reboot"])), "not a valid Debian package name"),
+        (Layer(env=Env(env_variables={"A B": "x"})), "not a valid environment variable name"),
+        (Layer(commands=Commands(cmd=["ls"], secret_mounts=[Secret(key="../../x")])), "not a valid secret name"),
+        (Layer(), "unknown layer type"),
     ],
 )
 def test_a_layer_that_would_reach_out_is_refused_by_its_number(layer, words):
@@ -79,8 +79,8 @@ def test_a_layer_that_would_reach_out_is_refused_by_its_number(layer, words):
     ("data", "words"),
     [
         (b"\xff\xff", "cannot be decoded"),
-        (bytes(LIMITS.spec_bytes + 1), "at most 8 MiB"),
-        (spec(*[packages("a")] * 129), "129 layers, and 128 are allowed"),
+        (bytes(LIMITS.spec_bytes + 1), "the limit is 8 MiB"),
+        (spec(*[packages("a")] * 129), "129 layers, but at most 128 are allowed"),
         (spec(python_version="3; reboot"), "not a Python version"),
         (ImageSpec(python_version="3.12", platform=["linux/s390x"]).SerializeToString(), "linux/s390x"),
     ],
@@ -134,7 +134,7 @@ def test_files_that_lead_out_of_their_folder_are_refused(tmp_path, entries):
 
 @pytest.mark.parametrize(
     ("limits", "words"),
-    [(Limits(context_bytes=1 << 20), "more than 1 MiB"), (Limits(context_entries=2), "more than 2")],
+    [(Limits(context_bytes=1 << 20), "larger than 1 MiB"), (Limits(context_entries=2), "more than 2")],
 )
 def test_files_that_unpack_to_too_much_are_refused_before_they_are_written(tmp_path, limits, words):
     bomb = archive(entry("a"), entry("b"), entry("zeros", bytes(50 << 20)))
@@ -154,7 +154,7 @@ def test_a_damaged_archive_is_refused_in_words(tmp_path, data):
 @pytest.mark.parametrize(
     ("command", "limit", "words"),
     [
-        ("sleep 1000 & sleep 1000", {"build_seconds": 8.0}, "took longer than 8 s"),
+        ("sleep 1000 & sleep 1000", {"build_seconds": 8.0}, "timed out after 8 s"),
         ("yes", {"output_flood": 1 << 20, "output_bytes": 1 << 10}, "printed more than 1 MiB"),
         ("for i in $(seq 99); do sleep 1000 & done; wait", {"processes": 20}, "more than 20 processes"),
     ],
@@ -171,6 +171,6 @@ def test_a_command_without_end_is_ended_and_leaves_nothing(builds, command, limi
 def test_an_environment_that_gets_too_large_is_not_kept(builds, wheels):
     builds.build(spec())
     limits = msgspec.structs.replace(LIMITS, environment_bytes=1 << 20)
-    with pytest.raises(BuildFailed, match="more than 1 MiB") as caught:
+    with pytest.raises(BuildFailed, match="larger than 1 MiB") as caught:
         builds.build(spec(packages("wren==1.0", extra_args=f"--no-index --find-links {wheels}")), limits=limits)
     assert caught.value.code == "EnvironmentTooLarge"

@@ -39,7 +39,7 @@ def test_a_forced_build_makes_the_image_anew_and_not_what_it_stands_on(builds, w
     assert builds.build(wren(wheels)).created_at == first.created_at
     again = builds.build(wren(wheels), force=True)
     assert again.created_at > first.created_at
-    assert builds.log.count("is there already") == 1
+    assert builds.log.count("already exists") == 1
 
 
 def test_an_image_in_use_is_not_made_anew(builds, wheels):

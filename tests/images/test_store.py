@@ -153,7 +153,7 @@ def test_a_damaged_record_is_no_environment(store):
 
 @pytest.mark.parametrize("digest", ["../../etc", "", "A" * 24, "a" * 23])
 def test_only_digests_lead_to_folders(store, digest):
-    with pytest.raises(ValueError, match="no digest"):
+    with pytest.raises(ValueError, match="not a valid environment digest"):
         store.directory(digest)
 
 

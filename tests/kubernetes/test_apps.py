@@ -79,7 +79,7 @@ async def test_who_follows_the_log_hears_new_replicas_too(backend: Any) -> None:
 
 async def test_what_the_cluster_refuses_is_told_before_anything_changes_or_as_a_failure(backend: Any) -> None:
     bad = revision(label="no_label")
-    with pytest.raises(InvalidRequest, match="the cluster refuses the app 'hello'"):
+    with pytest.raises(InvalidRequest, match="the cluster rejected the app 'hello'"):
         await backend.check(msgspec.structs.replace(bad, deployment_id="NO", template={"spec": {"containers": "none"}}))
     await backend.apply(bad)
     (told,) = (await backend.observe(HELLO)).revisions
@@ -96,7 +96,7 @@ async def test_a_service_of_somebody_else_is_not_overwritten(client: Client, nam
     await client.request("POST", path, body=body)
     await backend.apply(revision())
     (told,) = (await backend.observe(HELLO)).revisions
-    assert "not of this app" in told.message
+    assert "not belong to this app" in told.message
     await backend.delete(HELLO)
     await client.request("GET", f"{path}/{revision().label}")
 
@@ -107,7 +107,7 @@ async def test_a_service_of_somebody_else_is_not_overwritten(client: Client, nam
         ({"timeoutSeconds": 4000}, "is 4000 s; this cluster allows up to 3600 s"),
         (
             {"containers": [{"image": "example/x:1"}, {"image": "example/y:1"}]},
-            "the cluster refuses the app 'hello'.*containers",
+            "the cluster rejected the app 'hello'.*containers",
         ),
     ],
 )

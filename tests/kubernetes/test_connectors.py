@@ -183,7 +183,7 @@ async def test_a_job_that_ends_while_nothing_can_be_stored_is_not_done_again(box
 
     async def tells() -> bool:
         conditions = (await boxes.store.get(action.id)).status.conditions
-        return any("cannot be written down now" in each.message for each in conditions)
+        return any("cannot be stored yet" in each.message for each in conditions)
 
     await boxes.until(tells, "the action says what it waits for")
     in_the_way.unlink()
@@ -207,7 +207,7 @@ async def test_a_job_that_cannot_be_asked_for_takes_no_place_from_others(
 async def test_while_a_connector_server_is_silent_only_types_wait_that_may_be_its(boxes: Boxes, port: int) -> None:
     await hatch(boxes, 3)
     waits = await boxes.phase(ActionPhase.WAITING_FOR_RESOURCES)
-    assert f"127.0.0.1:{port}, which does not answer" in waits.wait_reason
+    assert f"127.0.0.1:{port}, which is not responding" in waits.wait_reason
     await boxes.create("b")
     await boxes.create("c", task_type="of my own")
     await boxes.runs("r1-b-0")

@@ -219,7 +219,7 @@ async def test_on_a_cluster_where_nothing_is_installed_it_says_what_is_missing(
         return done.stderr
 
     with ApiServer(tmp_path / "cluster", api_server.programs) as server:
-        assert "Error: this cluster does not know TaskActions\n" in await said(server)
+        assert "Error: the TaskAction CRD is not installed in this cluster\n" in await said(server)
         server.define(definition())
         assert 'namespaces "flyte" not found' in await said(server)
 

@@ -76,7 +76,7 @@ async def test_a_program_that_gives_credentials_may_fail_for_a_while(
         assert await who(outside) == f"system:serviceaccount:{namespace}:one"
         (tmp_path / "answer").rename(tmp_path / "away")
         helper.refused()
-        with pytest.raises(Unreachable, match=r"'cat' gave no credentials \(exit code 1\): .*No such file"):
+        with pytest.raises(Unreachable, match=r"'cat' returned no credentials \(exit code 1\): .*No such file"):
             await who(outside)
         (tmp_path / "away").rename(tmp_path / "answer")
         assert await who(outside) == f"system:serviceaccount:{namespace}:one"
@@ -84,7 +84,7 @@ async def test_a_program_that_gives_credentials_may_fail_for_a_while(
 
 async def test_a_program_that_never_gave_credentials_is_a_mistake_of_the_configuration(helper: Credentials) -> None:
     async with Client(helper) as outside:
-        with pytest.raises(CredentialsError, match="'cat' gave no credentials"):
+        with pytest.raises(CredentialsError, match="'cat' returned no credentials"):
             await who(outside)
 
 

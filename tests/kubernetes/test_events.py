@@ -60,8 +60,8 @@ async def test_kubectl_shows_what_failed_and_nothing_else(cluster: World, kubeco
         return done.stdout
 
     described = (await kubectl("describe", "taskaction", "r1-a0")).partition("\nEvents:")[2]
-    assert re.search(r"Warning +AttemptFailed +\S+ +wingbeat +\[OOMKilled\] the task used more memory", described)
-    assert re.search(r"Warning +Failed +\S+ +wingbeat +\[ExitCode3\] the task's container ended with", described)
+    assert re.search(r"Warning +AttemptFailed +\S+ +wingbeat +\[OOMKilled\] the task exceeded its memory", described)
+    assert re.search(r"Warning +Failed +\S+ +wingbeat +\[ExitCode3\] the task's container exited with", described)
     assert "last words" not in described, "the first line is enough"
     assert re.search(r"Warning +Failed +taskaction/r1-a0 +\[ExitCode3\]", await kubectl("get", "events"))
 
@@ -75,14 +75,14 @@ async def test_launches_after_system_failures_are_counted_in_one_event_until_it_
         await cluster.ends(pod, exit_code=137)
     end, again = await events(cluster.client, cluster.namespace, ("Failed", 1), ("SystemFailure", 2))
     assert "r1-a0-0-g1" in again["message"], "the last one is told"
-    assert end["message"].startswith("[MaxSystemFailuresExceeded] gave up after 3 system failures")
+    assert end["message"].startswith("[MaxSystemFailuresExceeded] gave up after 3 consecutive system failures")
 
 
 async def test_what_runs_too_long_is_told(cluster: World) -> None:
     await cluster.create(timeout=1)
     await cluster.runs()
     (event,) = await events(cluster.client, cluster.namespace, ("TimedOut", 1))
-    assert event["message"] == "[MAX_RUNTIME_EXCEEDED] attempt 1 ran longer than its limit of 1 s"
+    assert event["message"] == "[MAX_RUNTIME_EXCEEDED] attempt 1 exceeded its maximum runtime of 1 s"
 
 
 # -- the recorder alone ------------------------------------------------------------------------------------------------

@@ -102,7 +102,7 @@ async def test_a_restarting_task_stays_running_and_its_log_follows_rank_0_r20_24
 
     async def restart_seen() -> Any:
         status = (await cluster.store.get(ACTION)).status
-        return status if any(each.message == "the workers are being started" for each in status.conditions) else None
+        return status if any(each.message == "the workers are starting" for each in status.conditions) else None
 
     status = await cluster.until(restart_seen, "the engine has seen the restart")
     assert status.plugin_phase == PluginPhase.RUNNING.wire_name

@@ -19,7 +19,7 @@ async def test_a_run_has_no_more_pods_at_work_than_it_allows_whichever_replica_w
             await cluster.runs(f"r1-{name}-0")
             await cluster.phase(ActionPhase.RUNNING, RUN.action(name))
     waits = await cluster.phase(ActionPhase.WAITING_FOR_RESOURCES, RUN.action("c"))
-    assert "max_action_concurrency allows (2)" in waits.wait_reason
+    assert "max_action_concurrency (2)" in waits.wait_reason
     await cluster.stop()
     left = await cluster.store.get(RUN.action("c"))
     assert read_kubernetes_state(left.status.plugin_state) == KubernetesState(), "Flyte's executor would begin it"

@@ -206,7 +206,7 @@ async def test_a_job_that_somebody_deletes_is_made_again_once_its_pods_are_gone(
 
     async def waits() -> bool:
         (condition,) = (await cluster.store.get(RUN.action("a0"))).status.conditions
-        return condition.message == "waits for the end of pod head"
+        return condition.message == "waiting for pod head to terminate"
 
     await cluster.until(waits, "the action waits for the pod")
     assert await kuberay.find("r1-a0-0-g1") is None

@@ -102,7 +102,7 @@ async def test_a_pod_that_somebody_deletes_is_made_again_and_no_attempt_is_charg
     record = await cluster.phase(ActionPhase.RUNNING)
     assert record.attempts == 1
     (attempt,) = await cluster.records.attempts(record.id)
-    assert any("r1-a0-0" in r.message and "by this engine" in r.message for r in attempt.reasons)
+    assert any("r1-a0-0" in r.message and "deleted externally" in r.message for r in attempt.reasons)
 
 
 async def test_deleting_an_action_ends_its_pod_and_those_of_its_children(cluster: World) -> None:

@@ -63,5 +63,5 @@ async def test_secrets_are_made_changed_listed_and_deleted_where_flytes_own_serv
 async def test_a_name_that_no_cluster_takes_is_refused(client: Client, namespace: str) -> None:
     api = SecretApi(ClusterKeeper(ClusterSecrets(client, namespace)))
     id = SecretIdentifier(name="x" * 250)
-    with pytest.raises(InvalidRequest, match="the cluster cannot keep the secret"):
+    with pytest.raises(InvalidRequest, match="the cluster cannot store the secret"):
         await api.create_secret(CreateSecretRequest(id=id, secret_spec=SecretSpec(string_value="v")), None)

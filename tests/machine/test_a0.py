@@ -127,7 +127,7 @@ async def test_an_sdk_whose_internals_changed_is_spawned_and_that_is_said(folder
     async with folders.running(mode="zygote", **settings) as machine:
         hello = await machine.warm(sys.executable)
         assert hello["mode"] == "spawn"
-        assert "2 threads are running (MainThread, mine), and only one may when forking" in hello["why"]
+        assert "2 threads are running (MainThread, mine), and forking requires exactly one" in hello["why"]
         await machine.launch(a0(folders, bundle, "t1", "hello"))
         assert (await ended(machine, "t1", 60)).exit_code == 0
         assert outputs(bundle, "t1") == ["outputs.pb"]

@@ -32,7 +32,7 @@ def test_equals_start_in_the_order_of_arrival_as_far_as_the_cpus_reach() -> None
     assert admitted(made) == ["a", "b"]
     made.remove("a")
     assert admitted(made) == ["c"]
-    assert made.reason("d") == "waits for 1 CPU: 2 of 2 in use by r1/b, r1/c"
+    assert made.reason("d") == "waiting for 1 CPU: 2 of 2 in use by r1/b, r1/c"
 
 
 def test_a_waiting_process_gives_up_its_cpu_but_neither_memory_nor_gpu() -> None:
@@ -56,7 +56,7 @@ def test_when_waiting_parents_hold_the_memory_the_deepest_child_is_let_in_over_b
     assert admitted(made) == []  # what the other holds will be free one day
     made.set_waiting("other-root", True)
     assert admitted(made) == ["leaf!"]
-    assert made.reason("leaf") == "started over budget: what others wait for would have waited for them"
+    assert made.reason("leaf") == "started over budget to avoid a deadlock with the actions that are waiting for it"
     assert admitted(made) == []
     made.set_waiting("leaf", True)
     assert admitted(made) == ["grandchild!"]
@@ -71,7 +71,7 @@ def test_an_active_process_deeper_in_the_run_may_free_what_its_waiting_parents_h
     made.add(claim("next", memory=GIB, run="r2"))
     assert admitted(made) == ["child"]
     assert admitted(made) == []
-    assert made.reason("next") == "waits for 1 GiB of memory: 1 GiB of 1 GiB in use by r1/parent"
+    assert made.reason("next") == "waiting for 1 GiB of memory: 1 GiB of 1 GiB in use by r1/parent"
 
 
 def test_a_big_one_is_not_starved_by_small_ones_that_came_later() -> None:
@@ -82,7 +82,7 @@ def test_a_big_one_is_not_starved_by_small_ones_that_came_later() -> None:
     made.add(claim("small-2"))
     made.add(claim("no-cpu", cpus=0))
     assert admitted(made) == ["no-cpu"]
-    assert made.reason("small-2") == "waits behind r1/big, whose turn comes first"
+    assert made.reason("small-2") == "queued behind r1/big"
     made.remove("small-1")
     made.remove("no-cpu")
     assert admitted(made) == ["big"]
@@ -103,7 +103,7 @@ def test_start_ups_in_flight_are_bounded() -> None:
     for token in ("a", "b", "c"):
         made.add(claim(token))
     assert admitted(made) == ["a", "b"]
-    assert made.reason("c") == "waits for its turn to start: 2 of 2 are starting"
+    assert made.reason("c") == "waiting for a start-up slot: 2 of 2 in use"
     made.ready("a")
     assert admitted(made) == ["c"]
 
@@ -120,7 +120,7 @@ def test_what_runs_already_is_charged_whatever_that_makes_of_the_sums() -> None:
 def test_more_cpus_than_there_are_are_clamped_and_more_memory_or_gpus_are_refused() -> None:
     made = budget(cpus=2, memory=GIB)
     fitted, note = made.fit(claim("a", cpus=3.5))
-    assert (fitted.cpus, note) == (2, "asks for 3.5 CPUs and gets the 2 CPUs that this machine has")
+    assert (fitted.cpus, note) == (2, "requested 3.5 CPUs, capped at the 2 CPUs that this machine has")
     assert made.fit(claim("a", cpus=2))[1] == ""
     for too_much in (claim("a", memory=GIB + 1), claim("a", gpus=1)):
         with pytest.raises(LaunchError):
@@ -235,9 +235,7 @@ def test_no_more_of_a_run_are_active_than_it_allows_and_waiting_parents_do_not_c
         made.add(msgspec.structs.replace(claim(token), run_limit=2))
     made.add(claim("other", run="r2"))
     assert sorted(admitted(made)) == ["a", "b", "other"]
-    assert made.reason("c") == (
-        "waits for its turn: as many actions of its run are running as max_action_concurrency allows (2)"
-    )
+    assert made.reason("c") == ("waiting for a concurrency slot: its run has reached max_action_concurrency (2)")
     made.set_waiting("a", True)
     assert admitted(made) == ["c"]
 
@@ -250,9 +248,7 @@ def test_queues_have_limits_and_those_of_a_higher_priority_go_first() -> None:
     assert admitted(made) == ["u", "a"]
     made.remove("u")
     assert admitted(made) == ["g1"]
-    assert made.reason("g2") == (
-        "waits for its turn: as many actions of the queue 'gpu' are running as its limit allows (1)"
-    )
+    assert made.reason("g2") == ("waiting for a concurrency slot: the queue 'gpu' has reached its limit (1)")
     made.remove("a")
     assert admitted(made) == ["b"]  # what may not start yet keeps nobody waiting
 

@@ -42,7 +42,7 @@ signal.signal(signal.SIGTERM, bye); print("up"); time.sleep(600)
         status = await machine.observe("t1")
         assert (status.state, status.exit_code, status.killed) == (ProcessState.EXITED, 0, "abort")
         assert folders.output("t1") == ["up", "saying goodbye"]
-        assert ("system", "ending it: abort") in folders.log("t1")
+        assert ("system", "terminating: abort") in folders.log("t1")
 
 
 async def test_a_process_that_ignores_sigterm_is_gone_after_the_grace(folders: Folders) -> None:

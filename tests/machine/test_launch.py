@@ -22,7 +22,7 @@ async def test_a_command_runs_and_its_exit_code_and_output_are_kept(folders: Fol
         assert sorted(folders.output("t1")) == ["err", "out"]
         assert [text for who, text in folders.log("t1") if who == "system"] == [
             f"attempt 1 started, pid {status.pid}",
-            "ended with exit code 3",
+            "exited with code 3",
         ]
 
 
@@ -83,7 +83,7 @@ async def test_an_end_by_a_signal_is_told_apart_from_an_exit(folders: Folders) -
         await machine.launch(folders.spec("t1", "sh", "-c", "kill -SEGV $$"))
         status = await ended(machine, "t1")
         assert (status.exit_code, status.signal, status.killed, status.out_of_memory) == (None, 11, "", False)
-        assert ("system", "ended by signal 11 (SIGSEGV)") in folders.log("t1")
+        assert ("system", "killed by signal 11 (SIGSEGV)") in folders.log("t1")
 
 
 async def test_every_change_of_state_is_told_r21_29(folders: Folders) -> None:
@@ -103,16 +103,20 @@ async def test_every_change_of_state_is_told_r21_29(folders: Folders) -> None:
         (
             {"memory": 5 * GIB},
             "ResourcesExceedMachine",
-            "asks for 5 GiB of memory, and this machine gives its tasks 4 GiB",
+            "requests 5 GiB of memory, but this machine has 4 GiB for tasks",
         ),
-        ({"gpus": 2}, "ResourcesExceedMachine", "asks for 2 GPUs, and this machine has none"),
-        ({"interpreter": "/no/python"}, "InterpreterNotFound", "no Python to run it at /no/python"),
-        ({"interpreter": "/bin/false"}, "InterpreterNotUsable", "/bin/false ended with status 1"),
-        ({"token": "../x"}, "InvalidToken", "cannot be the name of a launch"),
+        ({"gpus": 2}, "ResourcesExceedMachine", "requests 2 GPUs, but this machine has none"),
+        ({"interpreter": "/no/python"}, "InterpreterNotFound", "Python interpreter not found at /no/python"),
+        ({"interpreter": "/bin/false"}, "InterpreterNotUsable", "/bin/false exited with status 1"),
+        ({"token": "../x"}, "InvalidToken", "is not a valid launch name"),
         ({"argv": ()}, "InvalidCommand", "no command"),
         ({"argv": ("a\0",)}, "InvalidCommand", "NUL character"),
-        ({"env": {"A=B": ""}}, "InvalidCommand", "a variable named 'A=B'"),
-        ({"secret_env": {"KEY": "hunter2\0"}}, "InvalidCommand", "its variable KEY has a NUL character"),
+        ({"env": {"A=B": ""}}, "InvalidCommand", "'A=B' is not a valid environment variable name"),
+        (
+            {"secret_env": {"KEY": "hunter2\0"}},
+            "InvalidCommand",
+            "its environment variable KEY contains a NUL character",
+        ),
     ],
 )
 async def test_a_launch_that_can_never_work_is_refused_in_words_r6_18(
@@ -131,7 +135,7 @@ async def test_more_cpus_than_there_are_run_with_all_of_them_and_the_status_says
     async with folders.running(budget=BudgetSettings(cpus=2, memory=GIB)) as machine:
         await machine.launch(folders.spec("t1", "sleep", "60", cpus=4))
         status = await reached(machine, "t1", ProcessState.RUNNING)
-        assert status.reason == "asks for 4 CPUs and gets the 2 CPUs that this machine has"
+        assert status.reason == "requested 4 CPUs, capped at the 2 CPUs that this machine has"
 
 
 async def test_a_process_waits_for_its_share_and_says_for_what_r11_6(folders: Folders) -> None:
@@ -139,7 +143,7 @@ async def test_a_process_waits_for_its_share_and_says_for_what_r11_6(folders: Fo
         await machine.launch(folders.spec("t1", "sleep", "60"))
         await machine.launch(folders.spec("t2", "true"))
         assert await machine.observe("t2") == await reached(machine, "t2", ProcessState.WAITING)
-        assert (await machine.observe("t2")).reason == "waits for 1 CPU: 1 of 1 in use by r1/t1"
+        assert (await machine.observe("t2")).reason == "waiting for 1 CPU: 1 of 1 in use by r1/t1"
         machine.set_waiting(action("t1"), True)
         assert (await ended(machine, "t2")).exit_code == 0
         assert (await machine.observe("t1")).state is ProcessState.RUNNING

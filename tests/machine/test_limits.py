@@ -93,7 +93,7 @@ asyncio.run(main())
     try:
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100)
         assert done.stdout.endswith("9 False\n9 True\n"), done.stdout + done.stderr
-        assert ("system", "killed: this computer was out of memory") in folders.log(f"t{len(HUNGRY)}")
+        assert ("system", "killed: this machine ran out of memory") in folders.log(f"t{len(HUNGRY)}")
     finally:
         groups.release("all")
         groups.close()

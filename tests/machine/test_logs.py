@@ -57,7 +57,7 @@ async def test_a_log_over_its_limit_keeps_head_and_tail_and_says_where_it_was_cu
         assert size < 210_000 + 3 * 65_536  # a piece ends with the block that fills it
         lines = list(read_log(folders.logs / "t1.log"))
         texts = [line.text for line in lines]
-        cut = texts.index("... the log passed its limit; a part is missing here ...")
+        cut = texts.index("... the log exceeded its size limit; lines are omitted here ...")
         assert lines[cut].originator == "system"
         assert texts[1] == "line 000000" and texts[-1] == "line 039999"
         numbers = [int(text[5:]) for text in texts if text.startswith("line ")]

@@ -252,7 +252,7 @@ async def test_a_task_can_be_aborted_while_its_zygote_hangs_in_an_import(lab, ma
     await machine.launch(spec := lab.spec())
     await until(lambda: not hang.exists())
     await machine.kill(spec.token, why="abort")
-    assert (await machine.observe(spec.token)).reason == "it was called off before it started"
+    assert (await machine.observe(spec.token)).reason == "it was cancelled before it started"
 
 
 async def test_entry_points_in_the_code_bundle_are_found(lab, machine):

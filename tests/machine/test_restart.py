@@ -145,7 +145,7 @@ async def test_with_server_and_zygote_killed_nothing_runs_on_and_the_launch_is_l
     os.kill(zygote_pid(folders), signal.SIGKILL)
     async with folders.running() as machine:
         status = await machine.observe("t1")
-        assert (status.state, status.reason) == (ProcessState.LOST, "its supervisor is gone, so it was ended")
+        assert (status.state, status.reason) == (ProcessState.LOST, "it was terminated because its supervisor is gone")
         assert not folders.alive()
         await machine.launch(folders.spec("t1", "sh", "-c", "echo again"))
         assert (await machine.observe("t1")).state is ProcessState.LOST
@@ -162,7 +162,7 @@ async def test_when_the_zygote_dies_its_children_end_as_lost_and_the_next_launch
         await until(lambda: folders.output("t1"))
         os.kill(zygote_pid(folders), signal.SIGKILL)
         status = await ended(machine, "t1")
-        assert (status.state, status.reason) == (ProcessState.LOST, "its supervisor died, so it was ended")
+        assert (status.state, status.reason) == (ProcessState.LOST, "it was terminated because its supervisor died")
         assert not folders.alive()
         await machine.launch(folders.spec("t2", "true"))
         assert (await ended(machine, "t2")).exit_code == 0
@@ -213,7 +213,7 @@ async def test_a_zygote_that_does_not_come_up_keeps_no_server_from_stopping(fold
     await until(lambda: machine._zygotes._booting)
     os.kill(next(iter(machine._zygotes._booting.values())).pid, signal.SIGSTOP)
     await asyncio.wait_for(machine.stop(keep=False), 5)
-    with pytest.raises(LaunchError, match="ended with status -9"):
+    with pytest.raises(LaunchError, match="exited with status -9"):
         await warming
     assert not folders.processes()
 
@@ -267,7 +267,7 @@ async def test_a_task_that_no_server_comes_back_for_is_ended_and_the_next_server
     await until(lambda: not folders.alive())
     async with folders.running() as later:
         assert (await later.observe("t1")).state in (ProcessState.EXITED, ProcessState.LOST)
-    assert ("system", "no server came back, so it was ended") in folders.log("t1")
+    assert ("system", "terminated because no server reconnected") in folders.log("t1")
     # Its zygote ends by itself too, in its own time.
     await until(lambda: not folders.processes())
 

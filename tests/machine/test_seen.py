@@ -54,4 +54,4 @@ def test_where_the_kernel_gives_no_views_it_says_so(tmp_path):
     none_here = "echo 0 > /proc/sys/user/max_mnt_namespaces"
     script = f"{none_here}; exec {sys.executable} -I {SEEN} {SECRETS_FOLDER} {tmp_path}/view"
     said = subprocess.run(["unshare", "-Ur", "sh", "-c", script], capture_output=True, text=True)
-    assert said.stdout == "a view of its own: No space left on device\n", said.stderr
+    assert said.stdout == "creating a mount namespace: No space left on device\n", said.stderr

@@ -38,7 +38,7 @@ def test_processes_and_others_share_the_limit_of_a_queue() -> None:
     world = World()
     assert world.start("process")
     assert world.ask("job") == ""
-    assert "as many actions of the queue 'few'" in world.ask("second job")
+    assert "the queue 'few' has reached its limit" in world.ask("second job")
     assert not world.start("second process")
     world.came.clear()
     world.turns.leave("job")

@@ -42,7 +42,7 @@ async def test_an_artifact_lists_its_versions_with_partition_and_origin(served: 
     assert 'href="/v2/domain/development/project/default/runs/r1?i=a0"' in page
     assert "s3://bucket/1" in page
     assert "this version has: region" in page
-    assert "There is no artifact others" in await served.page(f"{PAGE}/others", status=404)
+    assert "Artifact others not found" in await served.page(f"{PAGE}/others", status=404)
 
 
 async def test_versions_have_pages(served: Served) -> None:

@@ -71,7 +71,7 @@ def test_what_is_no_msgpack_is_said_to_be_none() -> None:
     broken = Literal()
     broken.scalar.binary.value = b"\xc1\xff"
     broken.scalar.binary.tag = "msgpack"
-    assert "no valid msgpack" in shown(broken)[1]
+    assert "of invalid msgpack" in shown(broken)[1]
 
 
 def test_long_deep_and_wide_values_are_cut_and_say_so() -> None:
@@ -82,7 +82,7 @@ def test_long_deep_and_wide_values_are_cut_and_say_so() -> None:
     deep: Any = 1
     for _ in range(60):
         deep = [deep]
-    assert "deeper levels are left out" in shown({"deep": deep})[1]
+    assert "deeper levels omitted" in shown({"deep": deep})[1]
     square = [[0] * 100 for _ in range(100)]
     assert len(shown(square)[1]) < 100_000
 

@@ -50,8 +50,8 @@ async def test_a_finished_run_shows_who_when_and_what(served: Served) -> None:
     assert "2031-05-06 07:08:09 UTC" in text
     assert "4.3 s" in text
     assert "team=ml" in text
-    assert "from the cache" in text
-    assert "put in the cache" in text
+    assert "cache hit" in text
+    assert "written to the cache" in text
     assert "data-live" not in page
 
 
@@ -78,7 +78,7 @@ async def test_a_failed_action_shows_each_attempt_with_its_traceback(served: Ser
     assert "fitting 12000 rows" in text
     first = text_of(await served.page(f"{RUNS}/brisk-heron-7?i=train3b&attempt=1"))
     assert "fitting 12000 rows" not in first
-    assert (text_of(page).count("tried again"), "may be retried" in page) == (1, False)
+    assert (text_of(page).count("retried"), "may be retried" in page) == (1, False)
 
 
 async def test_the_link_to_an_action_that_the_client_prints_opens_it(served: Served) -> None:
@@ -92,7 +92,7 @@ async def test_the_link_to_an_action_that_the_client_prints_opens_it(served: Ser
 async def test_an_action_that_waits_says_why(served: Served) -> None:
     await made.fan_out(served.make, size=10)
     page = text_of(await served.page(f"{RUNS}/quiet-crane-3?i=sq00009"))
-    assert "Waits: 8 of 8 CPUs are taken; starts when one is free" in page
+    assert "Waiting: 8 of 8 CPUs are taken; starts when one is free" in page
 
 
 async def test_a_tracked_run_has_a_page_at_its_own_link_that_says_when_it_was_last_heard_of(served: Served) -> None:
@@ -100,9 +100,9 @@ async def test_a_tracked_run_has_a_page_at_its_own_link_that_says_when_it_was_la
     await served.make.go(root, ActionPhase.RUNNING)
     address = "/v2/domain/development/project/shop/tracked-runs"
     going = text_of(await served.page(f"{address}/local-1"))
-    assert "Last heard of" in going and "flyte abort run local-1" in going
+    assert "Last update" in going and "flyte abort run local-1" in going
     await served.make.go(root, ActionPhase.SUCCEEDED)
-    assert "Last heard of" not in text_of(await served.page(f"{address}/local-1"))
+    assert "Last update" not in text_of(await served.page(f"{address}/local-1"))
     assert "local-1" in await served.page(address)
 
 
@@ -225,7 +225,7 @@ async def test_a_task_lists_its_runs(served: Served) -> None:
 
 @pytest.mark.parametrize(
     ("kind", "text"),
-    [("apps/shop", "serves none"), ("triggers/env.main/nightly", "starts runs of a deployed task"),
+    [("apps/shop", "does not serve apps"), ("triggers/env.main/nightly", "starts runs of a deployed task"),
      ("apps", "Apps")],
 )  # fmt: skip
 async def test_what_is_not_there_yet_says_so(served: Served, kind: str, text: str) -> None:
@@ -235,14 +235,14 @@ async def test_what_is_not_there_yet_says_so(served: Served, kind: str, text: st
 @pytest.mark.parametrize(
     ("path", "words"),
     [
-        (f"{RUNS}/nothing", "There is no run nothing"),
-        (f"{RUNS}/nothing/live", "There is no run nothing"),
-        (f"{RUNS}/nothing/panel", "There is no action a0"),
-        (f"{RUNS}?show=happy", "Runs can be listed by"),
+        (f"{RUNS}/nothing", "Run nothing not found"),
+        (f"{RUNS}/nothing/live", "Run nothing not found"),
+        (f"{RUNS}/nothing/panel", "Action a0 not found"),
+        (f"{RUNS}?show=happy", "Runs can be filtered by"),
         ("/v2/domain/development/project/shop/gadgets", "has pages for runs, tasks, apps, artifacts and triggers"),
-        ("/elsewhere", "There is no such page"),
-        (f"{RUNS}/a%00b", "a name in it that nothing can have"),
-        ("/v2/static/none.js", "There is no such page"),
+        ("/elsewhere", "Page not found"),
+        (f"{RUNS}/a%00b", "URL contains an invalid name"),
+        ("/v2/static/none.js", "Page not found"),
     ],
 )
 async def test_what_does_not_exist_is_a_404_with_words(served: Served, path: str, words: str) -> None:
@@ -300,7 +300,7 @@ async def test_the_database_away_is_said_in_words(served: Served) -> None:
     await served.db.close()
     response = await served.http.get("/", headers={"accept": "text/html"})
     assert response.status_code == 503
-    assert "The database cannot be used now" in response.text
+    assert "The database is unavailable" in response.text
 
 
 async def test_values_that_are_gone_broken_or_outside_are_said_to_be(served: Served) -> None:
@@ -308,7 +308,7 @@ async def test_values_that_are_gone_broken_or_outside_are_said_to_be(served: Ser
     broken = make.storage.join("broken.pb")
     await make.storage.put(broken, b"\xff\xff\xff")
     for name, uri, words in (
-        ("gone", make.storage.join("gone.pb"), "There is no file"),
+        ("gone", make.storage.join("gone.pb"), "does not exist or was deleted"),
         ("broken", broken, "cannot be decoded"),
         ("outside", "/etc/passwd", "Not shown"),
     ):
@@ -349,7 +349,7 @@ async def test_a_report_that_is_not_there_says_so_within_its_frame(served: Serve
     await served.make.go(root, P.SUCCEEDED, report_uri=gone)
     outside = await served.make.root("outside")
     await served.make.go(outside, P.SUCCEEDED, report_uri="/etc/passwd")
-    for name, words in (("plain", "is not there"), ("outside", "The report is not shown")):
+    for name, words in (("plain", "does not exist or was deleted"), ("outside", "The report is not shown")):
         response = await served.http.get(f"{RUNS}/{name}/report?i=a0", headers={"accept": "text/html"})
         assert response.status_code == 404
         assert words in response.text
@@ -360,7 +360,7 @@ async def test_a_client_of_a_service_that_is_not_here_gets_an_error_that_it_can_
     path = "/grpc.health.v1.Health/Check"
     connect = await served.http.post(path, json={})
     assert connect.status_code == 404
-    assert connect.json() == {"code": "not_found", "message": f"there is nothing at {path}"}
+    assert connect.json() == {"code": "not_found", "message": f"path not found: {path}"}
     async with httpx.AsyncClient(base_url=served.url, http1=False, http2=True, trust_env=False) as http2:
         grpc = await http2.post(path, content=b"\0\0\0\0\0", headers={"content-type": "application/grpc"})
         assert grpc.status_code == 200

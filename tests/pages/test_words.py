@@ -59,7 +59,7 @@ def test_what_a_task_printed_last_is_not_taken_for_what_happened() -> None:
     status = ProcessStatus(state=ProcessState.EXITED, exit_code=3)
     error = classify_exit(status, memory_limit=0, tail=["loading", "half way"]).error
     assert error is not None
-    assert words.error_line(error) == ("ExitCode3", "the task's process ended with exit code 3")
+    assert words.error_line(error) == ("ExitCode3", "the task's process exited with code 3")
 
 
 @pytest.mark.parametrize(

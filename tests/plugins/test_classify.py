@@ -71,7 +71,7 @@ def test_a_start_that_was_too_slow_is_the_machines_fault_r11_7():
 def test_the_limit_is_named_when_memory_ran_out():
     status = ProcessStatus(state=ProcessState.EXITED, signal=9, out_of_memory=True)
     assert "200 MiB" in classify_exit(status, memory_limit=200 * 2**20, tail=[]).error.message
-    assert "this computer ran out of memory" in classify_exit(status, memory_limit=0, tail=[]).error.message
+    assert "this machine ran out of memory" in classify_exit(status, memory_limit=0, tail=[]).error.message
 
 
 def test_the_last_traceback_is_found_without_the_frames_of_the_sdk():

@@ -94,17 +94,17 @@ def huge_in_sum(it: Container) -> None:
     ("leave", "kind", "told"),
     [
         (lambda it: None, TEXT, "did not write it"),
-        (link, TEXT, "leads out"),
-        (link, FILE, "leads out"),
-        (link_deep_inside, FOLDER, "leads out"),
+        (link, TEXT, "points outside"),
+        (link, FILE, "points outside"),
+        (link_deep_inside, FOLDER, "points outside"),
         (pipe, TEXT, "neither a file nor a folder"),
-        (folder, TEXT, "has to be a file"),
-        (write(b"a"), TEXTS, "has to be a folder"),
+        (folder, TEXT, "must be a file"),
+        (write(b"a"), TEXTS, "must be a folder"),
         (write(b""), NUMBER, "invalid literal"),
         (write(b"9" * 30), NUMBER, "out of range"),
         (write(b"\xff"), TEXT, "decode"),
-        (huge, TEXT, "more than 10 MiB"),
-        (huge_in_sum, TEXTS, "more than 10 MiB"),
+        (huge, TEXT, "is larger than 10 MiB"),
+        (huge_in_sum, TEXTS, "is larger than 10 MiB"),
     ],
 )
 async def test_what_is_no_output_fails_the_task_and_says_why(
@@ -118,7 +118,7 @@ async def test_what_is_no_output_fails_the_task_and_says_why(
 
 
 async def test_an_output_whose_name_leads_elsewhere_is_refused(container: Container) -> None:
-    with pytest.raises(Failure, match="leads out"):
+    with pytest.raises(Failure, match="points outside"):
         await container.take(TEXT, "../secret")
 
 
@@ -151,6 +151,6 @@ async def test_no_input_is_written_outside_of_its_folder(tmp_path: Path, name: s
         "format": "PROTO",
     }
     (tmp_path / "in").mkdir()
-    with pytest.raises(Failure, match="cannot be that of a file"):
+    with pytest.raises(Failure, match="is not a valid file name"):
         await lay_out_inputs(request, str(tmp_path / "in"))
     assert not list(tmp_path.rglob("out"))

@@ -20,8 +20,8 @@ def test_actions_are_spread_over_the_processes_and_wait_when_all_places_are_take
     made = pool(2)
     assert sorted(assign(made, "a", "b", "c", "d")) == ["p0", "p0", "p1", "p1"]
     assert assign(made, "e") == [""]
-    assert made.reason() == "waits for a place in the reusable environment env: 4 of 4 taken " + (
-        "(2 processes with 2 places each)"
+    assert made.reason() == "waiting for a slot in the reusable environment env: 4 of 4 in use " + (
+        "(2 processes with 2 slots each)"
     )
 
 

@@ -43,4 +43,4 @@ async def test_an_attempt_waits_for_the_version_of_the_plugin_that_wrote_its_sta
     context = await make_context(FolderStorage(tmp_path), TaskTemplate(type="renamed"))
     context.state = {"v": 4, "nests": []}
     said = await Current(Renamed()).handle(context)
-    assert said.phase is PluginPhase.WAITING_FOR_RESOURCES and "start that version again" in said.reason
+    assert said.phase is PluginPhase.WAITING_FOR_RESOURCES and "run the newer version" in said.reason

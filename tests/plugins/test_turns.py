@@ -71,7 +71,7 @@ async def test_an_attempt_waits_for_its_turn_and_its_plugin_knows_nothing_of_tha
     first, second = attempts
     first.state = (await plugin.handle(first)).state
     waits = await plugin.handle(second)
-    assert waits.phase is PluginPhase.WAITING_FOR_RESOURCES and "max_action_concurrency allows (1)" in waits.reason
+    assert waits.phase is PluginPhase.WAITING_FOR_RESOURCES and "max_action_concurrency (1)" in waits.reason
     second.state = waits.state
     assert (await plugin.handle(first)).phase is PluginPhase.SUCCESS
     assert (await plugin.handle(second)).state == {"v": 2, "job": 7}

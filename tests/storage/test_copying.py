@@ -65,7 +65,7 @@ print(copying["install"]())
 assert flyte.io.File.__dict__["from_local"] is before
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, env=ENVIRONMENT)
-    assert (done.returncode, done.stdout) == (0, "Dir.from_local takes other arguments\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "Dir.from_local has an unexpected signature\n"), done.stderr
 
 
 def test_the_script_runs_the_sdks_own_command_in_its_process(tmp_path: Path) -> None:

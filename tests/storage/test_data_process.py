@@ -76,7 +76,7 @@ async def test_uploading_the_same_again_is_fine_and_other_content_never_replaces
     assert (await client.put(url, content=b"one")).status_code == 200
     answer = await client.put(url, content=b"two")
     assert answer.status_code == 409
-    assert "other content" in answer.text
+    assert "different content" in answer.text
     assert await storage.get(uri) == b"one"
 
 
@@ -96,7 +96,7 @@ async def test_content_that_is_not_what_was_announced_is_not_stored(
 ) -> None:
     url = server.signer.upload_url(storage.join("a"), md5(b"good"), HOUR)
     answer = await client.put(url, content=b"evil")
-    assert (answer.status_code, "changed while it was uploaded" in answer.text) == (400, True)
+    assert (answer.status_code, "changed during the upload" in answer.text) == (400, True)
     answer = await client.put(url, content=b"evil", headers=md5_header(b"evil"))
     assert (answer.status_code, "Content-MD5" in answer.text) == (403, True)
     assert await storage.list(storage.base_uri) == []
@@ -123,13 +123,13 @@ async def test_expired_tampered_and_misused_urls_are_refused_and_say_so(
     head, _, tail = good.rpartition(".")
     wrong = {
         server.signer.download_url(uri, dt.timedelta(seconds=-1)): "expired",
-        foreign: "not made here",
-        f"{head}.{'A' * len(tail)}": "not made here",
+        foreign: "not signed by this server",
+        f"{head}.{'A' * len(tail)}": "not signed by this server",
         head.replace("/download/", "/download/e30") + "." + tail: "URL",
         good[:-1]: "URL",
         f"{server.base_url}/download/": "URL",
         f"{server.base_url}/download/é": "URL",
-        upload.replace("/upload/", "/download/"): "for PUT",
+        upload.replace("/upload/", "/download/"): "allows PUT",
     }
     for url, words in wrong.items():
         answer = await client.get(url)
@@ -352,7 +352,7 @@ def test_the_signing_key_is_private_and_kept(tmp_path: Path) -> None:
     token = first.download_url("/a", HOUR).removeprefix("/download/")
     assert Signer.load(tmp_path / "key").check(token, "GET").uri == "/a"
     (tmp_path / "key").write_bytes(b"short")
-    with pytest.raises(KeyDamaged, match="damaged"):
+    with pytest.raises(KeyDamaged, match="corrupt"):
         Signer.load(tmp_path / "key")
 
 

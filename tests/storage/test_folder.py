@@ -57,9 +57,9 @@ async def test_a_named_pipe_is_no_object_and_nobody_waits_for_its_writer(tmp_pat
     uri = storage.join("error.pb")
     os.mkfifo(uri)
     for attempt in (storage.get(uri), storage.head(uri), storage.copy(uri, storage.join("x"))):
-        with pytest.raises(ObjectMissing, match="no object"):
+        with pytest.raises(ObjectMissing, match="not an object"):
             await attempt
-    with pytest.raises(ObjectMissing, match="no object"), open_file(storage, uri):
+    with pytest.raises(ObjectMissing, match="not an object"), open_file(storage, uri):
         pass
 
 
@@ -84,7 +84,7 @@ async def test_reading_past_the_limit_is_refused_and_up_to_it_is_not(storage: St
     uri = storage.join("big")
     await storage.put(uri, b"12345")
     assert await storage.get(uri, limit=5) == b"12345"
-    with pytest.raises(ValueError, match="5 bytes, more than the 4"):
+    with pytest.raises(ValueError, match="5 bytes, more than the read limit of 4"):
         await storage.get(uri, limit=4)
 
 
@@ -230,5 +230,5 @@ async def test_a_store_that_cannot_be_reached_is_said_with_the_uri() -> None:
     storage.store = type(storage.store).from_url(  # type: ignore[attr-defined]
         "s3://bucket/p", config=nowhere, client_options={"allow_http": True}, retry_config={"max_retries": 0}
     )
-    with pytest.raises(StorageUnavailable, match="s3://bucket/p/a cannot be reached"):
+    with pytest.raises(StorageUnavailable, match="s3://bucket/p/a is unavailable"):
         await storage.get(storage.join("a"))

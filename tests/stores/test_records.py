@@ -334,8 +334,8 @@ async def test_children_are_those_of_one_run_of_one_project(records: Records) ->
     ("query", "words"),
     [
         (RecordQuery(filters=(Filter("nonsense", FilterFunction.EQUAL, ("x",)),)), "unknown column 'nonsense'"),
-        (RecordQuery(filters=(Filter("phase", FilterFunction.EQUAL, ("x",)),)), "'x' does not fit column 'phase'"),
-        (RecordQuery(filters=(Filter("phase", FilterFunction.CONTAINS, ("1",)),)), "does not fit 'phase'"),
+        (RecordQuery(filters=(Filter("phase", FilterFunction.EQUAL, ("x",)),)), "invalid value 'x' for column 'phase'"),
+        (RecordQuery(filters=(Filter("phase", FilterFunction.CONTAINS, ("1",)),)), "is not supported for 'phase'"),
         (RecordQuery(filters=(Filter("created_at", FilterFunction.EQUAL, ("yesterday",)),)), "'created_at'"),
         (RecordQuery(filters=(Filter("phase", FilterFunction.EQUAL, ()),)), "has no value"),
         (RecordQuery(filters=(Filter("phase", FilterFunction.EQUAL, (1, 2)),)), "takes one value"),

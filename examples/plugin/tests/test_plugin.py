@@ -29,7 +29,7 @@ async def test_it_waits_for_the_file_and_returns_its_text(storage, tmp_path):
     letter = tmp_path / "letter.txt"
     context = await make_context(storage, TaskTemplate(type="file-sensor"), {"path": text(str(letter))})
     said = await drive(plugin, context, most=3)
-    assert [(t.phase, t.reason) for t in said] == [(PluginPhase.RUNNING, f"waits for {letter}")] * 3
+    assert [(t.phase, t.reason) for t in said] == [(PluginPhase.RUNNING, f"waiting for {letter}")] * 3
     letter.write_text("dear owl")
     assert (await drive(plugin, context))[-1].phase is PluginPhase.SUCCESS
     assert await read_outputs(storage, context) == {"o0": text("dear owl")}

@@ -28,7 +28,7 @@ class FileSensorPlugin:
         if not path.is_file():
             return Transition(
                 phase=PluginPhase.RUNNING,
-                reason=f"waits for {path}",
+                reason=f"waiting for {path}",
                 state={**state, "looks": state["looks"] + 1},
                 check_after=LOOK_SECONDS,
             )

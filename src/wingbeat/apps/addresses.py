@@ -48,7 +48,7 @@ def claim_label(c: Connection, app: AppId, *, free_before: int) -> str:
     for label in labels(app):
         if claim(c, label, app, free_before=free_before):
             return label
-    raise Taken(f"all labels of the app {app} are taken; choose another name for it: flyte deploy ...")
+    raise Taken(f"all host name labels for the app {app} are in use; choose another name for it: flyte deploy ...")
 
 
 def claim_more(c: Connection, app: AppId, label: str, addresses: Iterable[str], *, free_before: int, at: int) -> None:

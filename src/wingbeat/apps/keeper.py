@@ -120,9 +120,9 @@ class Keeper:
                     return await self._carry_once(app)
             except Exception as error:
                 foreseen = isinstance(error, NotNow)
-                log.warning("app %s: %s; trying again in %g s", app, error, delay, exc_info=not foreseen)
+                log.warning("app %s: %s; retrying in %g s", app, error, delay, exc_info=not foreseen)
                 with contextlib.suppress(DatabaseUnavailable):
-                    await self._tell(app, Told(S.DEPLOYMENT_STATUS_PENDING, message=f"{error}; trying again"))
+                    await self._tell(app, Told(S.DEPLOYMENT_STATUS_PENDING, message=f"{error}; retrying"))
             await asyncio.sleep(delay)
             if self._latest.get(app) is not asyncio.current_task():
                 return None  # somebody else carries what is newer
@@ -144,7 +144,7 @@ class Keeper:
                 revision = await self._revision(record)
             except ControlError as error:
                 # Accepted by an earlier version, or under other settings.
-                goes_on = "; what ran before goes on" if (await self.look(app)).serving else ""
+                goes_on = "; the previous revision keeps serving" if (await self.look(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
             if self._unprotected(specs.parse(record.spec)):
@@ -185,7 +185,7 @@ class Keeper:
         record = msgspec.structs.replace(
             record, revision=record.revision + 1, deployment_id=deployment_id, updated_at=self._clock()
         )
-        records.add_revision(c, record, "the settings of the server have changed", "")
+        records.add_revision(c, record, "the server's settings changed", "")
         records.put(c, record)
         return record
 
@@ -198,7 +198,7 @@ class Keeper:
                     async with self._lock(app):
                         await self._report(app)
             except Exception:
-                log.exception("apps: could not take note of a change; going on")
+                log.exception("apps: could not process a change; continuing")
             await asyncio.sleep(FIRST_RETRY)
 
     async def _report(self, app: AppId) -> None:

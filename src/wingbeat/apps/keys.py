@@ -55,7 +55,7 @@ class Keys:
             )
         )
         if not added:
-            raise Exists(f"there is a key {name!r} already; remove it, or choose another name")
+            raise Exists(f"API key {name!r} already exists; remove it, or choose another name")
         return self._derive(app, name, nonce)
 
     async def delete(self, app: AppId, name: str) -> None:
@@ -63,7 +63,7 @@ class Keys:
         if not await self._db.write(
             lambda c: c.execute(f"DELETE FROM app_keys WHERE {ONE} AND key_name = ?", (*columns(app), name))
         ):
-            raise Missing(f"there is no key {name!r}; see what there is: wingbeat apps keys")
+            raise Missing(f"API key {name!r} not found; list keys with: wingbeat apps keys")
 
     async def list(self) -> list[AppKey]:
         rows = await self._db.read(

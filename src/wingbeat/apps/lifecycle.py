@@ -26,7 +26,7 @@ STARTING = Told(S.DEPLOYMENT_STATUS_PENDING, message="waiting to be started")
 
 
 def missing_app(app: AppId) -> Missing:
-    return Missing(f"there is no app {app.name!r} in {app.project}/{app.domain}; see what there is: flyte get app")
+    return Missing(f"app {app.name!r} not found in {app.project}/{app.domain}; list apps with: flyte get app")
 
 
 class Deployment(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,8 +98,8 @@ class Lifecycle:
                 raise missing_app(app)
             if wanted.expected != old.revision:
                 raise Overtaken(
-                    f"the app {app.name!r} is at revision {old.revision} by now, and this was made from revision "
-                    f"{wanted.expected}; look at it and decide again: flyte get app {app.for_flyte}"
+                    f"the app {app.name!r} is now at revision {old.revision}, but this update is based on revision "
+                    f"{wanted.expected}; review it and try again: flyte get app {app.for_flyte}"
                 )
         user, free_before = self._settings.user, to_micros(at) - int(self._settings.quarantine_seconds * 1e6)
         if old is None:
@@ -170,7 +170,7 @@ class Lifecycle:
             }
             if len({each.h2c for each in made.values()}) > 1:
                 raise InvalidRequest(
-                    f"some of these revisions of the app {app.name!r} speak gRPC (h2c) and others do not, so they "
+                    f"some of these revisions of the app {app.name!r} use gRPC (h2c) and others do not, so they "
                     "cannot share one address"
                 )
             more = self._more(made[record.revision], record.label, shares)
@@ -196,7 +196,7 @@ class Lifecycle:
         await self._keeper.ready()
         if record.status == S.DEPLOYMENT_STATUS_FAILED:
             spec, meta = specs.parse(record.spec), specs.parse_meta(record.meta)
-            return await self.deploy(Deployment(app=app, spec=spec, meta=meta, reason="started again after a failure"))
+            return await self.deploy(Deployment(app=app, spec=spec, meta=meta, reason="restarted after a failure"))
         return await self._switch(app, True)
 
     async def _switch(self, app: AppId, running: bool) -> AppRecord:
@@ -239,10 +239,10 @@ class Lifecycle:
             ]
             to = max([n for n in earlier if n in served] or earlier, default=0)
             if not to:
-                raise InvalidRequest(f"the app {app.name!r} has no earlier revision to go back to")
+                raise InvalidRequest(f"the app {app.name!r} has no earlier revision to roll back to")
         if to not in kept:
             there = ", ".join(str(number) for number in sorted(kept))
-            raise InvalidRequest(f"the app {app.name!r} has no revision {to} to go back to; there are {there}")
+            raise InvalidRequest(f"the app {app.name!r} has no revision {to} to roll back to; available: {there}")
         spec, meta = specs.parse(kept[to].spec), specs.parse_meta(kept[to].meta)
         return await self.deploy(
             Deployment(app=app, spec=spec, meta=meta, reason=f"rolled back to revision {to}", takes_all=True)

@@ -38,12 +38,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _WANTED = {
-    "max_concurrency": f"the number of requests that one replica gets at once, 1 to {MAX_CONCURRENCY}",
-    "first_byte_timeout": f"seconds, above 0 and up to {MAX_SECONDS:g}",
-    "idle_timeout": f"seconds, above 0 and up to {MAX_SECONDS:g}",
-    "websocket_timeout": f"seconds, above 0 and up to {MAX_SECONDS:g}",
-    "sticky": "1 for an app that remembers its visitors in each process, or 0",
-    "private": "1 for an app that only other apps and tasks reach, or 0",
+    "max_concurrency": f"the maximum concurrent requests per replica, 1 to {MAX_CONCURRENCY}",
+    "first_byte_timeout": f"a number of seconds, above 0 and up to {MAX_SECONDS:g}",
+    "idle_timeout": f"a number of seconds, above 0 and up to {MAX_SECONDS:g}",
+    "websocket_timeout": f"a number of seconds, above 0 and up to {MAX_SECONDS:g}",
+    "sticky": "1 to enable sticky sessions, or 0",
+    "private": "1 to allow access only from other apps and tasks, or 0",
     "readiness_path": "a path such as /health",
     "liveness_path": "a path such as /health",
 }
@@ -54,9 +54,7 @@ def options(app: AppId, variables: Mapping[str, str]) -> Options:
     known = [f"{PREFIX}{name.upper()}" for name in Options.__struct_fields__]
     for variable in variables.keys() - set(known):
         if variable.startswith(PREFIX) and (meant := get_close_matches(variable, known, n=1, cutoff=0.85)):
-            raise InvalidRequest(
-                f"the app {app.name!r} has the variable {variable}, which says nothing here; write {meant[0]}"
-            )
+            raise InvalidRequest(f"the app {app.name!r} sets the unknown option {variable}; use {meant[0]}")
     given: dict[str, Any] = {}
     for field in msgspec.structs.fields(Options):
         variable = f"{PREFIX}{field.name.upper()}"
@@ -64,7 +62,7 @@ def options(app: AppId, variables: Mapping[str, str]) -> Options:
             continue
         value = _read(field.type, text)
         if value is None:
-            raise InvalidRequest(f"the app {app.name!r} has {variable}={text[:40]!r}; it is {_WANTED[field.name]}")
+            raise InvalidRequest(f"the app {app.name!r} has {variable}={text[:40]!r}; expected {_WANTED[field.name]}")
         given[field.name] = value
     return Options(**given)
 

@@ -89,16 +89,16 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
     container = _container(app, spec, on_cluster=cluster is not None)
     if not container.argv and cluster is None:
         raise InvalidRequest(
-            f"the app {app.name!r} has no command: images are not started here, so what the image would run is not "
-            "known. Give the AppEnvironment a command, args or an @app.server function"
+            f"the app {app.name!r} has no command: this server does not run the image, so its entrypoint is unknown. "
+            "Give the AppEnvironment a command, args or an @app.server function"
         )
     if why := impossible(container.argv or ["what the image runs"], container.variables):
         raise InvalidRequest(f"the app {app.name!r} cannot be started: {why}")
     if len(container.ports) > 1:
-        raise InvalidRequest(f"the app {app.name!r} declares {len(container.ports)} ports; one is served")
+        raise InvalidRequest(f"the app {app.name!r} declares {len(container.ports)} ports; only one is supported")
     port, protocol = container.ports[0] if container.ports else (DEFAULT_PORT, "")
     if not 0 < port < 65536:
-        raise InvalidRequest(f"the app {app.name!r} declares port {port}; ports are between 1 and 65535")
+        raise InvalidRequest(f"the app {app.name!r} declares port {port}; it must be between 1 and 65535")
     if protocol not in ("", "http1", "h2c"):
         raise InvalidRequest(
             f"the port of the app {app.name!r} is named {protocol!r}; it can be 'http1' or 'h2c' (for gRPC)"
@@ -187,8 +187,8 @@ def _hosts(app: AppId, ingress: Any, settings: AppSettings, known: bool) -> tupl
     if subdomain := ingress.subdomain:
         if not is_label(subdomain) or subdomain in RESERVED_LABELS:
             raise InvalidRequest(
-                f"the subdomain {subdomain[:80]!r} of the app {app.name!r} cannot be used: it has to be one label of "
-                "lowercase letters, digits and '-', beginning with a letter, and none of "
+                f"the subdomain {subdomain[:80]!r} of the app {app.name!r} cannot be used: it must be one DNS label "
+                "of lowercase letters, digits and '-', beginning with a letter, and none of "
                 f"{', '.join(sorted(RESERVED_LABELS))}"
             )
         if settings.addresses.base_domain:
@@ -213,18 +213,18 @@ def domain_refused(app: AppId, ingress: Any, settings: AppSettings) -> str:
         return ""
     if not _HOST.fullmatch(domain) or (base and domain.endswith(f".{base}")):
         return (
-            f"the custom domain {domain[:80]!r} of the app {app.name!r} is no host name that can be yours; "
-            "write it like app.example.com"
+            f"the custom domain {domain[:80]!r} of the app {app.name!r} is invalid or reserved; use a host name such "
+            "as app.example.com"
         )
     if domain in (base, *settings.own_names):
         return f"the custom domain {domain!r} of the app {app.name!r} is a name of the server itself; choose another"
     allowed = settings.custom_domains
     if ANY in allowed or any(f".{domain}".endswith(f".{each}") for each in allowed):
         return ""
-    there = f"it allows {', '.join(allowed)} and names below" if allowed else "it allows none"
+    there = f"it allows {', '.join(allowed)} and subdomains" if allowed else "it allows none"
     return (
-        f"this server does not let the app {app.name!r} have the custom domain {domain!r}: {there} "
-        "(wingbeat up --apps-own-domains)"
+        f"this server does not let the app {app.name!r} use the custom domain {domain!r}: {there} (wingbeat up "
+        "--apps-own-domains)"
     )
 
 
@@ -263,13 +263,13 @@ def _pod_container(app: AppId, pod: Any, *, on_cluster: bool) -> _Container:
     others = [str(c.get("name")) for c in (*containers, *(body.get("initContainers") or [])) if c is not chosen]
     if others and not on_cluster:
         raise Unsupported(
-            f"the pod template of the app {app.name!r} has more containers ({', '.join(others)}); on one machine an "
-            "app is one process: make them apps of their own"
+            f"the pod template of the app {app.name!r} has sidecar containers ({', '.join(others)}); on one machine "
+            "an app is one process: deploy them as separate apps"
         )
     if chosen.get("volumeMounts") and not on_cluster:
         raise Unsupported(
-            f"the pod template of the app {app.name!r} mounts volumes, which there are none of on one machine; "
-            "read and write folders of this computer instead"
+            f"the pod template of the app {app.name!r} mounts volumes, which are not supported on one machine; use "
+            "local folders instead"
         )
     variables = {}
     for pair in chosen.get("env") or []:
@@ -277,8 +277,8 @@ def _pod_container(app: AppId, pod: Any, *, on_cluster: bool) -> _Container:
             continue
         if "valueFrom" in pair:
             raise Unsupported(
-                f"the variable {pair.get('name')!r} of the app {app.name!r} comes from the cluster (valueFrom); "
-                "give it a value, or use secrets=flyte.Secret(...)"
+                f"the environment variable {pair.get('name')!r} of the app {app.name!r} comes from the cluster "
+                "(valueFrom); give it a value, or use secrets=flyte.Secret(...)"
             )
         variables[str(pair.get("name", ""))] = str(pair.get("value", ""))
     asked = chosen.get("resources") or {}
@@ -327,22 +327,23 @@ def _scale(app: AppId, config: Any, limit: int) -> Scale:
         least, most = config.replicas.min, config.replicas.max
     if most < 1 or not 0 <= least <= most:
         raise InvalidRequest(
-            f"the app {app.name!r} asks for {least} to {most} replicas; at least one must be allowed, as in "
-            "Scaling(replicas=(0, 1)); one that shall not run is stopped: "
-            f"flyte update app {app.for_flyte} --deactivate"
+            f"the app {app.name!r} requests {least} to {most} replicas; at least one must be allowed, as in "
+            f"Scaling(replicas=(0, 1)); to stop the app: flyte update app {app.for_flyte} --deactivate"
         )
     idle = defaults.idle_seconds
     if config.HasField("scaledown_period"):
         idle = _seconds(config.scaledown_period)
         if idle < 0:
-            raise InvalidRequest(f"the app {app.name!r} would be scaled down after {idle:g} s; that cannot be negative")
+            raise InvalidRequest(f"the app {app.name!r} has a scale-down delay of {idle:g} s; it cannot be negative")
     metric, target = defaults.metric, defaults.target
     kind = config.scaling_metric.WhichOneof("metric")
     if kind:
         metric = ScaleMetric.RATE if kind == "request_rate" else ScaleMetric.CONCURRENCY
         target = float(getattr(config.scaling_metric, kind).target_value)
         if target <= 0:
-            raise InvalidRequest(f"the app {app.name!r} scales at a {metric} of {target:g}; it must be above 0")
+            raise InvalidRequest(
+                f"the app {app.name!r} has an autoscaling {metric} target of {target:g}; it must be above 0"
+            )
     return Scale(minimum=least, maximum=most, metric=metric, target=target, idle_seconds=idle, limit=limit)
 
 
@@ -350,7 +351,7 @@ def _timeouts(app: AppId, config: Any, more: Options) -> Timeouts:
     seconds = _seconds(config.request_timeout)
     if not 0 <= seconds <= MAX_REQUEST_SECONDS:
         raise InvalidRequest(
-            f"the request timeout of the app {app.name!r} is {seconds:g} s; it can be up to {MAX_REQUEST_SECONDS:g} s"
+            f"the request timeout of the app {app.name!r} is {seconds:g} s; the maximum is {MAX_REQUEST_SECONDS:g} s"
         )
     return Timeouts(
         request=seconds or Timeouts().request,

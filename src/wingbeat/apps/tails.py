@@ -42,7 +42,7 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
         replica of it, that there is not."""
         target = request.WhichOneof("target")
         if target is None:
-            raise InvalidRequest("whose logs? The request names neither an app nor a replica")
+            raise InvalidRequest("the log request must specify an app or a replica")
         one = target == "replica_id"
         app = specs.app_id(request.replica_id.app_id if one else request.app_id)
         name = request.replica_id.name if one else ""
@@ -51,7 +51,7 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
         await self._lifecycle.get(app)
         if self._open >= MAX_STREAMS:
             raise ConnectError(
-                Code.RESOURCE_EXHAUSTED, f"{MAX_STREAMS} logs of apps are being followed already; end one of them first"
+                Code.RESOURCE_EXHAUSTED, f"the limit of {MAX_STREAMS} app log streams is reached; close one first"
             )
         self._open += 1
         try:

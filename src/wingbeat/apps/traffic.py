@@ -16,20 +16,20 @@ def check(name: str, shares: Sequence[Share], kept: Collection[int]) -> None:
     there = ", ".join(map(str, sorted(kept)))
     for share in shares:
         if share.revision not in kept:
-            raise InvalidRequest(f"the app {name!r} has no revision {share.revision}; there are {there}")
+            raise InvalidRequest(f"the app {name!r} has no revision {share.revision}; available: {there}")
         if not 0 <= share.percent <= 100 or not (share.percent or share.tag):
             raise InvalidRequest(f"revision {share.revision} would get {share.percent} %; give it 1 to 100, or a tag")
         if share.tag and (len(share.tag) > MAX_TAG or not is_label(share.tag)):
             raise InvalidRequest(
-                f"{share.tag[:40]!r} cannot be a tag: use up to {MAX_TAG} lowercase letters, digits and '-', beginning "
-                "with a letter, as in --tag preview=4"
+                f"{share.tag[:40]!r} is not a valid tag: use up to {MAX_TAG} lowercase letters, digits and '-', "
+                "beginning with a letter, as in --tag preview=4"
             )
     total = sum(share.percent for share in shares)
     if total > 100:
-        raise InvalidRequest(f"these parts come to {total} %, and there are 100")
+        raise InvalidRequest(f"the traffic percentages add up to {total} %, more than 100")
     tags = [share.tag for share in shares if share.tag]
     if len(set(tags)) < len(tags):
-        raise InvalidRequest("one tag cannot lead to two revisions")
+        raise InvalidRequest("a tag cannot point to two revisions")
     parts = [share.revision for share in shares if share.percent]
     if len(set(parts)) < len(parts):
-        raise InvalidRequest("a revision can have only one part")
+        raise InvalidRequest("a revision can appear only once in a traffic split")

@@ -37,7 +37,8 @@ class Server:
         if elsewhere:
             if urlsplit(elsewhere).scheme not in ("http", "https") or not urlsplit(elsewhere).hostname:
                 raise CliError(
-                    f"{elsewhere!r} is no URL of a server, like http://wingbeat:8090", "wingbeat apps --help"
+                    f"{elsewhere!r} is not a server URL; expected one such as http://wingbeat:8090",
+                    "wingbeat apps --help",
                 )
             self.endpoint = elsewhere
             insecure = ("--insecure",) if elsewhere.startswith("http:") else ()
@@ -48,7 +49,7 @@ class Server:
         info = folder.server()
         if info is None:
             raise CliError(
-                f"the server of {folder.path} does not run, so it cannot be asked",
+                f"no server is running for the data folder {folder.path}",
                 command("wingbeat", "up", "--detach", "--data-dir", folder.path),
             )
         self.endpoint = info.endpoint
@@ -58,7 +59,7 @@ class Server:
     def identity(self, name: str) -> dict[str, str]:
         parts = name.split("/")
         if len(parts) not in (1, 3) or not all(parts):
-            raise CliError(f"{name!r} names no app: write NAME, or PROJECT/DOMAIN/NAME", "wingbeat apps")
+            raise CliError(f"invalid app name {name!r}: use NAME or PROJECT/DOMAIN/NAME", "wingbeat apps")
         project, domain, name = parts if len(parts) == 3 else (self.project, self.domain, name)
         return {"project": project, "domain": domain, "name": name}
 
@@ -80,7 +81,7 @@ class Server:
             answer = connection.getresponse()
             value = json.loads(answer.read())
         except (OSError, http.client.HTTPException, ValueError) as error:
-            raise CliError(f"no good answer from {self.endpoint}: {error!r}", self.look) from None
+            raise CliError(f"request to {self.endpoint} failed: {error!r}", self.look) from None
         finally:
             connection.close()
         if answer.status != 200:
@@ -94,7 +95,7 @@ def server_options(function: Callable[..., Any]) -> Callable[..., Any]:
         metavar="URL",
         envvar="WINGBEAT_ENDPOINT",
         show_envvar=True,
-        help="A server elsewhere, such as `wingbeat serve` on a cluster. Default: the one of the data folder.",
+        help="URL of a remote server, such as `wingbeat serve` on a cluster. Default: the data folder's server.",
     )
     return setting_options("data_dir", "project")(elsewhere(function))
 
@@ -120,7 +121,7 @@ def on_server(function: Callable[..., None]) -> Callable[..., None]:
 @output_option
 @click.pass_context
 def apps(context: click.Context, /, output: str, **values: Any) -> None:
-    """List the apps that are served here, or do something with one of them."""
+    """List and manage apps."""
     context.obj = values
     if context.invoked_subcommand is not None:
         return
@@ -130,8 +131,8 @@ def apps(context: click.Context, /, output: str, **values: Any) -> None:
         text = json.dumps(found, indent=2) if output == "json" else _table(server, found)
     except KeyError as missing:
         raise CliError(
-            f"the server that runs was started with another version of Wingbeat, which does not tell {missing}; "
-            "stop it, and start it again with this one",
+            f"the running server is another version of Wingbeat and does not report {missing}; restart it with this "
+            "version",
             server.stop,
         ) from None
     click.echo(text)
@@ -184,7 +185,7 @@ def _revision(app: Json) -> str:
         shown = ", ".join("{revision}={percent}".format(**part) for part in parts)
         return f"{app['revision']} ({shown})"
     serving = app["serving"]
-    return f"{app['revision']} ({serving} serves)" if serving not in (0, app["revision"]) else str(app["revision"])
+    return f"{app['revision']} (serving {serving})" if serving not in (0, app["revision"]) else str(app["revision"])
 
 
 def _ago(at: str | None) -> str:
@@ -219,7 +220,7 @@ def _say(server: Server, app: Json) -> None:
 @click.argument("app")
 @on_server
 def stop(server: Server, app: str) -> None:
-    """Stop an app: no process and no answers until it is started."""
+    """Stop an app. It has no replicas and serves no requests until it is started."""
     _say(server, server.ask("stop", **server.identity(app)))
 
 
@@ -227,29 +228,33 @@ def stop(server: Server, app: str) -> None:
 @click.argument("app")
 @on_server
 def start(server: Server, app: str) -> None:
-    """Start a stopped app, or one that has failed."""
+    """Start a stopped or failed app."""
     _say(server, server.ask("start", **server.identity(app)))
 
 
 @apps.command()
 @click.argument("app")
-@click.option("--to", "revision", type=int, default=0, help="Revision to go back to. Default: the last that served.")
+@click.option(
+    "--to", "revision", type=int, default=0, help="Revision to roll back to. Default: the last one that served traffic."
+)
 @on_server
 def rollback(server: Server, app: str, revision: int) -> None:
-    """Serve an earlier revision again, as a new one."""
+    """Roll back: deploy an earlier revision as a new revision."""
     _say(server, server.ask("rollback", revision=revision, **server.identity(app)))
 
 
 @apps.command()
 @click.argument("app")
 @click.argument("parts", nargs=-1, metavar="[latest | REVISION=PERCENT ...]")
-@click.option("--tag", "tags", multiple=True, metavar="TAG=REVISION", help="Give a revision an address of its own.")
+@click.option(
+    "--tag", "tags", multiple=True, metavar="TAG=REVISION", help="Tag a revision, which gives it its own URL."
+)
 @on_server
 def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, ...]) -> None:
-    """Show which revisions get the requests of an app, or say which shall.
+    """Show or set how an app's traffic is split between revisions.
 
-    With 3=90 revision 3 gets 90 % of them, and the newest revision the rest. What was said before is forgotten: with
-    `latest` alone the newest gets all of them again."""
+    3=90 sends 90 % of the requests to revision 3 and the rest to the latest revision. Each call replaces the previous
+    split; `latest` alone sends all traffic to the latest revision."""
     if not parts and not tags:
         found = server.ask("show", **server.identity(app))
     else:
@@ -266,13 +271,13 @@ def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, .
     for part in found["traffic"]:
         click.echo(f"revision {part['revision']}  {part['percent']:>3} %")
         for tag, url in part["tags"].items():
-            click.echo(f"  {tag}  {url or 'has no address of its own here'}")
+            click.echo(f"  {tag}  {url or 'has no URL on this server'}")
 
 
 def _numbers(text: str, form: str) -> tuple[int, int]:
     revision, _, percent = text.partition("=")
     if not (revision.isdecimal() and percent.isdecimal()):
-        raise CliError(f"{text!r} is not understood: write {form}", "wingbeat apps traffic --help")
+        raise CliError(f"invalid argument {text!r}: expected {form}", "wingbeat apps traffic --help")
     return int(revision), int(percent)
 
 
@@ -288,11 +293,11 @@ def open_app(server: Server, app: str) -> None:
 
 @apps.command()
 @click.argument("app")
-@click.option("--follow", "-f", is_flag=True, help="Go on with what comes, until Ctrl-C.")
-@click.option("--replica", default="", help="Only what this replica has printed.")
+@click.option("--follow", "-f", is_flag=True, help="Stream new lines until Ctrl-C.")
+@click.option("--replica", default="", help="Show only this replica's logs.")
 @on_server
 def logs(server: Server, app: str, follow: bool, replica: str) -> None:
-    """Print what an app has printed, of replicas that have ended too."""
+    """Print an app's logs, including those of terminated replicas."""
     from connectrpc.errors import ConnectError
     from flyteidl2.app.app_definition_pb2 import Identifier
     from flyteidl2.app.app_logs_payload_pb2 import TailLogsRequest
@@ -324,16 +329,16 @@ def logs(server: Server, app: str, follow: bool, replica: str) -> None:
 @apps.group(invoke_without_command=True)
 @on_server
 def keys(server: Server) -> None:
-    """List the keys that open apps which require authentication; add or remove one."""
+    """List, add or remove API keys for apps that require authentication."""
     found = server.ask("keys")
     if not found:
-        click.echo("No keys yet. Make one for all apps:\n  wingbeat apps keys add NAME")
+        click.echo("No API keys yet. Create one for all apps:\n  wingbeat apps keys add NAME")
     for key in found:
         opens = server.name({**key, "name": key["app"]}) if key["app"] else "every app"
-        click.echo(f"{key['name']}  opens {opens}, by {key['created_by']}, {_ago(key['created_at'])}")
+        click.echo(f"{key['name']}  valid for {opens}, created by {key['created_by']}, {_ago(key['created_at'])}")
 
 
-for_app = click.option("--app", default="", help="The one app that it opens. Default: every app.")
+for_app = click.option("--app", default="", help="Restrict the key to this app. Default: all apps.")
 
 
 @keys.command()
@@ -341,7 +346,7 @@ for_app = click.option("--app", default="", help="The one app that it opens. Def
 @for_app
 @on_server
 def add(server: Server, name: str, app: str) -> None:
-    """Make a key and print it; it is not shown again."""
+    """Create an API key and print it. It is shown only once."""
     key = server.ask("add-key", key=name, **(server.identity(app) if app else {}))["key"]
     click.echo(key)
     click.echo(f"Use it: curl -H 'Authorization: Bearer {key}' URL", err=True)
@@ -352,6 +357,6 @@ def add(server: Server, name: str, app: str) -> None:
 @for_app
 @on_server
 def remove(server: Server, name: str, app: str) -> None:
-    """Remove a key: it opens nothing any more."""
+    """Revoke an API key."""
     server.ask("remove-key", key=name, **(server.identity(app) if app else {}))
-    click.echo(f"The key {name} opens nothing any more.")
+    click.echo(f"Revoked the API key {name}.")

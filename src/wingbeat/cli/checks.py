@@ -56,7 +56,7 @@ def _server(settings: Settings) -> Iterator[Finding]:
         yield Finding("server", Level.OK, f"ready at {info.endpoint} (pid {info.pid})")
     else:
         yield Finding(
-            "server", Level.FAIL, f"pid {info.pid} at {info.endpoint}: {why}", f"look into {info.log or 'its terminal'}"
+            "server", Level.FAIL, f"pid {info.pid} at {info.endpoint}: {why}", f"check {info.log or 'its terminal'}"
         )
         return
     succeeded, why = try_rpc(info.endpoint)
@@ -109,10 +109,13 @@ def _port(settings: Settings) -> Iterator[Finding]:
         yield Finding("port", Level.OK, f"{port} on {settings.host} is free")
     elif settings.port:
         yield Finding(
-            "port", Level.FAIL, f"{port} on {settings.host} is taken", "choose another with --port, or leave it out"
+            "port",
+            Level.FAIL,
+            f"{port} on {settings.host} is in use",
+            "choose another port with --port, or omit the option",
         )
     else:
-        yield Finding("port", Level.WARN, f"{port} on {settings.host} is taken; another will be used")
+        yield Finding("port", Level.WARN, f"{port} on {settings.host} is in use; another port will be used")
 
 
 def _folder(settings: Settings) -> Iterator[Finding]:
@@ -130,19 +133,17 @@ def _folder(settings: Settings) -> Iterator[Finding]:
         yield Finding(
             "file system",
             level,
-            f"{kind}: a network file system damages the database",
+            f"{kind}: a network file system corrupts the database",
             "choose a local disk with --data-dir",
         )
     elif kind in ("tmpfs", "ramfs"):
-        yield Finding(
-            "file system", Level.WARN, f"{kind}: gone after a restart of the computer", "choose a disk with --data-dir"
-        )
+        yield Finding("file system", Level.WARN, f"{kind}: data is lost on reboot", "choose a disk with --data-dir")
     else:
         yield Finding("file system", Level.OK, kind)
     free = free_space(folder)
     level = Level.FAIL if free < LEAST_FREE else Level.WARN if free < GOOD_FREE else Level.OK
     yield Finding(
-        "disk space", level, f"{format_size(free)} free", "" if level is Level.OK else f"free some: df -h {above}"
+        "disk space", level, f"{format_size(free)} free", "" if level is Level.OK else f"free up space: df -h {above}"
     )
     inodes = os.statvfs(above)
     if inodes.f_files and inodes.f_favail < 100_000:
@@ -155,7 +156,9 @@ def _database(settings: Settings) -> Iterator[Finding]:
         return
     import sqlite3
 
-    aside = f"{command('mv', path, f'{path}.damaged')}, then start again: runs are lost, data is not"
+    aside = (
+        f"{command('mv', path, f'{path}.damaged')}, then restart the server: run history is lost, stored data is kept"
+    )
     try:
         # Read only, and nothing of it is changed: not even the log is taken in.
         connection = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)
@@ -166,9 +169,9 @@ def _database(settings: Settings) -> Iterator[Finding]:
     except sqlite3.Error as error:
         answer = str(error)
     if answer == "ok":
-        yield Finding("database", Level.OK, f"{path} is sound")
+        yield Finding("database", Level.OK, f"{path} passed the integrity check")
     else:
-        yield Finding("database", Level.FAIL, f"{path} is damaged: {answer}", aside)
+        yield Finding("database", Level.FAIL, f"{path} is corrupt: {answer}", aside)
 
 
 def _storage(settings: Settings) -> Iterator[Finding]:
@@ -181,9 +184,11 @@ def _storage(settings: Settings) -> Iterator[Finding]:
     try:
         asyncio.run(open_storage(settings.storage_uri).check())
     except StorageUnavailable as error:
-        yield Finding("storage", Level.FAIL, str(error), "correct --storage or its credentials, then start again")
+        yield Finding(
+            "storage", Level.FAIL, str(error), "correct --storage or its credentials, then restart the server"
+        )
     else:
-        yield Finding("storage", Level.OK, f"{settings.storage_uri} can be written and read")
+        yield Finding("storage", Level.OK, f"{settings.storage_uri} is readable and writable")
 
 
 def _python(settings: Settings) -> Iterator[Finding]:
@@ -194,13 +199,13 @@ def _python(settings: Settings) -> Iterator[Finding]:
         return
     yield Finding("task Python", Level.OK, f"{python.path} (Python {python.version})")
     ours = package_version("flyteidl2")
-    yield Finding("task SDK", Level.OK, f"flyte {python.sdk}; this server speaks flyteidl2 {ours}")
+    yield Finding("task SDK", Level.OK, f"flyte {python.sdk}; this server uses flyteidl2 {ours}")
     here = package_version("flyte")
     if here and here != python.sdk:
         yield Finding(
             "client SDK",
             Level.WARN,
-            f"`flyte` beside this command is {here}, tasks have {python.sdk}",
+            f"the `flyte` installed with this command is {here}, but tasks use {python.sdk}",
             install_command(f"flyte=={here}", python=python.path),
         )
 
@@ -212,7 +217,7 @@ def _tools(settings: Settings) -> Iterator[Finding]:
         yield Finding("tar", Level.OK, tar)
     else:
         yield Finding(
-            "tar", Level.FAIL, "not found: code of runs cannot be unpacked", "install it, e.g. apt-get install tar"
+            "tar", Level.FAIL, "not found: code bundles cannot be unpacked", "install it, e.g. apt-get install tar"
         )
 
 
@@ -259,10 +264,10 @@ def _memory_limits(settings: Settings) -> Iterator[Finding]:
     from wingbeat.machine import delegation
 
     if delegation.available():
-        yield Finding("memory limits", Level.OK, "by control groups")
+        yield Finding("memory limits", Level.OK, "enforced by cgroups")
     else:
         # No fault: most computers give their users no groups of their own.
-        yield Finding("memory limits", Level.OK, "by watching what tasks use: no cgroup is delegated here")
+        yield Finding("memory limits", Level.OK, "enforced by polling memory usage: no cgroup is delegated")
 
 
 def _namespaces(settings: Settings) -> Iterator[Finding]:
@@ -280,7 +285,7 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
         trial = [sys.executable, "-I", seen.__file__, SECRETS_FOLDER, f"{scratch}/view"]
         done = subprocess.run(trial, capture_output=True, text=True)
     if done.stdout or done.returncode:
-        detail = "tasks cannot have file secrets, or image files at absolute paths"
+        detail = "tasks cannot use file secrets, or image files at absolute paths"
         yield Finding("mount namespaces", Level.WARN, detail, done.stdout.strip() or "see docs/operations/hosts.md")
     else:
         yield Finding("mount namespaces", Level.OK, "available")
@@ -305,9 +310,11 @@ def _names(settings: Settings) -> Iterator[Finding]:
         return
     wrong = [address for address in found if not address.startswith("127.") and address != "::1"]
     if wrong:
-        yield Finding("localhost", Level.FAIL, f"is {', '.join(wrong)}", "have `127.0.0.1 localhost` in /etc/hosts")
+        yield Finding(
+            "localhost", Level.FAIL, f"resolves to {', '.join(wrong)}", "put `127.0.0.1 localhost` in /etc/hosts"
+        )
     else:
-        yield Finding("localhost", Level.OK, f"is {', '.join(found)}")
+        yield Finding("localhost", Level.OK, f"resolves to {', '.join(found)}")
 
 
 def _proxies(settings: Settings) -> Iterator[Finding]:
@@ -319,11 +326,12 @@ def _proxies(settings: Settings) -> Iterator[Finding]:
         yield Finding(
             "proxy",
             Level.WARN,
-            f"{', '.join(sorted(proxies))} is set, also for {' and '.join(caught)}: clients may not reach this server",
+            f"{', '.join(sorted(proxies))} is set and applies to {' and '.join(caught)}: clients may not reach this "
+            "server",
             "export NO_PROXY=127.0.0.1,localhost,::1",
         )
     else:
-        yield Finding("proxy", Level.OK, "set, but not for this computer")
+        yield Finding("proxy", Level.OK, "set, but bypassed for localhost")
 
 
 def _computer(settings: Settings) -> Iterator[Finding]:

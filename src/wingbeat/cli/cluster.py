@@ -24,23 +24,38 @@ def option(name: str, **how: Any) -> Decorator:
 
 
 _OPTIONS = (
-    option("--storage", required=True, metavar="URI", help="Where data lives, e.g. s3://bucket/prefix."),
-    option("--endpoint", required=True, metavar="URL", help="The control plane, as tasks in pods reach it."),
+    option("--storage", required=True, metavar="URI", help="Object store for task data, e.g. s3://bucket/prefix."),
+    option("--endpoint", required=True, metavar="URL", help="URL of the control plane, as seen from task pods."),
     option("--namespace", default="flyte", show_default=True, help="Namespace of the TaskActions and their pods."),
-    option("--kubeconfig", default="", metavar="FILE", help="Default: the pod's account, else as kubectl finds it."),
-    option("--context", default="", help="Context of the kubeconfig."),
-    option("--pods", type=click.Path(path_type=Path), metavar="FILE", help="YAML with settings for pods."),
+    option(
+        "--kubeconfig",
+        default="",
+        metavar="FILE",
+        help="Kubeconfig file. Default: the pod's service account, else the same as kubectl.",
+    ),
+    option("--context", default="", help="Kubeconfig context to use."),
+    option("--pods", type=click.Path(path_type=Path), metavar="FILE", help="YAML file with pod settings."),
     option(
         "--webhook-port",
         default=0,
-        help="Serve the webhook that gives pods their secrets there; `wingbeat manifests` says 9443. Default: none.",
+        help="Port of the admission webhook that injects secrets into pods; `wingbeat manifests` uses 9443. Default: "
+        "disabled.",
     ),
-    option("--queues", default="", metavar="NAME=LIMIT[:PRIORITY],...", help="Named queues, as of `wingbeat up`."),
-    option("--connectors", default="", metavar="URL,...", help="Connector servers, as of `wingbeat up`."),
-    option("--connector-jobs", default=1000, show_default=True, help="Jobs of one type that they may have under way."),
-    option("--log-links", default="", metavar="NAME=URL,...", help="Links beside all attempts, as of `wingbeat up`."),
-    option("--lease/--no-lease", default=True, help="Work only while holding a lease, so that replicas may stand by."),
-    option("--max-system-failures", default=3, show_default=True, help="System failures in a row that are survived."),
+    option("--queues", default="", metavar="NAME=LIMIT[:PRIORITY],...", help="Named queues, as in `wingbeat up`."),
+    option("--connectors", default="", metavar="URL,...", help="Connector servers, as in `wingbeat up`."),
+    option(
+        "--connector-jobs", default=1000, show_default=True, help="Maximum concurrent connector jobs per task type."
+    ),
+    option(
+        "--log-links",
+        default="",
+        metavar="NAME=URL,...",
+        help="Log links shown for every attempt, as in `wingbeat up`.",
+    ),
+    option("--lease/--no-lease", default=True, help="Use leader election, so that extra replicas stand by."),
+    option(
+        "--max-system-failures", default=3, show_default=True, help="Consecutive system failures tolerated per action."
+    ),
     option("--gc-ttl", default=3600.0, show_default=True, help="Seconds until finished TaskActions are deleted."),
     option("--log-level", default="info", show_default=True),
     option("--log-format", type=click.Choice(["auto", "text", "json"]), default="auto", show_default=True),
@@ -56,7 +71,7 @@ def cluster_options(function: Callable[..., Any]) -> Callable[..., Any]:
 def check_packages() -> None:
     if importlib.util.find_spec("aiohttp") is None:
         raise CliError(
-            "the packages for Kubernetes are not installed",
+            "the Kubernetes dependencies are not installed",
             extra_command("kubernetes"),
         )
 
@@ -145,6 +160,6 @@ def pod_settings(path: Path, usage: str) -> Any:
     try:
         return msgspec.yaml.decode(path.read_bytes(), type=PodSettings)
     except OSError as error:
-        raise CliError(f"the settings for pods {path} cannot be read: {error.strerror}", usage, EXIT_USAGE) from None
+        raise CliError(f"cannot read the pod settings {path}: {error.strerror}", usage, EXIT_USAGE) from None
     except msgspec.MsgspecError as error:
-        raise CliError(f"the settings for pods {path} cannot be used: {error}", usage, EXIT_USAGE) from None
+        raise CliError(f"invalid pod settings in {path}: {error}", usage, EXIT_USAGE) from None

@@ -15,7 +15,7 @@ from wingbeat.server.quantities import describe_duration
 @setting_options()
 @output_option
 def config(output: str, **values: Any) -> None:
-    """The value of every setting, and where it comes from."""
+    """Show the value and source of every setting."""
     settings = settings_of(values)
     shown, origins = settings.shown(), settings.origins
     if output == "json":

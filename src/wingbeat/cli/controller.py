@@ -11,13 +11,13 @@ from wingbeat.cli.cluster import cluster_options, on_cluster, option
 
 @click.command()
 @cluster_options
-@option("--host", default="0.0.0.0", show_default=True, help="Address of /healthz, /readyz and /metrics.")
-@option("--port", default=8081, show_default=True, help="Their port.")
-@option("--events", default="", metavar="URL", help="Where events are reported. Default: at the endpoint.")
-@option("--cache", default="", metavar="URL", help="Flyte's cache service. Default: at the endpoint.")
-@option("--cluster", default="", help="Name under which the control plane knows this cluster.")
+@option("--host", default="0.0.0.0", show_default=True, help="Listen address for /healthz, /readyz and /metrics.")
+@option("--port", default=8081, show_default=True, help="Port for /healthz, /readyz and /metrics.")
+@option("--events", default="", metavar="URL", help="URL of Flyte's events service. Default: --endpoint.")
+@option("--cache", default="", metavar="URL", help="URL of Flyte's cache service. Default: --endpoint.")
+@option("--cluster", default="", help="Name of this cluster in the control plane.")
 def controller(events: str, cache: str, cluster: str, **values: Any) -> None:
-    """Run the TaskActions of a Kubernetes cluster, in the place of Flyte's own executor."""
+    """Reconcile the TaskActions of a Kubernetes cluster, replacing Flyte's executor."""
     with on_cluster(values) as fields:
         from wingbeat.server.cluster import ClusterSettings, run_controller, run_until_told
 

@@ -51,7 +51,7 @@ def check_disk(settings: Settings) -> None:
     kind = file_system_type(folder)
     if kind in NETWORK and not settings.database.startswith("postgres"):
         raise CliError(
-            f"the data folder {folder} is on a network file system ({kind}), where the database would be damaged",
+            f"the data folder {folder} is on a network file system ({kind}), which would corrupt the database",
             command("wingbeat", "up", "--data-dir", other_folder(folder)),
         )
     free = free_space(folder)

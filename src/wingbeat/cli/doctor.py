@@ -20,7 +20,7 @@ _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 @setting_options("data_dir", "host", "port", "python", "database", "storage")
 @output_option
 def doctor(output: str, **values: Any) -> None:
-    """Look at this computer for whatever stops Wingbeat from working. Exit code 1 when something does."""
+    """Check this machine for problems that stop Wingbeat from working. Exits with code 1 if it finds any."""
     findings = run_checks(settings_of(values))
     if output == "json":
         click.echo(json.dumps([asdict(finding) for finding in findings], indent=2))

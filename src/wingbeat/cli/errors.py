@@ -53,7 +53,7 @@ def check_database_driver(database: str) -> None:
     if database.startswith(("postgresql://", "postgres://")) and importlib.util.find_spec("psycopg") is None:
         from wingbeat.installation import extra_command
 
-        raise CliError("the packages for PostgreSQL are not installed", extra_command("postgresql"))
+        raise CliError("the PostgreSQL dependencies are not installed", extra_command("postgresql"))
 
 
 @contextmanager

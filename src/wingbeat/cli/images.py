@@ -19,9 +19,9 @@ from wingbeat.server.settings import Settings
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
 def images() -> None:
-    """Look at the environments that images were built into, and remove old ones.
+    """Inspect and prune the environments built from images.
 
-    A server may run meanwhile, or not.
+    Works with or without a running server.
     """
 
 
@@ -29,7 +29,7 @@ def images() -> None:
 @setting_options("data_dir")
 @output_option
 def list_images(output: str, **values: Any) -> None:
-    """List them, the last used first."""
+    """List environments, most recently used first."""
     settings = settings_of(values)
     found = _all(settings)
     if output == "json":
@@ -37,12 +37,12 @@ def list_images(output: str, **values: Any) -> None:
         return
     if not found:
         click.echo(f"No image has been built yet (data folder {settings.data_dir}).")
-        click.echo("A run whose task environment has an image with layers builds one: flyte run ...")
+        click.echo("To build one, run a task whose image has layers: flyte run ...")
         return
     rows = [
         (
             info.environment.digest[:12],
-            info.names[0] if info.names else "(shared beginning)",
+            info.names[0] if info.names else "(shared base)",
             info.environment.python_version,
             info.environment.sdk_version,
             size_text(info.environment.size),
@@ -59,7 +59,7 @@ def list_images(output: str, **values: Any) -> None:
 @setting_options("data_dir")
 @output_option
 def show_image(image: str, output: str, **values: Any) -> None:
-    """Show one: a digest or its beginning, or a name such as flyte:1f3a..."""
+    """Show an environment by digest, digest prefix or name, such as flyte:1f3a..."""
     settings = settings_of(values)
     info = _one(_all(settings), image, settings)
     if output == "json":
@@ -68,16 +68,16 @@ def show_image(image: str, output: str, **values: Any) -> None:
     environment = info.environment
     lines = [
         ("digest", environment.digest),
-        ("names", ", ".join(info.names) or "none: other images begin with it"),
+        ("names", ", ".join(info.names) or "none: it is a base of other images"),
         ("Python", f"{environment.python_version}  {environment.interpreter}"),
         ("flyte", environment.sdk_version),
-        ("size", f"{size_text(environment.size)} of its own; the rest is shared with uv's cache and other images"),
+        ("size", f"{size_text(environment.size)} exclusive; the rest is shared with uv's cache and other images"),
         (
             "made",
             f"{_ago(environment.created_at)}" + (f", by run {environment.build_run}" * bool(environment.build_run)),
         ),
-        ("used", _ago(info.last_used) + (f"; now by {', '.join(info.leases)}" if info.leases else "")),
-        ("made from", environment.parent[:12] or "nothing"),
+        ("used", _ago(info.last_used) + (f"; in use by {', '.join(info.leases)}" if info.leases else "")),
+        ("parent", environment.parent[:12] or "nothing"),
     ]
     if environment.workdir:
         lines.append(("workdir", environment.workdir))
@@ -93,24 +93,23 @@ def show_image(image: str, output: str, **values: Any) -> None:
 
 @images.command("prune")
 @click.option(
-    "--older-than", default="30d", metavar="TIME", help="Remove what was not used for so long, e.g. 12h, 30d."
+    "--older-than", default="30d", metavar="TIME", help="Remove environments unused for this long, e.g. 12h, 30d."
 )
 @click.option(
-    "--keep", metavar="SIZE", help="Also remove the least recently used until the others take less, e.g. 20GiB."
+    "--keep", metavar="SIZE", help="Also remove the least recently used until the total size is below this, e.g. 20GiB."
 )
-@click.option("--dry-run", is_flag=True, help="Only say what would be removed.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @setting_options("data_dir")
 @output_option
 def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, output: str, **values: Any) -> None:
-    """Remove environments that nothing uses. Those that running tasks use stay; a removed one is built again when it
-    is needed."""
+    """Remove unused environments. Those of running tasks are kept; a removed one is rebuilt on demand."""
     settings = settings_of(values)
     try:
         age = dt.timedelta(seconds=parse_seconds(older_than))
         most = parse_size(keep) if keep is not None else None
     except (ValueError, OverflowError) as error:
-        raise CliError(f"this is not an age or a size: {error}", "wingbeat images prune --help", EXIT_USAGE) from None
+        raise CliError(f"invalid duration or size: {error}", "wingbeat images prune --help", EXIT_USAGE) from None
     store = _store(settings)
     if store is None:
         click.echo(json.dumps([]) if output == "json" else "There is nothing to remove.")
@@ -125,7 +124,7 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
             click.echo("There is nothing to remove.")
             return
         for environment in planned:
-            layers = "; ".join(environment.layers) or "Python and flyte alone"
+            layers = "; ".join(environment.layers) or "Python and flyte only"
             click.echo(f"{environment.digest[:12]}  {size_text(environment.size):>10}  {layers}")
         if dry_run:
             click.echo(f"Would remove {len(planned)} ({size_text(sum(e.size for e in planned))}). Nothing was changed.")
@@ -138,7 +137,7 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
     else:
         click.echo(f"Removed {len(removed)} ({size_text(sum(environment.size for environment in removed))}).")
         if len(removed) < len(planned):
-            click.echo(f"{len(planned) - len(removed)} came into use meanwhile and stay.")
+            click.echo(f"Kept {len(planned) - len(removed)} that came into use in the meantime.")
 
 
 def _store(settings: Settings) -> EnvironmentStore | None:
@@ -162,10 +161,10 @@ def _one(found: Sequence[EnvironmentInfo], image: str, settings: Settings) -> En
     ]
     here = command("wingbeat", "images", "list", "--data-dir", settings.data_dir)
     if not matching or not wanted:
-        raise CliError(f"there is no environment of an image {image!r} in {settings.data_dir}", here)
+        raise CliError(f"no environment found for image {image!r} in {settings.data_dir}", here)
     if len(matching) > 1:
         digests = ", ".join(info.environment.digest for info in matching[:4])
-        raise CliError(f"{image!r} is the beginning of several: {digests}", here, EXIT_USAGE)
+        raise CliError(f"the prefix {image!r} is ambiguous: {digests}", here, EXIT_USAGE)
     return matching[0]
 
 

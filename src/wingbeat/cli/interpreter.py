@@ -51,7 +51,7 @@ def look_at(path: Path) -> TaskPython:
     else:
         if not path.is_file() or not os.access(path, os.X_OK):
             return TaskPython(
-                path, problem=f"there is no Python at {path}", remedy=f"wingbeat up --python {sys.executable}"
+                path, problem=f"Python interpreter not found at {path}", remedy=f"wingbeat up --python {sys.executable}"
             )
         try:
             # From the root folder, so that no file of the user's is taken for a module.
@@ -60,7 +60,7 @@ def look_at(path: Path) -> TaskPython:
         except (OSError, ValueError, subprocess.TimeoutExpired) as error:
             return TaskPython(
                 path,
-                problem=f"{path} does not run as a Python: {error}",
+                problem=f"{path} is not a working Python interpreter: {error}",
                 remedy=f"wingbeat up --python {sys.executable}",
             )
     if tuple(int(part) for part in version.split(".")[:2]) < (3, 10):
@@ -71,7 +71,7 @@ def look_at(path: Path) -> TaskPython:
         return TaskPython(
             path,
             version,
-            problem=f"the Python that tasks run in, {path}, does not have the package flyte",
+            problem=f"the flyte package is not installed in the task interpreter {path}",
             remedy=extra_command("tasks", path),
         )
     return TaskPython(path, version, sdk)

@@ -12,22 +12,28 @@ from wingbeat.text import read_text
 
 
 @click.command()
-@click.option("--image", required=True, help="An image with Wingbeat and its extra `kubernetes`.")
-@click.option("--storage", required=True, metavar="URI", help="Where data lives, e.g. s3://bucket/prefix.")
-@click.option("--endpoint", required=True, metavar="URL", help="The control plane, as tasks in pods reach it.")
+@click.option("--image", required=True, help="Container image with Wingbeat and its `kubernetes` extra.")
+@click.option("--storage", required=True, metavar="URI", help="Object store for task data, e.g. s3://bucket/prefix.")
+@click.option("--endpoint", required=True, metavar="URL", help="URL of the control plane, as seen from task pods.")
 @click.option("--namespace", default="flyte", show_default=True, help="Namespace of the TaskActions and their pods.")
-@click.option("--replicas", default=2, show_default=True, help="Of the controller: one works, the others stand by.")
-@click.option("--serve", is_flag=True, help="The whole back end (wingbeat serve) instead of the controller.")
-@click.option("--apps-url", default="", metavar="URL", help="Serve apps too, with names below it; needs Knative.")
-@click.option("--connectors", default="", metavar="URL,...", help="Connector servers, as the cluster reaches them.")
+@click.option(
+    "--replicas", default=2, show_default=True, help="Controller replicas: one is the leader, the others stand by."
+)
+@click.option("--serve", is_flag=True, help="Deploy the whole back end (wingbeat serve) instead of the controller.")
+@click.option(
+    "--apps-url", default="", metavar="URL", help="Enable apps, each on a subdomain of this base URL. Requires Knative."
+)
+@click.option("--connectors", default="", metavar="URL,...", help="Connector server URLs, as seen from the cluster.")
 @click.option(
     "--pods",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help="YAML with settings for pods, as of `wingbeat controller`.",
+    help="YAML file with pod settings, as in `wingbeat controller`.",
 )
 @click.option(
-    "--folder", type=click.Path(path_type=Path, file_okay=False), help="Write them there, for `kubectl apply -k`."
+    "--folder",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Write the manifests to this folder, for `kubectl apply -k`.",
 )
 def manifests(
     image: str,
@@ -41,7 +47,7 @@ def manifests(
     pods: Path | None,
     folder: Path | None,
 ) -> None:
-    """Print the Kubernetes objects of the controller, or of the whole back end, for `kubectl apply -f -`."""
+    """Print the Kubernetes manifests of the controller, or of the whole back end, for `kubectl apply -f -`."""
     import yaml  # type: ignore[import-untyped]
 
     from wingbeat.apps.settings import Addresses
@@ -49,7 +55,7 @@ def manifests(
 
     if apps_url:
         if not serve:
-            raise click.UsageError("--apps-url is for the whole back end: add --serve")
+            raise click.UsageError("--apps-url requires --serve")
         try:
             Addresses.below(apps_url)
         except ValueError as error:

@@ -39,9 +39,9 @@ def setting_options(*names: str) -> Decorator:
 
 
 def output_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    return click.option(
-        "--output", "-o", type=click.Choice(["text", "json"]), default="text", help="For people, or for programs."
-    )(function)
+    return click.option("--output", "-o", type=click.Choice(["text", "json"]), default="text", help="Output format.")(
+        function
+    )
 
 
 def settings_of(values: dict[str, Any]) -> Settings:

@@ -21,25 +21,28 @@ KINDS = ("runs", "data", "logs", "uploads")
 @click.option(
     "--older-than",
     metavar="TIME",
-    help="What ended, or was sent, so long ago: 12h, 30d. Default: 30d; runs that are named, whenever they ended.",
+    help="Minimum time since a run finished or a file was uploaded, e.g. 12h, 30d. Default: 30d, or any age for named "
+    "runs.",
 )
 @click.option(
     "--only",
     type=click.Choice(KINDS),
     multiple=True,
-    help="runs: with all of theirs. data, logs: of runs that stay. uploads: code and files that nothing uses. "
-    "Default: runs and uploads; of runs that are named, all of theirs.",
+    help="What to remove. runs: runs with their data and logs. data, logs: only these; the runs are kept. uploads: "
+    "unused code bundles and files. Default: runs and uploads; for named runs, the runs with their data and logs.",
 )
-@click.option("--cache", is_flag=True, help="Forget cached outputs of that age too. Else they keep their runs.")
+@click.option(
+    "--cache", is_flag=True, help="Also evict cache entries of that age. Otherwise the runs they refer to are kept."
+)
 @click.option(
     "--recent-uploads",
     is_flag=True,
-    help="Also what was sent within a day. Clients send it anew after `flyte delete local-cache`.",
+    help="Include uploads less than a day old. Clients upload them again after `flyte delete local-cache`.",
 )
-@click.option("--dry-run", is_flag=True, help="Only say what would be removed, and how much that frees.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be removed and the space it would free.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @setting_options("data_dir", "project")
-@click.option("--domain", default="", help="Domain of the runs. Default: the first of the server's.")
+@click.option("--domain", default="", help="Domain of the runs. Default: the server's first domain.")
 @output_option
 def prune(
     runs: tuple[str, ...],
@@ -53,10 +56,10 @@ def prune(
     output: str,
     **values: Any,
 ) -> None:
-    """Remove the runs that are named, or all that are old, with their data and logs, and uploads that nothing uses.
+    """Remove the named runs, or all old runs, with their data and logs, and unused uploads.
 
-    What is still used stays: results that the cache or a later run refers to, the code and files of deployed tasks,
-    triggers and apps.
+    Anything still in use is kept: outputs that the cache or a later run refers to, and the code and files of
+    deployed tasks, triggers and apps.
     """
     try:
         age = parse_seconds(older_than or ("0" if runs else "30d"))
@@ -97,9 +100,9 @@ def _rows(pruned: Any) -> tuple[list[str], int]:
     """A line for each kind, and the sum of bytes."""
     names = {
         "runs": ("run with its data and logs", "runs with their data and logs"),
-        "data": ("run's data; the run stays", "runs' data; the runs stay"),
-        "logs": ("run's logs; the run stays", "runs' logs; the runs stay"),
-        "uploads": ("upload that nothing uses", "uploads that nothing uses"),
+        "data": ("run's data; the run is kept", "runs' data; the runs are kept"),
+        "logs": ("run's logs; the run is kept", "runs' logs; the runs are kept"),
+        "uploads": ("unused upload", "unused uploads"),
     }
     shares = [(pruned[kind], names[kind]) for kind in KINDS if pruned[kind]["count"]]
     rows = [
@@ -114,5 +117,5 @@ def _kept(pruned: Any) -> str:
     if count := pruned["kept_runs"]:
         parts.append(f"{count} old run{'s' * (count > 1)}: the cache or other runs refer to the results")
     if count := pruned["kept_uploads"]:
-        parts.append(f"{count} upload{'s' * (count > 1)}: in use, or sent within a day")
+        parts.append(f"{count} upload{'s' * (count > 1)}: in use, or less than a day old")
     return f" Kept: {'; '.join(parts)}." if parts else ""

@@ -21,27 +21,27 @@ KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml"})
 
 @click.command()
 @setting_options("data_dir", "database", "storage")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 def reset(yes: bool, **values: Any) -> None:
-    """Remove all runs, data and logs of the data folder. Settings and port stay."""
+    """Remove all runs, data and logs from the data folder. The settings and the port are kept."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
     if not folder.path.exists():
-        click.echo(f"There is no data folder {folder.path}: nothing to remove.")
+        click.echo(f"The data folder {folder.path} does not exist: nothing to remove.")
         return
     if not folder.is_ours():
-        raise CliError(f"{folder.path} is no data folder of Wingbeat; nothing was removed", "wingbeat config")
+        raise CliError(f"{folder.path} is not a Wingbeat data folder; nothing was removed", "wingbeat config")
     with explained(folder.path):
         held = folder.lock()
     if held is None:
         raise CliError(
-            f"a server uses the data folder {folder.path}; nothing was removed",
+            f"a server is using the data folder {folder.path}; nothing was removed",
             command("wingbeat", "stop", "--data-dir", folder.path),
         )
     with held:
         doomed = sorted(path for path in folder.path.iterdir() if path.name not in KEPT)
         if not doomed:
-            click.echo(f"The data folder {folder.path} is empty already.")
+            click.echo(f"The data folder {folder.path} is already empty.")
             return
         if not yes:
             names = ", ".join(path.name for path in doomed)
@@ -49,10 +49,10 @@ def reset(yes: bool, **values: Any) -> None:
         end_leftovers(folder)
         for path in doomed:
             _remove(path)
-    click.echo(f"Removed {len(doomed)} entries of {folder.path}.")
+    click.echo(f"Removed {len(doomed)} entries from {folder.path}.")
     for name, place in (("database", settings.database), ("storage", settings.storage)):
         if place:
-            click.echo(f"The {name} is elsewhere and was not touched: {settings.shown()[name]}")
+            click.echo(f"The {name} is outside the data folder and was not touched: {settings.shown()[name]}")
 
 
 def _remove(path: Path) -> None:

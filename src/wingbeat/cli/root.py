@@ -42,7 +42,7 @@ class _LazyGroup(click.RichGroup):
 @click.group(cls=_LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, "--version", message="wingbeat %(version)s")
 def cli() -> None:
-    """Runs Flyte 2 work on this computer: no Docker, no Kubernetes.
+    """Run Flyte 2 workflows on this machine, without Docker or Kubernetes.
 
-    Begin with `wingbeat up`.
+    Start with `wingbeat up`.
     """

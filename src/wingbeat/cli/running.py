@@ -41,9 +41,9 @@ def _probe(endpoint: str, path: str, body: bytes | None, timeout: float) -> tupl
         text = answer.read(4096).decode(errors="replace").strip()
         return answer.status == 200, "" if answer.status == 200 else text or f"HTTP {answer.status}"
     except OSError as error:
-        return False, f"no answer from {endpoint}: {error}"
+        return False, f"no response from {endpoint}: {error}"
     except http.client.HTTPException as error:
-        return False, f"no good answer from {endpoint}: {error!r}"
+        return False, f"request to {endpoint} failed: {error!r}"
     finally:
         connection.close()
 

@@ -13,22 +13,36 @@ from wingbeat.cli.cluster import checking, cluster_options, on_cluster, option
 @click.command()
 @cluster_options
 @option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
-@option("--allow-remote/--no-allow-remote", default=False, help="Accept other computers. Whoever reaches it runs code.")
-@option("--allow-host", multiple=True, metavar="NAME", help="More names that clients call it by.")
-@option("--port", default=8090, show_default=True, help="Port of everything but uploads and downloads.")
-@option("--data-dir", type=click.Path(path_type=Path), required=True, help="Folder for keys, and for SQLite.")
-@option("--database", default="", metavar="URL", help="PostgreSQL. Default: an SQLite file in the data folder.")
+@option(
+    "--allow-remote/--no-allow-remote",
+    default=False,
+    help="Accept remote clients. There is no authentication: any client can run code.",
+)
+@option("--allow-host", multiple=True, metavar="NAME", help="Additional host names to accept in the Host header.")
+@option("--port", default=8090, show_default=True, help="Port for all traffic except uploads and downloads.")
+@option("--data-dir", type=click.Path(path_type=Path), required=True, help="Folder for keys and the SQLite database.")
+@option("--database", default="", metavar="URL", help="PostgreSQL URL. Default: an SQLite file in the data folder.")
 @option(
     "--database-actions/--no-database-actions",
     default=False,
-    help="Keep TaskActions in the database too. Default: in the cluster.",
+    help="Store TaskActions in the database too. Default: as custom resources in the cluster.",
 )
 @option("--data-port", default=8091, show_default=True, help="Port for uploads and downloads by clients.")
-@option("--data-endpoint", default="", metavar="URL", help="How clients reach it. Default: the endpoint's host.")
-@option("--apps-url", default="", metavar="URL", help="What apps have names below. Default: as Knative says.")
-@option("--deliveries", default="", metavar="NAME=URL,...", help="Named notifications, as of `wingbeat up`.")
-@option("--mail-server", default="", metavar="URL", help="What sends mails of runs, as of `wingbeat up`.")
-@option("--mail-from", default="", metavar="ADDRESS", help="Whom they come from.")
+@option(
+    "--data-endpoint",
+    default="",
+    metavar="URL",
+    help="URL of the data port, as seen from clients. Default: the endpoint's host.",
+)
+@option(
+    "--apps-url",
+    default="",
+    metavar="URL",
+    help="Base URL for apps; each app gets a subdomain. Default: the URL that Knative assigns.",
+)
+@option("--deliveries", default="", metavar="NAME=URL,...", help="Named notification targets, as in `wingbeat up`.")
+@option("--mail-server", default="", metavar="URL", help="SMTP server for run notifications, as in `wingbeat up`.")
+@option("--mail-from", default="", metavar="ADDRESS", help="Sender address of notification emails.")
 def serve(**values: Any) -> None:
     """Serve the flyte CLI and SDK, and run tasks as pods of a Kubernetes cluster."""
     from wingbeat.server.quantities import parse_deliveries, parse_mail_server, split_links

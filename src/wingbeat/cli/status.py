@@ -18,7 +18,7 @@ from wingbeat.cli.running import data_dir_option, describe, readiness
 @setting_options("data_dir")
 @output_option
 def status(output: str, **values: Any) -> None:
-    """Say whether the server runs, and where. Exit code 0: ready; 1: running, not ready; 3: not running."""
+    """Show the server's status and endpoint. Exit code 0: ready; 1: running, not ready; 3: not running."""
     folder = folder_of(values)
     info = folder.server()
     ready, why = readiness(info.endpoint) if info else (False, "")

@@ -18,20 +18,20 @@ from wingbeat.server.folder import DataFolder, StopRequest
 
 @click.command()
 @setting_options("data_dir")
-@click.option("--keep-tasks", is_flag=True, help="Leave running tasks alone; the next server takes them up.")
-@click.option("--timeout", type=float, default=60.0, show_default=True, help="Seconds to wait for its end.")
+@click.option("--keep-tasks", is_flag=True, help="Leave tasks running; the next server adopts them.")
+@click.option("--timeout", type=float, default=60.0, show_default=True, help="Seconds to wait for the server to exit.")
 def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
-    """Stop the server, and what it has started. Runs go on at the next `wingbeat up`."""
+    """Stop the server and the processes it started. Runs resume at the next `wingbeat up`."""
     folder = folder_of(values)
     info = folder.server()
     if info is None:
         if folder.is_served():
             raise CliError(
-                f"the server of {folder.path} is just starting or ending",
+                f"the server of {folder.path} is starting or shutting down",
                 command("wingbeat", "status", "--data-dir", folder.path),
             )
         ended = False if keep_tasks else _end_leftovers(folder)
-        what = "; ended the tasks that an earlier server had left" if ended else ""
+        what = "; terminated the tasks left by a previous server" if ended else ""
         click.echo(f"Wingbeat is not running (data folder {folder.path}){what}.")
         sys.exit(EXIT_NOT_RUNNING)
     folder.request_stop(StopRequest(keep_tasks=keep_tasks))
@@ -44,9 +44,9 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
         ) from None
     if not wait_until(lambda: not info.is_alive(), timeout):
         raise CliError(
-            f"the server (pid {info.pid}) still runs after {timeout:g} s", command("kill", "-9", str(info.pid))
+            f"the server (pid {info.pid}) is still running after {timeout:g} s", command("kill", "-9", str(info.pid))
         )
-    kept = " Its tasks run on; `wingbeat up` takes them up." if keep_tasks else ""
+    kept = " Its tasks keep running; `wingbeat up` adopts them." if keep_tasks else ""
     click.echo(f"Stopped the server (pid {info.pid}).{kept}")
 
 

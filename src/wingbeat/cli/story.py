@@ -66,7 +66,7 @@ def tell(details: Any, children: Sequence[Any], now: dt.datetime) -> Story:
     tries = f" in attempt {attempts}" if attempts > 1 and not phase.terminal else ""
     tries = f" after {plural(attempts, 'attempt')}" if attempts > 1 and phase.terminal else tries
     span = span_words(((ended or now) - started).total_seconds())
-    summary = f"{phase_word(phase)}{tries}, {'it took' if ended else 'for'} {span}"
+    summary = f"{phase_word(phase)}{tries}, {'took' if ended else 'for'} {span}"
     worst = _worst(children)
     return Story(
         action=f"{run}/{action}",
@@ -139,16 +139,16 @@ def _why(details: Any, phase: ActionPhase, children: Sequence[Any]) -> str:
         return _error(details.error_info)
     if phase is ActionPhase.ABORTED:
         who = details.abort_info.aborted_by.user.id.subject
-        return (details.abort_info.reason or "somebody asked for it") + (f" ({who})" if who else "")
+        return (details.abort_info.reason or "abort requested") + (f" ({who})" if who else "")
     if phase.terminal:
         return ""
     if phase is ActionPhase.PAUSED:
-        return "it waits for a signal"
+        return "waiting for a signal"
     events = details.attempts[-1].cluster_events if details.attempts else ()
     if phase in (ActionPhase.QUEUED, ActionPhase.WAITING_FOR_RESOURCES) and events:
         return str(events[-1].message)
     live = [child for child in children if not ActionPhase(child.status.phase).terminal]
-    return f"it waits for {plural(len(live), 'child', 'children')}" if live else ""
+    return f"waiting for {plural(len(live), 'child', 'children')}" if live else ""
 
 
 def _worst(children: Sequence[Any]) -> Any | None:

@@ -36,9 +36,10 @@ _LOG_VARIABLE = "_WINGBEAT_LOG"
 _TAIL = 15
 """Lines of the log shown when the start fails."""
 
-CTRL_C = """\
-Ctrl-C once:  accept nothing new, wait up to {drain:g} s for running actions, then end them.
-Ctrl-C twice: end them now. Either way the next `wingbeat up` goes on with the runs."""
+CTRL_C = (
+    "Ctrl-C once:  reject new runs, wait up to {drain:g} s for running actions, then terminate them.\n"
+    "Ctrl-C twice: terminate them now. Either way, the next `wingbeat up` resumes the runs."
+)
 
 
 @click.command()
@@ -47,7 +48,7 @@ Ctrl-C twice: end them now. Either way the next `wingbeat up` goes on with the r
     "--detach/--foreground", "-d/-f", default=False, help="Run in the background, or in this terminal (default)."
 )
 def up(detach: bool, **values: Any) -> None:
-    """Start the server (and say where it is when it runs already)."""
+    """Start the server, or show its endpoint if it is already running."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
     with explained(folder.path):
@@ -127,8 +128,8 @@ def _check_images(settings: Settings) -> None:
     if why := asyncio.run(works(settings.images)):
         start = {"docker": "sudo systemctl start docker", "podman": "wingbeat up"}
         raise CliError(
-            f"no image can be built or run by {settings.images} here: {why}. Images can do without, as environments: "
-            "leave --images out",
+            f"{settings.images} cannot build or run images on this machine: {why}. Omit --images to build images as "
+            "virtual environments",
             (start if shutil.which(settings.images) else INSTALL)[settings.images],
         )
 
@@ -185,8 +186,8 @@ def _listen(settings: Settings, folder: DataFolder) -> socket.socket:
         return listener
     listener = listen_near(settings.host, DEFAULT_PORT)
     click.echo(
-        f"Port {kept}, used before, is taken by another program; using {listener.getsockname()[1]}. "
-        "Tasks that still run know only the old one: their actions will be run again.",
+        f"The previous port {kept} is in use by another program; using {listener.getsockname()[1]}. Tasks that are "
+        "still running know only the old port, so their actions will be restarted.",
         err=True,
     )
     return listener
@@ -196,7 +197,7 @@ def _port_taken(settings: Settings, port: int) -> CliError:
     with listen_near(settings.host, port) as other:
         free = other.getsockname()[1]
     return CliError(
-        f"port {port} on {settings.host} is taken by another program (set by {settings.origins['port']})",
+        f"port {port} on {settings.host} is in use by another program (set by {settings.origins['port']})",
         command("wingbeat", "up", "--port", str(free)),
     )
 
@@ -213,7 +214,7 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
 
     if not wait_until(look, 30):
         raise CliError(
-            f"another process holds {folder.lock_file} and does not say who it is",
+            f"an unidentified process holds the lock {folder.lock_file}",
             command("fuser", "-v", folder.lock_file),
         )
     return found[0]
@@ -222,13 +223,13 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
 def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> None:
     if not wait_until(lambda: readiness(info.endpoint)[0] or not info.is_alive(), READY_SECONDS):
         click.echo(f"The server (pid {info.pid}) is not ready yet: {readiness(info.endpoint)[1]}", err=True)
-    click.echo(f"Wingbeat {info.version} runs already (pid {info.pid}).\n{describe(folder, info)}")
+    click.echo(f"Wingbeat {info.version} is already running (pid {info.pid}).\n{describe(folder, info)}")
     stop = command("wingbeat", "stop", "--data-dir", folder.path)
     if info.version != __version__:
-        click.echo(f"\nWingbeat {__version__} is installed; it runs after a stop and a new start:\n  {stop}", err=True)
+        click.echo(f"\nWingbeat {__version__} is installed; restart the server to use it:\n  {stop}", err=True)
     unused = [each for each in arguments if not each.startswith("--data-dir=")]
     if unused:
-        click.echo(f"\nIt keeps the settings it was started with; not used: {command(*unused)}\n  {stop}", err=True)
+        click.echo(f"\nIt keeps the settings it was started with; ignored: {command(*unused)}\n  {stop}", err=True)
 
 
 def _without_passwords(arguments: list[str]) -> tuple[list[str], dict[str, str]]:
@@ -286,18 +287,19 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
 
     in_time = wait_until(look, READY_SECONDS)
     if ready:
-        said = "is ready" if ready[0].pid == child.pid else "runs already"
+        said = "is ready" if ready[0].pid == child.pid else "is already running"
         stop = command("wingbeat", "stop", "--data-dir", folder.path)
         click.echo(f"Wingbeat {ready[0].version} {said} (pid {ready[0].pid}).\n{describe(folder, ready[0])}")
         click.echo(f"\nStop it:\n  {stop}")
         return
-    why = f"ended with exit code {child.returncode}" if in_time else f"was not ready within {READY_SECONDS:g} s"
+    why = f"exited with code {child.returncode}" if in_time else f"was not ready within {READY_SECONDS:g} s"
     if not in_time:
         child.terminate()
         child.wait()
     click.echo(_tail(log, begin), err=True)
     raise CliError(
-        f"the server {why}; the end of its log {log} is above", command("wingbeat", "doctor", "--data-dir", folder.path)
+        f"the server {why}; the last lines of its log {log} are above",
+        command("wingbeat", "doctor", "--data-dir", folder.path),
     )
 
 

@@ -12,11 +12,9 @@ from wingbeat.cli.interpreter import package_version
 
 
 @click.command()
-@click.option(
-    "--output", "-o", type=click.Choice(["text", "json"]), default="text", help="For people, or for programs."
-)
+@click.option("--output", "-o", type=click.Choice(["text", "json"]), default="text", help="Output format.")
 def version(output: str) -> None:
-    """Versions of Wingbeat and of what it speaks."""
+    """Show the versions of Wingbeat and the Flyte packages it uses."""
     facts = {"wingbeat": __version__, "python": platform.python_version()}
     facts |= {name: package_version(name) or "not installed" for name in ("flyte", "flyteidl2", "connectrpc")}
     if output == "json":

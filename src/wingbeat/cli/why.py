@@ -21,16 +21,16 @@ PAGE = 200
 @click.command()
 @click.argument("action", metavar="RUN[/ACTION]")
 @setting_options("data_dir", "project")
-@click.option("--domain", default="", help="Domain of the run. Default: the first of the server's.")
+@click.option("--domain", default="", help="Domain of the run. Default: the server's first domain.")
 @output_option
 def why(action: str, domain: str, output: str, **values: Any) -> None:
-    """Tell the story of a run or an action: what happened when, why it failed or what it waits for."""
+    """Explain a run or action: its timeline, and why it failed or what it is waiting for."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
     info = folder.server()
     if info is None:
         raise CliError(
-            f"the server of {folder.path} does not run, so it cannot be asked",
+            f"no server is running for the data folder {folder.path}",
             command("wingbeat", "up", "--detach", "--data-dir", folder.path),
         )
     run, _, name = action.partition("/")
@@ -80,8 +80,8 @@ def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Sto
             raise CliError(error.message, "wingbeat status") from None
         where = f"{project}/{domain}"
         if action == "a0":
-            raise CliError(f"there is no run {run!r} in {where}", "flyte get run") from None
-        raise CliError(f"there is no action {action!r} in run {run!r} of {where}", f"flyte get action {run}") from None
+            raise CliError(f"run {run!r} not found in {where}", "flyte get run") from None
+        raise CliError(f"action {action!r} not found in run {run!r} of {where}", f"flyte get action {run}") from None
     return tell(details, children, dt.datetime.now(dt.UTC))
 
 

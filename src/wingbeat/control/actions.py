@@ -55,7 +55,7 @@ class ActionsApi(ActionsService):  # type: ignore[misc]
 
     async def watch_for_updates(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
         if request.WhichOneof("filter") is None:
-            raise InvalidRequest("whose children? The request has no parent action")
+            raise InvalidRequest("the request must specify a parent action")
         async with aclosing(self._watches.children(wire.action_id(request.parent_action_id))) as messages:
             async for message in messages:
                 if isinstance(message, ControlMessage):
@@ -117,7 +117,7 @@ class StateApi(StateService):  # type: ignore[misc]
 
     async def watch(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
         if request.WhichOneof("filter") is None:
-            raise InvalidRequest("whose children? The request has no parent action")
+            raise InvalidRequest("the request must specify a parent action")
         async with aclosing(self._watches.children(wire.action_id(request.parent_action_id))) as messages:
             async for message in messages:
                 if isinstance(message, ControlMessage):

@@ -30,7 +30,7 @@ KEPT_ANSWERS = 1000
 _GZIP = b"\x1f\x8b"
 _BROKEN = (tarfile.TarError, EOFError, zlib.error, ValueError)
 
-_ANEW = "Have it uploaded anew: run `flyte delete local-cache`, then submit (or deploy) it again"
+_ANEW = "To upload it again: run `flyte delete local-cache`, then submit (or deploy) it again"
 
 Key = tuple[str, dt.datetime, int]
 """URI, time of the last change, size."""
@@ -112,13 +112,13 @@ def _look_at_archive(storage: Storage, uri: str) -> str:
             with tarfile.open(fileobj=reader, mode="r|*") as archive:
                 for member in archive:
                     if problem := escapes(member):
-                        return f"{problem}. Look at it with: tar -tvf {shlex.quote(uri)}"
+                        return f"{problem}. Inspect it with: tar -tvf {shlex.quote(uri)}"
                     if member.offset > LOOK_BYTES:
                         break
         except _Enough:
             pass
         except _BROKEN as error:
-            words = str(error).partition("\n")[0] or "it ends too early"
+            words = str(error).partition("\n")[0] or "it is truncated"
             return f"is not a tar archive ({words}). {_ANEW}"
     return ""
 
@@ -127,13 +127,13 @@ def escapes(member: tarfile.TarInfo) -> str:
     """How this member of an archive would get out of the folder in which it is unpacked; empty when it stays."""
     name = member.name[:200]
     if member.isdev():
-        return f"holds {name!r}, which is a device or a pipe and no file"
+        return f"contains {name!r}, which is a device or a pipe, not a regular file"
     if _climbs(member.name):
-        return f"holds {name!r}, which would be written outside of the task's folder"
+        return f"contains {name!r}, which would be written outside of the task's folder"
     if member.issym() and _leads_out(member):
-        return f"holds {name!r}, a link to {member.linkname[:200]!r}, which is outside of the task's folder"
+        return f"contains {name!r}, a link to {member.linkname[:200]!r}, which is outside of the task's folder"
     if member.islnk() and _climbs(member.linkname):
-        return f"holds {name!r}, a hard link to {member.linkname[:200]!r}, which is outside of the task's folder"
+        return f"contains {name!r}, a hard link to {member.linkname[:200]!r}, which is outside of the task's folder"
     return ""
 
 

@@ -61,7 +61,7 @@ class Callbacks:
             data = b""
         signature, identity = data[:_SIGNATURE_BYTES], data[_SIGNATURE_BYTES:]
         if not hmac.compare_digest(signature, self._sign(identity)):
-            raise Missing("this address was not made by this server, or was cut short; copy all of it")
+            raise Missing("this URL was not issued by this server, or is truncated; copy the whole URL")
         return ActionId(*msgspec.json.decode(identity, type=list[str]))
 
     async def condition(self, token: str) -> tuple[ActionRecord, Any]:
@@ -85,7 +85,7 @@ class Callbacks:
                 pass
         kind = _KINDS.get(type(value))
         if kind is None:
-            raise InvalidRequest(f'the answer to {condition.name!r} is one value, such as {{"value": true}}')
+            raise InvalidRequest(f'the answer to {condition.name!r} must be a single value, such as {{"value": true}}')
         literal = Literal(scalar=Scalar(primitive=Primitive(**{kind: value})))
         await self._signals.signal(record.id, literal, "callback")
         return record

@@ -21,7 +21,7 @@ class ClusterKeeper:
         except ApiError as error:
             if error.status != 422:
                 raise
-            raise InvalidRequest(f"the cluster cannot keep the secret {key[3][:100]!r}: {error}") from None
+            raise InvalidRequest(f"the cluster cannot store the secret {key[3][:100]!r}: {error}") from None
 
     async def update(self, key: Key, value: bytes, type: int) -> bool:
         return await self._secrets.update(_scope(key), key[3], value, type)
@@ -51,5 +51,5 @@ class ClusterKeeper:
 def _scope(key: Key) -> Scope:
     org, project, domain, _ = key
     if org != DEFAULT_ORG:
-        raise InvalidRequest(f"a cluster keeps the secrets of one organisation, and {org[:100]!r} is not it")
+        raise InvalidRequest(f"a cluster stores secrets for one organization only, which is not {org[:100]!r}")
     return Scope(project, domain)

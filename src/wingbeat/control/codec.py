@@ -91,11 +91,11 @@ class BoundedGzip:
         if len(result) > MAX_MESSAGE_BYTES:
             raise ConnectError(
                 Code.RESOURCE_EXHAUSTED,
-                f"the request is larger than {MAX_MESSAGE_BYTES} bytes when it is unpacked; pass large values as files "
-                "(flyte.io.File): flyte run ... --NAME FILE",
+                f"the request is larger than {MAX_MESSAGE_BYTES} bytes after decompression; pass large values as "
+                "files (flyte.io.File): flyte run ... --NAME FILE",
             )
         if not inflater.eof:
-            raise ConnectError(Code.INVALID_ARGUMENT, f"the body is not gzip (it ends too early); {CLIENT}")
+            raise ConnectError(Code.INVALID_ARGUMENT, f"the body is not gzip (it is truncated); {CLIENT}")
         return result
 
 

@@ -121,7 +121,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             return longest
         asked = wire.from_duration(request.expires_in)
         if asked <= dt.timedelta(0):
-            raise InvalidRequest("a link must be valid for some time")
+            raise InvalidRequest("the expiry of a signed URL must be positive")
         return min(asked, longest)
 
     async def upload_inputs(self, request: Any, ctx: Any) -> Any:
@@ -134,7 +134,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             id = request.project_id
             org, project, domain = normalize_org(id.organization), id.name, id.domain
         else:
-            raise InvalidRequest("the request names neither a run nor a project")
+            raise InvalidRequest("the request must specify a run or a project")
         await self._projects.check(org, project, domain)
         spec = await self._task_spec(request)
         frames_for_tasks(named.value for named in request.inputs.literals)
@@ -151,7 +151,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             return await self._submission.registered(wire.task_id(request.task_id))
         if kind == "trigger_name":
             return (await self._submission.of_trigger(request.trigger_name))[1]
-        raise InvalidRequest("the request names no task: neither a task, nor its specification, nor a trigger")
+        raise InvalidRequest("the request must specify a task ID, a task specification or a trigger")
 
     # --- out
 
@@ -188,11 +188,11 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
         elif request.artifact_type == ArtifactType.ARTIFACT_TYPE_CODE_BUNDLE:
             uri = await self._bundle_uri(request)
         else:
-            raise InvalidRequest("which artifact? There are reports and code bundles")
+            raise InvalidRequest("the artifact type must be a report or a code bundle")
         try:
             await self._storage.head(uri)
         except ObjectMissing:
-            raise Missing(f"{uri} is not in the storage (any more); run the task again: flyte run ...") from None
+            raise Missing(f"{uri} is missing from storage; run the task again: flyte run ...") from None
         expires = self._expires(request)
         response = CreateDownloadLinkResponse()
         response.pre_signed_urls.signed_url.append(self._links.download_url(uri, expires))
@@ -201,7 +201,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
 
     async def _report_uri(self, request: Any) -> str:
         if request.WhichOneof("source") != "action_attempt_id":
-            raise InvalidRequest("a report belongs to an attempt of an action; the request names none")
+            raise InvalidRequest("a report request must specify an action attempt")
         id = wire.action_id(request.action_attempt_id.action_id)
         number = request.action_attempt_id.attempt
         await self._record(id)
@@ -222,7 +222,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             id = wire.task_id(request.task_id)
             spec, name = await self._submission.registered(id), f"task {id.name!r}"
         else:
-            raise InvalidRequest("whose code? The request names neither an action nor a task")
+            raise InvalidRequest("a code bundle request must specify an action or a task")
         uri = blobs.bundle_uri(spec.task_template)
         if not uri:
             raise Missing(f"{name} has no code bundle: its code is part of its image")
@@ -244,7 +244,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
         if not await self._logs.available(id, attempt):
             said = instead_of_log(record) if attempt >= record.attempts else []
             if not said:
-                raise Missing(f"there is no log of attempt {attempt} of action {id.action!r} in run {id.run!r} (yet)")
+                raise Missing(f"no logs found for attempt {attempt} of action {id.action!r} in run {id.run!r} (yet)")
             yield _log_response(said)
             return
         follow = not record.phase.terminal and attempt >= record.attempts

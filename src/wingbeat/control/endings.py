@@ -32,7 +32,9 @@ from wingbeat.stores import Conflict, NotFound, Selector, Store
 DEFAULT_REASON = "User requested abort"
 CANCELLED = "cancelled by its parent"
 """Why a child is aborted when the parent's SDK asks for it and gives no reason."""
-GOES_ON = "this server cannot end the program itself, which runs elsewhere: if it still does, stop it there (Ctrl-C)"
+GOES_ON = (
+    "this server cannot terminate the program, which runs elsewhere: if it is still running, stop it there (Ctrl-C)"
+)
 """Said of a tracked run that is aborted."""
 _TRIES = 20
 
@@ -67,8 +69,8 @@ class Aborts:
             return
         if record.tracked:
             raise NotNow(
-                f"action {id.action!r} of run {id.run!r} runs outside of this server, which cannot end it; stop the "
-                f"whole program where it runs (Ctrl-C). If it is gone already: flyte abort run {id.run}"
+                f"action {id.action!r} of run {id.run!r} runs outside of this server, which cannot terminate it; stop "
+                f"the whole program where it runs (Ctrl-C). If it has already exited: flyte abort run {id.run}"
             )
         doomed = _subtree(await self._of_run(id.run_id), id.action)
         # Together, so that they share a commit.
@@ -151,7 +153,7 @@ class Signals:
             except (Conflict, NotFound):
                 continue
             return None
-        raise Conflict(f"condition {id} changes all the time; try again")
+        raise Conflict(f"repeated write conflicts on condition {id}; try again")
 
     async def _signal_ended(self, id: ActionId, value: Any) -> None:
         try:
@@ -161,14 +163,14 @@ class Signals:
         if record.action_type != ActionType.CONDITION:
             raise NotNow(f"action {id.action!r} of run {id.run!r} is not a condition")
         if not record.value:
-            raise NotNow(f"the condition {record.name!r} has ended already ({record.phase.name.lower()})")
+            raise NotNow(f"the condition {record.name!r} has already ended ({record.phase.name.lower()})")
         condition = ConditionAction.FromString(await self._records.blob(record.spec_digest))
         _same(id, record.value, coerce(value, condition).SerializeToString(deterministic=True))
 
 
 def _same(id: ActionId, there: bytes, answer: bytes) -> None:
     if there != answer:
-        raise NotNow(f"the condition {id.action!r} of run {id.run!r} was answered already, with another value")
+        raise NotNow(f"the condition {id.action!r} of run {id.run!r} was already signalled with a different value")
 
 
 _KINDS = {
@@ -187,7 +189,7 @@ def coerce(value: Any, condition: Any) -> Any:
         return Literal(scalar=Scalar(primitive=Primitive(float_value=float(value.scalar.primitive.integer))))
     if given != kind:
         raise InvalidRequest(
-            f"the condition {condition.name!r} wants {words}, not {(given or 'nothing').removesuffix('_value')}"
+            f"the condition {condition.name!r} expects {words}, not {(given or 'nothing').removesuffix('_value')}"
         )
     return value
 

@@ -138,7 +138,7 @@ class Enqueuer:
         if record.abort_reason != CANCELLED or (record.phase.terminal and not aborted):
             return False
         if not aborted or await self._held(id):
-            raise NotNow(f"action {id} still ends, since its parent has cancelled it; ask again")
+            raise NotNow(f"action {id} was cancelled by its parent and is still terminating; try again")
         return True
 
     async def _held(self, id: ActionId) -> bool:
@@ -168,7 +168,7 @@ class Enqueuer:
             # An old state will do: when the child is created, its owner is looked at once more.
             parent = self._store.recall(above) or await self._store.get(above)
         except NotFound:
-            raise _gone(id, name, "does not run (any more)") from None
+            raise _gone(id, name, "is not running") from None
         if parent.deleting:
             raise _gone(id, name, "is being aborted")
         if parent.terminal:
@@ -181,7 +181,7 @@ class Enqueuer:
         trace = request.trace
         number = trace.phase or ActionPhase.SUCCEEDED
         if number not in TERMINAL_PHASES:
-            raise InvalidRequest(f"trace {id} is told of before its end (phase {number})")
+            raise InvalidRequest(f"trace {id} was reported in a non-terminal phase ({number})")
         phase = ActionPhase(number)
         at = now()
         record = ActionRecord(
@@ -233,4 +233,4 @@ def _check_condition(condition: Any) -> None:
 
 
 def _gone(id: ActionId, parent: str, why: str) -> Gone:
-    return Gone(f"action {id} is not started: its parent {parent} {why}")
+    return Gone(f"action {id} was not started: its parent {parent} {why}")

@@ -25,17 +25,17 @@ from wingbeat.storage import ObjectMissing, OutsideStorage
 
 log = logging.getLogger(__name__)
 
-REQUESTS = Counter("wingbeat_rpc_requests_total", "Answered calls, by method and Connect code.", ["method", "code"])
+REQUESTS = Counter("wingbeat_rpc_requests_total", "Completed RPCs, by method and Connect code.", ["method", "code"])
 SECONDS = Histogram(
     "wingbeat_rpc_seconds",
-    "Time to answer unary calls.",
+    "Latency of unary RPCs.",
     ["method"],
     buckets=(0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1, 3, 10),
 )
 _requests = cache(REQUESTS.labels)
 _seconds = cache(SECONDS.labels)
 
-CLIENT = "is the client one of Flyte 2? See: flyte --version"
+CLIENT = "check that the client is Flyte 2: flyte --version"
 """What to look at after a request that the SDK would not have sent."""
 
 
@@ -120,11 +120,11 @@ def connect_error(error: BaseException, method: str) -> ConnectError:
         return error if error.code is not Code.UNKNOWN else ConnectError(Code.INTERNAL, error.message)
     for kind, code in CODES:
         if isinstance(error, kind):
-            text = str(error) or "the server is stopping; call again in a moment"
+            text = str(error) or "the server is shutting down; try again in a moment"
             return ConnectError(code, text)
     log.error("%s failed unexpectedly", method, exc_info=error)
     return ConnectError(
-        Code.INTERNAL, f"{method} failed inside the server ({type(error).__name__}: {error}); its log has the details"
+        Code.INTERNAL, f"{method} failed with an internal error ({type(error).__name__}: {error}); see the server log"
     )
 
 

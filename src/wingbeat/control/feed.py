@@ -192,7 +192,7 @@ class Feed:
                     self._hand_out(await self._read_all())
                 self._hand_out(await self._read(ids))
             except DatabaseUnavailable as error:
-                log.warning("watchers wait for the database: %s", error)
+                log.warning("watchers are waiting for the database: %s", error)
                 self._resync |= resync
                 self._changed.update(dict.fromkeys(ids))
                 await asyncio.sleep(RETRY_SECONDS)

@@ -127,7 +127,7 @@ def refuse_outputs_of_failed_build(record: ActionRecord) -> None:
     if record.phase is ActionPhase.ABORTED:
         raise _failed(record.id.run, f"its build was aborted: {record.abort_reason or 'no reason was given'}")
     if record.phase in (ActionPhase.FAILED, ActionPhase.TIMED_OUT):
-        raise _failed(record.id.run, record.error.message if record.error else "it left no error")
+        raise _failed(record.id.run, record.error.message if record.error else "no error was reported")
 
 
 def tell_failed_build(details: Any) -> None:
@@ -141,11 +141,11 @@ def tell_failed_build(details: Any) -> None:
     if details.status.phase == phase_pb2.ACTION_PHASE_ABORTED:
         raise _failed(run, f"its build was aborted: {details.abort_info.reason or 'no reason was given'}")
     if details.status.phase in (phase_pb2.ACTION_PHASE_FAILED, phase_pb2.ACTION_PHASE_TIMED_OUT):
-        raise _failed(run, details.error_info.message or "it left no error")
+        raise _failed(run, details.error_info.message or "no error was reported")
 
 
 def _failed(run: str, why: str) -> NotNow:
-    return NotNow(f"the image could not be built: {why}\nall of it: flyte get logs {run}")
+    return NotNow(f"the image could not be built: {why}\nfull log: flyte get logs {run}")
 
 
 class ImageApi(ImageService):  # type: ignore[misc]

@@ -123,7 +123,7 @@ def complete(inputs: Any, task_spec: Any, task_name: str) -> tuple[Any, bool]:
     given = {named.name: named.value for named in inputs.literals}
     for name in given:
         if name not in variables:
-            has = f"it has {', '.join(variables)}" if variables else "it takes none"
+            has = f"its inputs are {', '.join(variables)}" if variables else "it takes none"
             raise InvalidRequest(f"task {task_name} has no input {name!r}; {has}, see: {again} --help")
     result = Inputs()
     result.CopyFrom(inputs)
@@ -140,14 +140,14 @@ def complete(inputs: Any, task_spec: Any, task_name: str) -> tuple[Any, bool]:
                 given[name] = _none()
             else:
                 raise InvalidRequest(
-                    f"task {task_name} needs the input {name!r} ({describe_type(variable.type)}), which is not given; "
-                    f"give it: {again} --{name} VALUE"
+                    f"task {task_name} is missing the required input {name!r} ({describe_type(variable.type)}); pass "
+                    f"it: {again} --{name} VALUE"
                 )
             result.literals.add(name=name, value=given[name])
             added = True
         if not fits(given[name], variable.type):
             raise InvalidRequest(
-                f"the input {name!r} of task {task_name} must be {describe_type(variable.type)}, "
-                f"not {describe_value(given[name])}; give it again: {again} --{name} VALUE"
+                f"the input {name!r} of task {task_name} must be {describe_type(variable.type)}, not "
+                f"{describe_value(given[name])}; correct it: {again} --{name} VALUE"
             )
     return result, added

@@ -26,7 +26,7 @@ def page(request: Any) -> tuple[int, int]:
     limit = request.limit or DEFAULT_LIMIT
     if limit > MAX_LIMIT:
         raise InvalidRequest(
-            f"limit {limit} is too large: at most {MAX_LIMIT} are returned at once, page with the token"
+            f"limit {limit} is too large: the maximum page size is {MAX_LIMIT}; paginate with the token"
         )
     return limit, read_token(request.token)
 
@@ -34,7 +34,7 @@ def page(request: Any) -> tuple[int, int]:
 def read_token(token: str) -> int:
     """The offset that a token stands for. Raises InvalidRequest for one that was not given here."""
     if token and not (token.isascii() and token.isdigit() and len(token) <= MAX_TOKEN):
-        raise InvalidRequest(f"the token {token[:60]!r} is not one that this server gave")
+        raise InvalidRequest(f"invalid page token {token[:60]!r}")
     return int(token or 0)
 
 
@@ -51,7 +51,9 @@ def function(message: Any) -> FilterFunction:
     try:
         return FilterFunction(name)
     except ValueError:
-        raise InvalidRequest(f"the filter function {name or message.function} does not fit {message.field!r}") from None
+        raise InvalidRequest(
+            f"the filter function {name or message.function} is not supported for {message.field!r}"
+        ) from None
 
 
 _FUNCTION_NUMBERS = frozenset(FilterMessage.Function.values())
@@ -79,13 +81,13 @@ def record_query(request: Any, default_order: tuple[Order, ...], **scope: Any) -
             elif message.function == FilterMessage.EQUAL and len(message.values) == 1:
                 labels.append((label, message.values[0]))
             else:
-                raise InvalidRequest(f"labels are filtered with EXISTS, or EQUAL and one value ({message.field})")
+                raise InvalidRequest(f"a label filter requires EXISTS, or EQUAL with one value ({message.field})")
         else:
             filters.append(_record_filter(message))
     order = tuple(Order(s.key, s.direction == Sort.DESCENDING) for s in sorts(request)) or default_order
     for column in [f.column for f in filters] + [o.column for o in order]:
         if column not in COLUMNS:
-            raise InvalidRequest(f"there is no field {column!r}; there are {', '.join(sorted(COLUMNS))}")
+            raise InvalidRequest(f"unknown field {column!r}; available: {', '.join(sorted(COLUMNS))}")
     return RecordQuery(
         filters=tuple(filters),
         labels=tuple(labels),
@@ -152,7 +154,7 @@ class Table:
             try:
                 values = [read(v) for v in message.values]
             except ValueError:
-                raise InvalidRequest(f"{list(message.values)} does not fit {message.field!r}") from None
+                raise InvalidRequest(f"invalid values {list(message.values)} for field {message.field!r}") from None
             part, bound = _condition(column, function(message), values)
             parts.append(part)
             params.extend(bound)
@@ -164,7 +166,7 @@ class Table:
 
     def _column(self, field: str) -> tuple[str, Reader]:
         if field not in self._columns:
-            raise InvalidRequest(f"there is no field {field!r}; there are {', '.join(sorted(self._columns))}")
+            raise InvalidRequest(f"unknown field {field!r}; available: {', '.join(sorted(self._columns))}")
         return self._columns[field]
 
 

@@ -52,7 +52,13 @@ def instead_of_log(record: ActionRecord) -> list[LogLine]:
     """What is said for an action that ended and has no log, as no process of it was started here: why. Who follows a
     run would otherwise wait for a log and then learn only that there is none."""
     if record.tracked:
-        return [LogLine(record.created_at, "system", "a tracked run prints where it runs; its log is not sent here")]
+        return [
+            LogLine(
+                record.created_at,
+                "system",
+                "the logs of a tracked run stay where it runs; they are not sent to this server",
+            )
+        ]
     if not record.phase.terminal:
         return []
     if record.error is not None:

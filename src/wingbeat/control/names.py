@@ -21,13 +21,13 @@ def check_run_name(name: str) -> None:
     """Raises InvalidRequest unless `name` is a DNS-1035 label of at most 30 characters."""
     if len(name) > MAX_RUN_NAME:
         raise InvalidRequest(
-            f"the run name {name[:60]!r} has {len(name)} characters; at most {MAX_RUN_NAME} are allowed, so for "
-            f"example: flyte run --name {_mended(name)} ..."
+            f"the run name {name[:60]!r} has {len(name)} characters; at most {MAX_RUN_NAME} are allowed; for example: "
+            f"flyte run --name {_mended(name)} ..."
         )
     if not _RUN_NAME.fullmatch(name):
         raise InvalidRequest(
             f"the run name {name!r} is not valid: use lowercase letters, digits and '-', start with a letter and end "
-            f"with a letter or digit, so for example: flyte run --name {_mended(name)} ..."
+            f"with a letter or digit; for example: flyte run --name {_mended(name)} ..."
         )
 
 
@@ -43,19 +43,19 @@ def check_action_name(name: str) -> None:
     """Raises InvalidRequest unless `name` can be a part of a path, of at most 30 characters."""
     if not _ACTION_NAME.fullmatch(name):
         raise InvalidRequest(
-            f"the action name {name[:60]!r} is not valid: use letters, digits, '-', '_' and '.', at most 30 in all, "
-            "and start with a letter or digit"
+            f"the action name {name[:60]!r} is not valid: use letters, digits, '-', '_' and '.', at most 30 "
+            "characters, and start with a letter or digit"
         )
 
 
 def missing_run(run: RunId) -> Missing:
-    return Missing(f"there is no run {run.run!r} in {run.project}/{run.domain}; see what there is: flyte get run")
+    return Missing(f"run {run.run!r} not found in {run.project}/{run.domain}; list runs with: flyte get run")
 
 
 def missing_action(id: ActionId) -> Missing:
     return Missing(
-        f"there is no action {id.action!r} in run {id.run!r} of {id.project}/{id.domain}; see what there is: "
-        f"flyte get action {id.run}"
+        f"action {id.action!r} not found in run {id.run!r} of {id.project}/{id.domain}; list actions with: flyte get "
+        f"action {id.run}"
     )
 
 

@@ -90,12 +90,16 @@ def check(rule: Any) -> None:
         try:
             delivery.message("wingbeat")
         except ValueError as error:
-            raise InvalidRequest(f"a mail of this run cannot be sent; look at its addresses: {error}") from None
+            raise InvalidRequest(
+                f"an email notification of this run cannot be sent; check its addresses: {error}"
+            ) from None
     for text in texts:
         for name in _VARIABLE.findall(text):
             if name.removeprefix(".") not in VARIABLES:
                 known = ", ".join(f"{{{{.{known}}}}}" for known in VARIABLES)
-                raise InvalidRequest(f"a notification of this run has {{{{{name}}}}}; what there is: {known}")
+                raise InvalidRequest(
+                    f"a notification of this run uses the unknown variable {{{{{name}}}}}; available: {known}"
+                )
 
 
 def notice(rule: Any, run: ActionRecord, deliveries: Mapping[str, str], page: str) -> Call | Mail | None:
@@ -129,7 +133,10 @@ def _delivery(template: Any, fill: Callable[..., str]) -> Call | Mail | None:
     if template.HasField("email"):
         mail = template.email
         if not mail.HasField("inline"):
-            raise InvalidRequest("a mail of this run has a template that its provider keeps; give it subject and body")
+            raise InvalidRequest(
+                "an email notification of this run uses a provider template, which is not supported; give it a "
+                "subject and body"
+            )
         return Mail(
             to=_addresses(mail.to),
             cc=_addresses(mail.cc),
@@ -141,7 +148,7 @@ def _delivery(template: Any, fill: Callable[..., str]) -> Call | Mail | None:
     if template.HasField("webhook"):
         hook = template.webhook
         if hook.method not in HttpMethod.values():
-            raise InvalidRequest(f"there is no HTTP method {hook.method}, which a notification of this run has")
+            raise InvalidRequest(f"a notification of this run has the unknown HTTP method {hook.method}")
         return Call(
             method=HttpMethod.Name(hook.method or HttpMethod.HTTP_METHOD_POST).removeprefix("HTTP_METHOD_"),
             url=fill(hook.url, lambda value: quote(value, safe="")),

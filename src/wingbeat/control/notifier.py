@@ -76,9 +76,9 @@ class MailServer:
         try:
             await asyncio.to_thread(self._send, mail)
         except (OSError, smtplib.SMTPException) as error:
-            raise WebhookFailed(f"the mail server {self._url.hostname} says: {error}") from error
+            raise WebhookFailed(f"the mail server {self._url.hostname} returned an error: {error}") from error
         except ValueError as error:
-            raise WebhookFailed(f"the mail cannot be written: {error}") from error
+            raise WebhookFailed(f"the email cannot be composed: {error}") from error
 
     def _send(self, mail: Mail) -> None:
         url, secure = self._url, ssl.create_default_context()
@@ -146,7 +146,7 @@ class Notifier:
         words = []
         for name in sorted({rule.delivery_config_name for rule in rules} - {"", *self._deliveries}):
             words.append(
-                f"nobody will be notified by {name!r}: there is no delivery of that name here; add it: "
+                f"no notification will be sent to {name!r}: no delivery of that name is configured; add it: "
                 f"{start_command} --deliveries {name}=URL"
             )
         by_mail = any(rule.delivery_template.HasField("email") for rule in rules) or any(
@@ -154,7 +154,7 @@ class Notifier:
         )
         if by_mail and self._mails is None:
             words.append(
-                "no mails will be sent: no mail server is set up; name one: "
+                "no emails will be sent: no mail server is configured; set one: "
                 f"WINGBEAT_MAIL_SERVER=smtp://USER:PASSWORD@HOST:587 {start_command}"
             )
         return words
@@ -229,11 +229,11 @@ class Notifier:
         except WebhookFailed as error:
             log.warning("%s could not be notified of run %s: %s", say.where, id.run, error)
             if due.tries + 1 < TRIES:
-                line = "" if due.tries else f"{say.where} could not be notified, it is tried again: {error}"
+                line = "" if due.tries else f"{say.where} could not be notified, retrying: {error}"
                 again = self._clock() + FIRST_RETRY * 2**due.tries
                 await self._db.write(lambda c: _put_off(c, due, again))
             else:
-                line = f"{say.where} could not be notified in {TRIES} tries: {error}"
+                line = f"{say.where} could not be notified after {TRIES} attempts: {error}"
                 await self._db.write(lambda c: _done(c, due))
             warning = True
         else:

@@ -18,17 +18,17 @@ class WebhookFailed(Exception):
 async def call_webhook(url: str, headers: Mapping[str, str], body: bytes, method: str = "POST") -> None:
     """One try. Raises WebhookFailed."""
     if not url.startswith(("http://", "https://")):
-        raise WebhookFailed("it is no http(s) address")
+        raise WebhookFailed("not an http(s) URL")
     try:
         async with asyncio.timeout(WEBHOOK_SECONDS):
             answer = await pyqwest.Client().execute(method, url, headers, body)
     except TimeoutError:
-        raise WebhookFailed(f"no answer within {WEBHOOK_SECONDS:g} s") from None
+        raise WebhookFailed(f"no response within {WEBHOOK_SECONDS:g} s") from None
     except Exception as error:
         # The client tells the whole chain of causes; the last one is what helps.
         raise WebhookFailed(str(error).rpartition("error: ")[2] or type(error).__name__) from error
     if answer.status >= 300:
-        raise WebhookFailed(f"it answered with {answer.status}")
+        raise WebhookFailed(f"it returned status {answer.status}")
 
 
 def with_texts(value: Any, change: Callable[[str], str]) -> Any:

@@ -62,19 +62,19 @@ class Projects:
             known = await self._db.read(
                 lambda c: c.query("SELECT id FROM projects WHERE org = ? ORDER BY id LIMIT 10", (org,))
             )
-            there = f"there are {', '.join(r[0] for r in known)}" if known else f"organization {org} has none"
+            there = f"available: {', '.join(r[0] for r in known)}" if known else f"organization {org} has none"
             raise Missing(
-                f"there is no project {project!r} ({there}); "
-                f"make it with: flyte create project --id {project} --name {project}"
+                f"project {project!r} not found ({there}); create it with: flyte create project --id {project} --name "
+                f"{project}"
             )
         if domain not in self._domains:
             raise Missing(
-                f"there is no domain {domain!r} in project {project!r} (there are {', '.join(self._domains)}); "
-                f"name one of them: flyte run --domain {next(iter(self._domains), 'DOMAIN')} ..."
+                f"domain {domain!r} not found in project {project!r} (available: {', '.join(self._domains)}); use one "
+                f"of them: flyte run --domain {next(iter(self._domains), 'DOMAIN')} ..."
             )
         if rows[0][0] in (ProjectState.PROJECT_STATE_ARCHIVED, ProjectState.PROJECT_STATE_SYSTEM_ARCHIVED):
             raise NotNow(
-                f"project {project!r} is archived; take it back with: flyte update project --unarchive {project}"
+                f"project {project!r} is archived; restore it with: flyte update project --unarchive {project}"
             )
 
     def message(self, row: tuple[Any, ...]) -> Any:
@@ -107,10 +107,11 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
         project = request.project
         if not _ID.fullmatch(project.id):
             raise InvalidRequest(
-                f"the project id {project.id!r} is not valid: use letters, digits, '-', '_' and '.', at most 63"
+                f"the project id {project.id!r} is not valid: use letters, digits, '-', '_' and '.', at most 63 "
+                "characters"
             )
         if not await self._db.write(lambda c: _insert(c, normalize_org(project.org), project)):
-            raise Exists(f"there is a project {project.id!r} already; look at it: flyte get project {project.id}")
+            raise Exists(f"project {project.id!r} already exists; inspect it: flyte get project {project.id}")
         return CreateProjectResponse()
 
     async def update_project(self, request: Any, ctx: Any) -> Any:
@@ -135,19 +136,19 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
             )
         )
         if not changed:
-            raise Missing(f"there is no project {project.id!r}; see what there is: flyte get project")
+            raise Missing(f"project {project.id!r} not found; list projects with: flyte get project")
         return UpdateProjectResponse()
 
     async def get_project(self, request: Any, ctx: Any) -> Any:
         if not request.id:
-            raise InvalidRequest("which project? The request has no id")
+            raise InvalidRequest("the request must specify a project id")
         rows = await self._db.read(
             lambda c: c.query(
                 f"SELECT {_COLUMNS} FROM projects WHERE org = ? AND id = ?", (normalize_org(request.org), request.id)
             )
         )
         if not rows:
-            raise Missing(f"there is no project {request.id!r}; see what there is: flyte get project")
+            raise Missing(f"project {request.id!r} not found; list projects with: flyte get project")
         return GetProjectResponse(project=self._projects.message(rows[0]))
 
     async def list_projects(self, request: Any, ctx: Any) -> Any:
@@ -180,7 +181,7 @@ def _parse_filter(text: str) -> tuple[str, str, list[Any]]:
     """`fn(field, value)`, as Flyte's clients write filters of projects."""
     match = _FILTER.fullmatch(text)
     if match is None or match[2] not in _FIELDS:
-        raise InvalidRequest(f"the filter {text[:100]!r} is not understood; write it like eq(state, 0)")
+        raise InvalidRequest(f"invalid filter {text[:100]!r}; use a form such as eq(state, 0)")
     name, field, value = match.groups()
     values: list[Any] = value.split(";") if name == "value_in" else [value]
     if field == "state":
@@ -196,4 +197,4 @@ def _parse_filter(text: str) -> tuple[str, str, list[Any]]:
         return field, f"instr({column}, ?) > 0", values
     if name == "value_in":
         return field, f"{column} IN ({', '.join('?' * len(values))})", values
-    raise InvalidRequest(f"the filter function {name!r} is not known; there are eq, ne, contains and value_in")
+    raise InvalidRequest(f"unknown filter function {name!r}; available: eq, ne, contains and value_in")

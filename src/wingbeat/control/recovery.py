@@ -61,11 +61,11 @@ class Recovery:
         Missing when there is no such run."""
         if run_spec.relation.relation_type != RelationType.RELATION_TYPE_RECOVER:
             if run_spec.recover.force_rerun_actions:
-                raise InvalidRequest(f"actions to run again are named, and no run to recover; {CLIENT}")
+                raise InvalidRequest(f"the request lists actions to rerun, but no run to recover; {CLIENT}")
             return ""
         related = run_spec.relation.related_to
         if not related.name:
-            raise InvalidRequest(f"the request to recover a run does not name it; {CLIENT}")
+            raise InvalidRequest(f"the recovery request does not specify a run; {CLIENT}")
         source = RunId(run.org, related.project or run.project, related.domain or run.domain, related.name)
         if (source.project, source.domain) != (run.project, run.domain):
             raise InvalidRequest(
@@ -111,7 +111,7 @@ class Recovery:
                 report_uri=report,
                 value=old.value,
                 signalled_by=old.signalled_by,
-                reasons=(Reason(f"not run again: it has the result of {record.recovered_from}", at),),
+                reasons=(Reason(f"recovered: reusing the result of {record.recovered_from}", at),),
             )
         )
 

@@ -86,7 +86,7 @@ class EventsReceiver:
         except ConnectError as error:
             if error.code is Code.INVALID_ARGUMENT:
                 # It will not be taken tomorrow either, and must not hold up what follows.
-                log.error("%s refuses events of %s: %s", self._address, events[0].id, error.message)
+                log.error("%s rejected events of %s: %s", self._address, events[0].id, error.message)
                 return True
             raise Unavailable(f"events cannot be reported to {self._address}: {error.message}") from error
         return True

@@ -31,8 +31,10 @@ from wingbeat.stores import Selector, Store
 
 log = structlog.get_logger("wingbeat.retention")
 
-GONE = Counter("wingbeat_pruned_total", "Finished runs, logs of runs and uploads that were removed.", ["what"])
-FREED = Counter("wingbeat_pruned_bytes_total", "What that has freed of the storage and the logs.")
+GONE = Counter(
+    "wingbeat_pruned_total", "Finished runs, run logs and uploads removed by retention or pruning.", ["what"]
+)
+FREED = Counter("wingbeat_pruned_bytes_total", "Bytes of storage and logs freed by retention or pruning.")
 
 CLIENTS_REMEMBER = 86400.0 + 3600
 """Seconds for which a client may name a bundle that it sent, without sending it again: a day, and some to spare."""
@@ -148,7 +150,7 @@ class Retention:
                     done = await self.prune(policy)
                     log.info("pruned", runs=done.runs.count, uploads=done.uploads.count, bytes=done.bytes)
             except Exception:
-                log.exception("could not remove what is old; trying again later", hours=EVERY / 3600)
+                log.exception("retention sweep failed; retrying later", hours=EVERY / 3600)
             await self._sleep(EVERY)
 
     async def finish(self) -> None:
@@ -330,7 +332,7 @@ def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:
         raise missing_run(run)
     end = ends[run]
     if end is None:
-        raise NotNow(f"run {run.run!r} goes on; end it first: flyte abort run {run.run}")
+        raise NotNow(f"run {run.run!r} is still running; abort it first: flyte abort run {run.run}")
     return end
 
 

@@ -47,7 +47,7 @@ class Rounds:
             try:
                 wait = await self._look()
             except Exception:
-                log.exception("the %s could not be looked at; once more in %g s", self._what, AFTER_A_FAILURE)
+                log.exception("could not process %s; retrying in %g s", self._what, AFTER_A_FAILURE)
                 wait = AFTER_A_FAILURE
             with contextlib.suppress(TimeoutError):
                 # Not `wait_for`: in Python 3.11 it misses that it is cancelled in the moment in which it is woken.

@@ -133,7 +133,7 @@ class RunApi(RunService):  # type: ignore[misc]
                     start_time=wire.timestamp(attempt.started_at),
                     end_time=wire.timestamp(attempt.ended_at),
                 )
-        raise Missing(f"there are no logs of attempt {request.attempt} of action {id}")
+        raise Missing(f"no logs found for attempt {request.attempt} of action {id}")
 
     # --- lists
 
@@ -284,7 +284,7 @@ def _run_scope(request: Any) -> dict[str, Any]:
             "task": TaskId("", "", "", id.task_name, "") if id.task_name else None,
         }
     if kind == "cluster_id":
-        raise InvalidRequest("there are no clusters here; watch the runs of a project")
+        raise InvalidRequest("this server has no clusters to watch; watch the runs of a project instead")
     return {"org": normalize_org(request.org)}
 
 

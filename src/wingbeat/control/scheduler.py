@@ -91,7 +91,7 @@ async def fire(db: Database, key: Key, at: dt.datetime, start: Callable[[], Awai
         trouble = str(error)
         log.warning("trigger %s of task %s could not start its run of %s: %s", key[4], key[3], at, error)
     except Exception as error:
-        log.warning("trigger %s of task %s has to wait: %s", key[4], key[3], error)
+        log.warning("trigger %s of task %s is delayed: %s", key[4], key[3], error)
         return False
     await db.write(lambda c: note_fired(c, key, at, trouble))
     return True

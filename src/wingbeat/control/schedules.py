@@ -83,9 +83,9 @@ def schedule_of(automation: Any, since: dt.datetime) -> Schedule:
     if kind == "rate":
         rate = schedule.rate
         if rate.unit not in _UNITS:
-            raise BadSchedule("the rate has no unit; give it minutes, hours or days")
+            raise BadSchedule("the rate has no unit; use minutes, hours or days")
         if not rate.value:
-            raise BadSchedule("a rate of 0 would fire without end; give it a value of 1 or more")
+            raise BadSchedule("the rate must be 1 or more, not 0")
         start = rate.start_time.ToDatetime(dt.UTC) if rate.HasField("start_time") else None
         seconds = rate.value * _UNITS[rate.unit]
         return Every(seconds, start or since + dt.timedelta(seconds=seconds))
@@ -104,7 +104,7 @@ def parse_cron(expression: str, timezone: str, since: dt.datetime) -> Schedule:
     try:
         zone = zoneinfo.ZoneInfo(timezone or "UTC")
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
-        raise BadSchedule(f"there is no time zone {timezone!r}; give it like Europe/Berlin") from None
+        raise BadSchedule(f"unknown time zone {timezone!r}; use a name such as Europe/Berlin") from None
     if text.startswith("@every "):
         seconds = _duration(text.removeprefix("@every ").strip())
         return Every(seconds, since.replace(microsecond=0) + dt.timedelta(seconds=seconds))
@@ -115,7 +115,7 @@ def parse_cron(expression: str, timezone: str, since: dt.datetime) -> Schedule:
     try:
         CronSim(text, dt.datetime(2026, 1, 1, tzinfo=dt.UTC))
     except CronSimError as error:
-        raise BadSchedule(f"{expression!r} is no cron expression ({error}); it has {_FORMAT}") from None
+        raise BadSchedule(f"{expression!r} is not a valid cron expression ({error}); use {_FORMAT}") from None
     if len(fields) != 5:
         raise SecondsField(f"{expression!r} has six fields; use {_FORMAT}", Cron(text, zone))
     return Cron(text, zone)
@@ -139,5 +139,5 @@ def _day_field(field: str, full_range: str) -> str:
 def _duration(text: str) -> int:
     parts = _PART.findall(text)
     if not parts or "".join(number + unit for number, unit in parts) != text:
-        raise BadSchedule(f"{text!r} is no duration; give it like 1h30m")
+        raise BadSchedule(f"{text!r} is not a duration; use a form such as 1h30m")
     return max(int(round(sum(float(number) * _SECONDS[unit] for number, unit in parts), 6)), 1)

@@ -75,7 +75,7 @@ class Vault:
     def __init__(self, db: Database, key_file: Path) -> None:
         self._db = db
         self._key_file = key_file
-        self._master = load_key(key_file, "put back a copy, or move it away and write all secrets again")
+        self._master = load_key(key_file, "restore it from a backup, or move it away and recreate all secrets")
         self._cipher = AESGCM(self._master)
 
     def derive(self, purpose: str) -> bytes:
@@ -91,8 +91,8 @@ class Vault:
             return self._cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], "\0".join(key).encode())
         except InvalidTag:
             raise KeyUnusable(
-                f"the secret {key[3]!r} cannot be decrypted: {self._key_file} is not the key it was written with. "
-                f"Put that key back, or write the secret again: flyte delete secret {key[3]}; flyte create secret ..."
+                f"the secret {key[3]!r} cannot be decrypted: {self._key_file} is not the key it was encrypted with. "
+                f"Restore that key, or recreate the secret: flyte delete secret {key[3]}; flyte create secret ..."
             ) from None
 
     async def create(self, key: Key, value: bytes, type: int) -> bool:
@@ -152,8 +152,8 @@ class Vault:
             if rows:
                 return self._open(key, bytes(rows[0][0]))
         raise Missing(
-            f"there is no secret {name!r} for project {project}, domain {domain}, or everywhere; "
-            f"make it with: flyte create secret {name}"
+            f"secret {name!r} not found in project {project}, domain {domain} or globally; create it with: flyte "
+            f"create secret {name}"
         )
 
 
@@ -164,26 +164,26 @@ class SecretApi(SecretService):  # type: ignore[misc]
     async def create_secret(self, request: Any, ctx: Any) -> Any:
         key, value = _key(request.id), _value(request.secret_spec)
         if not await self._keeper.create(key, value, request.secret_spec.type):
-            raise Exists(f"there is a secret {key[3]!r} already; delete it first: flyte delete secret {key[3]}")
+            raise Exists(f"secret {key[3]!r} already exists; delete it first: flyte delete secret {key[3]}")
         return CreateSecretResponse()
 
     async def update_secret(self, request: Any, ctx: Any) -> Any:
         key, value = _key(request.id), _value(request.secret_spec)
         if not await self._keeper.update(key, value, request.secret_spec.type):
-            raise Missing(f"there is no secret {key[3]!r} in this scope; see what there is: flyte get secret")
+            raise Missing(f"secret {key[3]!r} not found in this scope; list secrets with: flyte get secret")
         return UpdateSecretResponse()
 
     async def get_secret(self, request: Any, ctx: Any) -> Any:
         key = _key(request.id)
         kept = await self._keeper.get(key)
         if kept is None:
-            raise Missing(f"there is no secret {key[3]!r} in this scope; see what there is: flyte get secret")
+            raise Missing(f"secret {key[3]!r} not found in this scope; list secrets with: flyte get secret")
         return GetSecretResponse(secret=_message(kept))
 
     async def delete_secret(self, request: Any, ctx: Any) -> Any:
         key = _key(request.id)
         if not await self._keeper.delete(key):
-            raise Missing(f"there is no secret {key[3]!r} in this scope; see what there is: flyte get secret")
+            raise Missing(f"secret {key[3]!r} not found in this scope; list secrets with: flyte get secret")
         return DeleteSecretResponse()
 
     async def list_secrets(self, request: Any, ctx: Any) -> Any:
@@ -199,7 +199,7 @@ def _key(id: Any) -> Key:
     if not _NAME.fullmatch(id.name):
         raise InvalidRequest(f"the secret name {id.name[:100]!r} is not valid: use letters, digits, '-' and '_'")
     if id.project and not id.domain:
-        raise InvalidRequest("a secret of a project needs a domain too")
+        raise InvalidRequest("a project-scoped secret also needs a domain")
     return normalize_org(id.organization), id.project, id.domain, id.name
 
 
@@ -209,7 +209,7 @@ def _value(spec: Any) -> bytes:
         raise InvalidRequest("the secret has no value")
     value = spec.string_value.encode() if kind == "string_value" else bytes(spec.binary_value)
     if len(value) > _MAX_VALUE_BYTES:
-        raise InvalidRequest(f"the secret has {len(value)} bytes; at most {_MAX_VALUE_BYTES} are kept")
+        raise InvalidRequest(f"the secret has {len(value)} bytes; the limit is {_MAX_VALUE_BYTES}")
     return value
 
 

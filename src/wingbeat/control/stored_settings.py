@@ -52,7 +52,7 @@ class SettingsApi(SettingsService):  # type: ignore[misc]
         def job(c: Connection) -> Any:
             values = "VALUES (?, ?, ?, 1, ?) ON CONFLICT DO NOTHING"
             if not c.execute(f"INSERT INTO settings (org, domain, project, version, body) {values}", (*scope, body)):
-                raise Exists("there are settings for this scope already; update them")
+                raise Exists("settings already exist for this scope; update them")
             return _read(c, scope)
 
         return CreateSettingsResponse(settingsRecord=await self._db.write(job))
@@ -60,14 +60,16 @@ class SettingsApi(SettingsService):  # type: ignore[misc]
     async def update_settings(self, request: Any, ctx: Any) -> Any:
         scope, body = _scope(request.key), request.settings.SerializeToString(deterministic=True)
         if not request.version:
-            raise InvalidRequest("the version that was read must be given")
+            raise InvalidRequest("an update must specify the current version of the settings")
 
         def job(c: Connection) -> Any:
             there = _read(c, scope).version
             if not there:
                 raise Missing("there are no settings for this scope; create them")
             if there != request.version:
-                raise Stale(f"the settings were changed meanwhile (version {there}, not {request.version}); read again")
+                raise Stale(
+                    f"the settings were modified concurrently (version {there}, not {request.version}); read them again"
+                )
             c.execute(
                 "UPDATE settings SET version = version + 1, body = ? WHERE org = ? AND domain = ? AND project = ?",
                 (body, *scope),
@@ -133,7 +135,7 @@ def add_missing(known: MutableMapping[str, str], more: Mapping[str, str]) -> Non
 
 def _scope(key: Any) -> Scope:
     if key.project and not key.domain:
-        raise InvalidRequest("settings of a project need a domain too")
+        raise InvalidRequest("project-scoped settings also need a domain")
     return normalize_org(key.org), key.domain, key.project
 
 

@@ -94,7 +94,7 @@ class Submission:
         """The record of the new run's root action. Raises ControlError; nothing of the run is stored then."""
         if self._draining:
             raise Draining(
-                f"the server {self._settings.endpoint} is being stopped and takes no new runs; start it again: "
+                f"the server {self._settings.endpoint} is shutting down and accepts no new runs; start it again: "
                 "wingbeat up"
             )
         run = await self.identity(request)
@@ -184,7 +184,7 @@ class Submission:
             run = RunId(normalize_org(project.organization), project.name, project.domain, new_run_name())
             await self._projects.check(run.org, run.project, run.domain)
         else:
-            raise InvalidRequest(f"the request names neither a run nor a project; {CLIENT}")
+            raise InvalidRequest(f"the request must specify a run or a project; {CLIENT}")
         await self.check_free(run)
         return run
 
@@ -215,9 +215,7 @@ class Submission:
         elif kind == "trigger_name":
             wanted = await self._of_trigger(request)
         else:
-            raise InvalidRequest(
-                f"the request names no task: neither a task, nor its specification, nor a trigger; {CLIENT}"
-            )
+            raise InvalidRequest(f"the request must specify a task ID, a task specification or a trigger; {CLIENT}")
         if not wanted.spec.HasField("task_template"):
             raise InvalidRequest(f"the task specification of this request has no task template; {CLIENT}")
         return wanted
@@ -316,8 +314,8 @@ class Submission:
 
 def exists(run: RunId) -> Exists:
     return Exists(
-        f"there is a run {run.run!r} in {run.project}/{run.domain} already; choose another name, or look at that run: "
-        f"flyte get run {run.run}"
+        f"run {run.run!r} already exists in {run.project}/{run.domain}; choose another name, or inspect it: flyte get "
+        f"run {run.run}"
     )
 
 
@@ -326,8 +324,9 @@ def _check_variables(pairs: list[Any]) -> None:
     for pair in pairs:
         if not pair.key or "=" in pair.key or "\0" in pair.key + pair.value:
             raise InvalidRequest(
-                f"the environment variable {pair.key[:60]!r} cannot be set: a name is not empty and has no '=', and "
-                "neither name nor value has a NUL character; change it where the run or its task sets it"
+                f"the environment variable {pair.key[:60]!r} cannot be set: the name must not be empty or contain "
+                "'=', and neither name nor value may contain a NUL character; change it where the run or its task "
+                "sets it"
             )
 
 
@@ -335,9 +334,9 @@ def _ignored(run_spec: RunSpec, settings: ControlSettings) -> list[str]:
     """What the run asks for and does not get, in words; shown among its events."""
     words = []
     if run_spec.queue and run_spec.queue not in settings.queues:
-        known = ", ".join(settings.queues) or "none is set up"
+        known = ", ".join(settings.queues) or "none is configured"
         words.append(
-            f"there is no queue {run_spec.queue!r} here ({known}), so no limit and no priority of one applies; add it: "
+            f"queue {run_spec.queue!r} not found ({known}), so no queue limit or priority applies; add it: "
             f"{settings.start_command} --queues {run_spec.queue}=LIMIT"
         )
     return words

@@ -47,7 +47,7 @@ from wingbeat.resources.taskaction import (
     LABEL_TERMINATION_STATUS,
 )
 
-ITS_TURN = "waits for its turn"
+ITS_TURN = "waiting to be scheduled"
 SCOPE_GLOBAL = "GLOBAL"
 SCOPE_PROJECT_DOMAIN = "PROJECT_DOMAIN"
 

@@ -80,8 +80,8 @@ def find_spec(c: Connection, id: TaskId) -> bytes | None:
 
 def missing_task(id: TaskId) -> Missing:
     return Missing(
-        f"there is no task {id.name!r} of version {id.version!r} in {id.project}/{id.domain}; "
-        f"deploy it, or see what there is: flyte get task"
+        f"task {id.name!r} version {id.version!r} not found in {id.project}/{id.domain}; deploy it, or list tasks "
+        "with: flyte get task"
     )
 
 

@@ -60,7 +60,7 @@ from wingbeat.storage import Storage
 
 FOLDER = "tracked-runs"
 """Where their data is, in the storage and in what the SDK asks to upload."""
-LEFT = "its run has ended without a word of it"
+LEFT = "its run ended without reporting its result"
 """Why an action is aborted of which the end was never told."""
 
 _KINDS = {number: name for name, number in wire.KINDS.items()}
@@ -139,9 +139,9 @@ class TrackedRuns:
         id = wire.action_id(event.id)
         check_action_name(id.action)
         if id.run_id != run:
-            raise InvalidRequest(f"this is a report of run {run.run!r}, and action {id} is not in it")
+            raise InvalidRequest(f"this report is for run {run.run!r}, which does not contain action {id}")
         if not event.attempt:
-            raise InvalidRequest(f"the report of action {id} names no attempt; they count from 1")
+            raise InvalidRequest(f"the report of action {id} has no attempt number; attempts start at 1")
         try:
             phase, cache_status = ActionPhase(event.phase), CacheStatus(event.cache_status)
         except ValueError as error:
@@ -206,11 +206,14 @@ def _take(c: Connection, run: RunId, reports: list[Report], at: dt.datetime) -> 
     if root is None:
         raise missing_run(run)
     if not root.tracked:
-        raise NotNow(f"run {run.run!r} in {run.project}/{run.domain} runs here; nobody else can tell how it goes")
+        raise NotNow(
+            f"run {run.run!r} in {run.project}/{run.domain} is executed by this server; clients cannot report its "
+            "status"
+        )
     if root.aborted_by:
         raise Gone(
-            f"run {run.run!r} was aborted by {root.aborted_by} ({root.abort_reason}); this program goes on, and is no "
-            "longer tracked: stop it with Ctrl-C"
+            f"run {run.run!r} was aborted by {root.aborted_by} ({root.abort_reason}); this program is still running, "
+            "but is no longer tracked: stop it with Ctrl-C"
         )
     for report in reports:
         _apply(c, report)

@@ -41,7 +41,7 @@ class Tree:
                 try:
                     self._phases = {int(v) for v in phases(list(each.values))}
                 except ValueError:
-                    raise InvalidRequest(f"phases are given as numbers, not as {list(each.values)}") from None
+                    raise InvalidRequest(f"phases must be numbers, not {list(each.values)}") from None
             elif field == "name" and each.function == Filter.CONTAINS_CASE_INSENSITIVE and each.values:
                 self._name = each.values[0].lower()
             else:

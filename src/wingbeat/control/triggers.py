@@ -181,8 +181,8 @@ def _status(row: tuple[Any, ...]) -> Any:
 
 def missing_trigger(key: Key) -> Missing:
     return Missing(
-        f"there is no trigger {key[4]!r} of task {key[3] or '(any)'} in {key[1]}/{key[2]}; "
-        "see what there is: flyte get trigger"
+        f"trigger {key[4]!r} of task {key[3] or '(any)'} not found in {key[1]}/{key[2]}; list triggers with: flyte "
+        "get trigger"
     )
 
 
@@ -209,7 +209,7 @@ def normalize_automation(automation: Any, name: str) -> Any:
         except BadSchedule as error:
             raise InvalidRequest(f"the schedule of trigger {name!r} cannot be used: {error}") from None
     elif kind == "artifact" and not automation.artifact.artifact_name:
-        raise InvalidRequest(f"the trigger {name!r} does not say which artifact it waits for; {CLIENT}")
+        raise InvalidRequest(f"the trigger {name!r} does not specify an artifact; {CLIENT}")
     return result
 
 
@@ -252,7 +252,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
             )
         )
         if not rows:
-            raise Missing(f"there is no revision {request.id.revision} of trigger {key[4]!r}")
+            raise Missing(f"revision {request.id.revision} of trigger {key[4]!r} not found")
         return GetTriggerRevisionDetailsResponse(trigger=TriggerDetails.FromString(bytes(rows[0][0])))
 
     async def list_triggers(self, request: Any, ctx: Any) -> Any:

@@ -93,7 +93,7 @@ def from_timestamp(message: Any) -> dt.datetime:
     try:
         return message.ToDatetime(tzinfo=dt.UTC)  # type: ignore[no-any-return]
     except (ValueError, OverflowError) as error:
-        raise InvalidRequest(f"this is no time: {error}") from None
+        raise InvalidRequest(f"invalid timestamp: {error}") from None
 
 
 def from_duration(message: Any) -> dt.timedelta:
@@ -101,7 +101,7 @@ def from_duration(message: Any) -> dt.timedelta:
     try:
         return message.ToTimedelta()  # type: ignore[no-any-return]
     except (ValueError, OverflowError) as error:
-        raise InvalidRequest(f"this is no duration: {error}") from None
+        raise InvalidRequest(f"invalid duration: {error}") from None
 
 
 # --- small parts
@@ -146,7 +146,7 @@ def error_info(error: ErrorRecord) -> Any:
 def execution_error(error: ErrorRecord | None) -> Any:
     """For a parent, which makes an exception of it: never without words, or it would look for a file instead."""
     if error is None:
-        return ExecutionError(code="Unknown", message="the action failed and left no error", kind=2)
+        return ExecutionError(code="Unknown", message="the action failed without reporting an error", kind=2)
     recoverable = ContainerError.RECOVERABLE if error.recoverable else ContainerError.NON_RECOVERABLE
     return ExecutionError(
         code=error.code or "Unknown",
@@ -266,7 +266,9 @@ def action_details(record: ActionRecord, attempts: list[AttemptRecord], spec: by
         attempts=[action_attempt(a) for a in attempts],
     )
     if record.phase in FAILED_PHASES:
-        details.error_info.CopyFrom(error_info(record.error or ErrorRecord("the action failed and left no error")))
+        details.error_info.CopyFrom(
+            error_info(record.error or ErrorRecord("the action failed without reporting an error"))
+        )
     elif record.phase == ActionPhase.ABORTED:
         details.abort_info.CopyFrom(AbortInfo(reason=record.abort_reason, aborted_by=identity(record.aborted_by)))
     elif record.value:

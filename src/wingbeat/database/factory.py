@@ -33,7 +33,7 @@ def _prepare_sqlite(path: Path, migrations: Path) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise DatabaseUnavailable(f"the folder {path.parent} of the database cannot be made: {error}") from error
+        raise DatabaseUnavailable(f"cannot create the database folder {path.parent}: {error}") from error
     session = SqliteSession(path)
 
     @contextlib.contextmanager

@@ -239,7 +239,7 @@ class GroupDatabase:
         try:
             revision = self._read_revision(self._session)
         except Exception as error:
-            log.debug("could not look for changes of other processes: %s", error)
+            log.debug("could not poll for changes by other processes: %s", error)
             with contextlib.suppress(Exception):
                 self._session.rollback()
             return

@@ -70,7 +70,7 @@ def migrate(
     if unknown:
         raise NewerDatabase(
             f"the database {where} was written by a newer version of Wingbeat (it has migration {unknown[-1]}, this "
-            f"version knows up to {migrations[-1].number if migrations else 0}). Nothing was changed. Upgrade "
+            f"version supports up to {migrations[-1].number if migrations else 0}). Nothing was changed. Upgrade "
             "Wingbeat, or start with another data folder"
         )
     missing = [m for m in migrations if m.number not in done]

@@ -206,13 +206,13 @@ class PostgresqlSession(Session):
             return DatabaseUnavailable(f"PostgreSQL is out of disk, memory or connections: {text}")
         if state.startswith(("08", "57", "58")) or (isinstance(error, psycopg.OperationalError) and not state):
             return DatabaseUnavailable(
-                f"PostgreSQL cannot be reached, or ended the connection: {text}. Check that it runs and that the "
-                "database URL is right"
+                f"PostgreSQL cannot be reached, or closed the connection: {text}. Check that it is running and that "
+                "the database URL is correct"
             )
         if state.startswith(("28", "3D")):
             return DatabaseUnavailable(f"PostgreSQL refused the connection: {text}. Check user, password and database")
         if state.startswith("XX"):
-            return DatabaseUnavailable(f"PostgreSQL reports damage or a fault of its own: {text}")
+            return DatabaseUnavailable(f"PostgreSQL reports corruption or an internal error: {text}")
         return None
 
     def close(self) -> None:
@@ -257,7 +257,7 @@ class PostgresqlDatabase(GroupDatabase):
                             if self._stopping.is_set():
                                 break
             except psycopg.Error as error:
-                log.warning("not listening to PostgreSQL at the moment: %s", error)
+                log.warning("not receiving PostgreSQL notifications: %s", error)
             self._call(self.listening.clear)
             if self._stopping.wait(wait):
                 return

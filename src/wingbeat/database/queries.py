@@ -193,7 +193,7 @@ def _column(name: str) -> tuple[str, str]:
     try:
         return COLUMNS[name]
     except KeyError:
-        raise BadQuery(f"unknown column {name!r}; there are {', '.join(sorted(COLUMNS))}") from None
+        raise BadQuery(f"unknown column {name!r}; available: {', '.join(sorted(COLUMNS))}") from None
 
 
 def _condition(each: Filter) -> tuple[str, list[Any]]:
@@ -211,7 +211,7 @@ def _condition(each: Filter) -> tuple[str, list[Any]]:
     if function in _COMPARISONS:
         return f"{sql} {_COMPARISONS[function]} ?", [_value(each.column, kind, value)]
     if kind != _TEXT:
-        raise BadQuery(f"{function} does not fit {each.column!r}, which is no text")
+        raise BadQuery(f"{function} is not supported for {each.column!r}, which is not a text column")
     text = str(value)
     if function is FilterFunction.CONTAINS:
         return f"instr({sql}, ?) > 0", [text]
@@ -232,5 +232,5 @@ def _value(column: str, kind: str, value: str | int | dt.datetime) -> Any:
                 return value
             return to_micros(value if isinstance(value, dt.datetime) else dt.datetime.fromisoformat(value))
     except (ValueError, TypeError):
-        raise BadQuery(f"{value!r} does not fit column {column!r}, which is a {kind}") from None
+        raise BadQuery(f"invalid value {value!r} for column {column!r}, which is a {kind}") from None
     return str(value)

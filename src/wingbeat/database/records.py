@@ -341,7 +341,7 @@ class Records:
         """Raises RecordNotFound."""
         record = await self._db.read(lambda c: get_record(c, id))
         if record is None:
-            raise RecordNotFound(f"there is no action {id}")
+            raise RecordNotFound(f"action {id} not found")
         return record
 
     async def attempts(self, id: ActionId) -> list[AttemptRecord]:
@@ -404,7 +404,7 @@ class Records:
         """Raises RecordNotFound."""
         data = await self._db.read(lambda c: get_blob(c, digest))
         if data is None:
-            raise RecordNotFound(f"there are no bytes with digest {digest or '(empty)'}")
+            raise RecordNotFound(f"no blob found with digest {digest or '(empty)'}")
         return data
 
     async def put_blob(self, data: bytes) -> str:

@@ -17,15 +17,15 @@ BUSY_SECONDS = 30.0
 _CORRUPT = {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
 _AWAY = {
     sqlite3.SQLITE_FULL: "the disk is full; free some space, then try again",
-    sqlite3.SQLITE_IOERR: "the disk failed to read or write; look at the system's log",
-    sqlite3.SQLITE_CANTOPEN: "the file cannot be opened; look at its folder and permissions",
+    sqlite3.SQLITE_IOERR: "disk I/O error; check the system log",
+    sqlite3.SQLITE_CANTOPEN: "the file cannot be opened; check its folder and permissions",
     sqlite3.SQLITE_READONLY: "the file or its folder is read-only; make both writable",
-    sqlite3.SQLITE_PERM: "the file may not be accessed; look at its permissions",
-    sqlite3.SQLITE_BUSY: "another process holds it for too long; is a second server running on this folder?",
-    sqlite3.SQLITE_LOCKED: "another process holds it for too long; is a second server running on this folder?",
+    sqlite3.SQLITE_PERM: "access to the file was denied; check its permissions",
+    sqlite3.SQLITE_BUSY: "it is locked by another process; is a second server running on this folder?",
+    sqlite3.SQLITE_LOCKED: "it is locked by another process; is a second server running on this folder?",
     sqlite3.SQLITE_NOMEM: "there is not enough memory",
-    sqlite3.SQLITE_PROTOCOL: "its locks do not work; is it on a network file system?",
-    sqlite3.SQLITE_NOLFS: "the file system cannot hold large files",
+    sqlite3.SQLITE_PROTOCOL: "file locking failed; is it on a network file system?",
+    sqlite3.SQLITE_NOLFS: "the file system does not support large files",
 }
 
 
@@ -122,8 +122,8 @@ class SqliteSession(Session):
             return None
         if code & 0xFF in _CORRUPT:
             return CorruptDatabase(
-                f"the database {self._path} is damaged or is not a database ({error}). Stop the server, move the file "
-                f"away and start again; copies made before upgrades lie beside it as {self._path.name}.before-*"
+                f"the database {self._path} is corrupt or is not a database ({error}). Stop the server, move the file "
+                f"away and start again; pre-upgrade backups are next to it as {self._path.name}.before-*"
             )
         advice = _AWAY.get(code & 0xFF)
         if advice is None:

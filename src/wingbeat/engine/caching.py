@@ -125,13 +125,13 @@ class Caching:
         try:
             holder = await self._ask(lambda: self._catalog.reserve(action, HEARTBEAT * MISSED))
         except _Away as error:
-            reason = f"waits for the cache, without which it must not run (its cache is serialized): {error}"
+            reason = f"waiting for the cache, which is unavailable (the task's cache is serialized): {error}"
             return Verdict(status=status, wait=_waits(reason))
         if holder is None or self._descends(action, holder):
             self.hold(action)
             return Verdict(status=status)
         self._waiting.setdefault(holder, {})[action.id] = None
-        reason = f"waits for the outputs of action {holder.action} in run {holder.run}, which computes the same"
+        reason = f"waiting for the outputs of action {holder.action} in run {holder.run}, which has the same cache key"
         return Verdict(status=status, wait=_waits(reason))
 
     async def after(self, action: TaskAction, facts: TaskFacts, success: Transition) -> tuple[CacheStatus, Transition]:
@@ -143,7 +143,7 @@ class Caching:
             await self._ask(lambda: self._catalog.put(action, success.output_uri))
         except _Away as error:
             log.warning("cache write failed", run=action.id.run, action=action.id.action, error=str(error))
-            words = f"the outputs could not be kept in the cache: {error}"
+            words = f"the outputs could not be written to the cache: {error}"
             told = Reason(message=words, occurred_at=self._clock(), warning=True)
             return CacheStatus.PUT_FAILURE, msgspec.structs.replace(success, reasons=(*success.reasons, told))
         return CacheStatus.POPULATED, success
@@ -202,13 +202,13 @@ class Caching:
     async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
         now = asyncio.get_running_loop().time()
         if now < self._alone_until:
-            raise _Away("it did not answer a moment ago")
+            raise _Away("a recent cache request failed")
         try:
             async with asyncio.timeout(PATIENCE):
                 return await question()
         except TimeoutError:
             self._alone_until = now + PATIENCE + LEFT_ALONE
-            raise _Away(f"it did not answer within {PATIENCE:g} s") from None
+            raise _Away(f"the request timed out after {PATIENCE:g} s") from None
         except Exception as error:
             raise _Away(f"{type(error).__name__}: {error}") from error
 

@@ -44,7 +44,7 @@ class Clock:
                 jump = (now - self._last[0]).total_seconds() - (steady - self._last[1])
                 if abs(jump) >= JUMP:
                     self.jumped += jump
-                    log.warning("the clock jumped; limits on time move with it", seconds=round(jump, 1))
+                    log.warning("the system clock jumped; timeouts were adjusted", seconds=round(jump, 1))
             self._last = now, steady
         return now
 

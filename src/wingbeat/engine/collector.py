@@ -21,12 +21,12 @@ from wingbeat.stores.selection import settled as seen_to
 log = structlog.get_logger("wingbeat.collector")
 
 COLLECTED = Counter(
-    "wingbeat_collected_total", "Finished actions that the engine let go of, and those it could not.", ["outcome"]
+    "wingbeat_collected_total", "Finished actions processed by garbage collection, by outcome.", ["outcome"]
 )
 
 SWEEPS = Histogram(
     "wingbeat_collection_seconds",
-    "How long a sweep over all that the engine remembers took.",
+    "Duration of a garbage-collection sweep.",
     buckets=(0.01, 0.1, 1, 10, 60, 300),
 )
 
@@ -102,9 +102,9 @@ class Collector:
                 with SWEEPS.time():
                     count = await self.sweep()
                 if count:
-                    log.info("collected finished actions", count=count)
+                    log.info("garbage-collected finished actions", count=count)
             except Unavailable as error:
-                log.warning("nothing collected, the store is away", error=str(error))
+                log.warning("garbage collection skipped: the store is unavailable", error=str(error))
             await asyncio.sleep(self._interval)
 
     async def sweep(self) -> int:
@@ -147,7 +147,7 @@ class Collector:
                 COLLECTED.labels("gone" if isinstance(error, NotFound) else "changed").inc()
             except Unavailable as error:
                 COLLECTED.labels("failed").inc()
-                log.debug("not collected yet", run=id.run, action=id.action, error=str(error))
+                log.debug("garbage collection postponed", run=id.run, action=id.action, error=str(error))
             else:
                 COLLECTED.labels("deleted").inc()
 

@@ -54,7 +54,7 @@ def decide_condition(
     if timeout is not None and created is not None:
         deadline = created + dt.timedelta(seconds=timeout)
         if now >= deadline:
-            message = f"no signal came within {timeout:g} s"
+            message = f"no signal received within {timeout:g} s"
             set_condition(status, "Progressing", False, "TimedOut", message, now)
             set_condition(status, "Failed", True, "TimedOut", message, now)
             add_history(status, "TimedOut", message, now)
@@ -76,15 +76,15 @@ def decide_announced(action: TaskAction, state: EngineState, error: str, *, url:
     wake_at = None
     if not error:
         draft.state.announced = True
-        line = f"told {url}"
+        line = f"notified {url}"
     elif tries < WEBHOOK_TRIES:
         wake_at = draft.state.not_before = now + dt.timedelta(seconds=WEBHOOK_BACKOFF * 2 ** (tries - 1))
-        line = f"could not tell {url}, it is tried again: {error}"
+        line = f"could not notify {url}, retrying: {error}"
     else:
         draft.state.announced = True
         line = (
-            f"could not tell {url} in {tries} tries: {error}. Answer it yourself: "
-            f"flyte signal condition {action.spec.run_name} {action.spec.action_name} VALUE"
+            f"could not notify {url} after {tries} attempts: {error}. Signal the condition manually: flyte signal "
+            f"condition {action.spec.run_name} {action.spec.action_name} VALUE"
         )
     draft.event(ActionPhase.PAUSED, reasons=(Reason(message=line, occurred_at=now, warning=bool(error)),))
     return draft.finish(wake_at=wake_at, again=wake_at is None)

@@ -148,7 +148,7 @@ class Controller:
                 self._ahead[action.status.state_json] = ahead
         if self._ahead:
             behind = round(max(self._ahead.values()), 1)
-            log.warning("the clock was set back; limits on time move with it", seconds=behind)
+            log.warning("the system clock was set back; timeouts were adjusted", seconds=behind)
         for action in live:
             plugin = None if action.is_condition else self._registry.resolve(action.spec.task_type)
             if plugin is None or plugin.resume is None:
@@ -310,9 +310,8 @@ class Controller:
         plugin = self._registry.resolve(action.spec.task_type)
         if plugin is None:
             message = (
-                f"no plugin of this server runs tasks of type {action.spec.task_type!r}; "
-                f"it serves {', '.join(self._registry.task_types)}. Make it a task of one of these and start it again: "
-                "flyte run ..."
+                f"no plugin on this server handles task type {action.spec.task_type!r}; supported types: "
+                f"{', '.join(self._registry.task_types)}. Use one of these and run the task again: flyte run ..."
             )
             return await self._persist(action, decide_invalid(action, state, "PluginNotFound", message, now))
         try:
@@ -390,7 +389,7 @@ class Controller:
             phase = PluginPhase.RETRYABLE_FAILURE
             words = f"{type(error).__name__}: {error}"
             if isinstance(error, OutOfPatience):
-                words = f"the plugin {plugin.id} said nothing for {self._patience.seconds:g} s"
+                words = f"plugin {plugin.id} timed out after {self._patience.seconds:g} s"
             info = ErrorInfo(words, code="PluginError", kind=ErrorKind.SYSTEM)
         return Transition(phase=phase, error=info)
 
@@ -476,8 +475,8 @@ class Controller:
             since = self._stuck.setdefault(action.id, loop.time())
             if loop.time() - since < self._policy.abandon_after:
                 raise
-            log.exception("given up to end an attempt", run=context.id.run, action=context.id.action)
-            return f"what it ran could not be ended and may go on: {error or type(error).__name__}"
+            log.exception("gave up terminating an attempt", run=context.id.run, action=context.id.action)
+            return f"its workload could not be terminated and may still be running: {error or type(error).__name__}"
         return ""
 
     async def _finalize(self, plugin: Plugin, context: TaskExecutionContext) -> None:

@@ -120,7 +120,9 @@ def decide_cache_hit(action: TaskAction, state: EngineState, hit: CatalogAnswer,
         output_uri=hit.output_uri,
         report_uri=hit.report_uri,
         cache=CacheStatus.HIT,
-        reasons=(Reason(message=f"cache hit: it has the outputs of {hit.source or 'before'}", occurred_at=now),),
+        reasons=(
+            Reason(message=f"cache hit: reusing the outputs of {hit.source or 'an earlier run'}", occurred_at=now),
+        ),
     )
     # A server that crashed may have launched it, and not have written that down.
     return draft.finish(wait_reason="", abort=True)
@@ -274,7 +276,7 @@ def _ended_elsewhere(action: TaskAction, state: EngineState, transition: Transit
     """Somebody stopped the work where it ran, not here."""
     draft = Draft(action, state, now)
     at = transition.occurred_at or now
-    reason = transition.reason or "stopped where it ran"
+    reason = transition.reason or "aborted externally"
     draft.state.plugin = None
     draft.status.plugin_phase = PluginPhase.ABORTED.wire_name
     show_phase(draft.status, PluginPhase.ABORTED, reason, at)
@@ -373,7 +375,7 @@ def _retry(
     )
     word = f"attempt {failed + 1} of {facts.max_attempts} queued"
     if delay:
-        word += f", it starts in {delay.total_seconds():.3g} s"
+        word += f", starting in {delay.total_seconds():.3g} s"
     draft.event(ActionPhase.QUEUED, reasons=(Reason(message=word, occurred_at=now),))
     return draft.finish(
         wait_reason=word if delay else "", abort=abort, finalize=True, again=not delay, wake_at=draft.state.not_before
@@ -399,7 +401,7 @@ def decide_system_failure(
         summary = ErrorInfo(
             code="MaxSystemFailuresExceeded",
             kind=ErrorKind.SYSTEM,
-            message=f"gave up after {count} system failures in a row ({total} in all); the last one was "
+            message=f"gave up after {count} consecutive system failures ({total} in total); the last one was "
             f"[{error.code}] {error.message}",
         )
         decision = _failed(action, state, summary, transition=None, now=now, abort=True, reasons=(*reasons, line))
@@ -426,7 +428,7 @@ def decide_system_failure(
     )
     draft.event(ActionPhase.QUEUED, reasons=(*reasons, line))
     return draft.finish(
-        wait_reason=f"starts again in {delay:.3g} s after a system failure",
+        wait_reason=f"restarting in {delay:.3g} s after a system failure",
         abort=True,
         finalize=True,
         wake_at=draft.state.not_before,

@@ -105,7 +105,7 @@ def validation_problem(action: TaskAction) -> str:
     spec = action.spec
     if not all(given := _required(spec)):
         missing = [name for name, value in zip(_REQUIRED, given, strict=True) if not value]
-        return f"the action's spec lacks {', '.join(missing)}"
+        return f"the action's spec is missing {', '.join(missing)}"
     try:
         parse_template(spec.task_template)
     except InvalidTemplate as error:

@@ -80,7 +80,7 @@ def shortened(text: str, most: int = LONGEST_ERROR) -> str:
     if len(text) <= most:
         return text
     half = most // 2
-    return f"{text[:half]}\n... {len(text) - 2 * half} characters are left out ...\n{text[-half:]}"
+    return f"{text[:half]}\n... {len(text) - 2 * half} characters omitted ...\n{text[-half:]}"
 
 
 def add_history(status: TaskActionStatus, phase: str, message: str, now: dt.datetime) -> None:

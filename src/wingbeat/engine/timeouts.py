@@ -27,10 +27,10 @@ def overdue(
         return limit > 0 and since is not None and (now - since).total_seconds() >= limit
 
     if over(state.first_queued_at, facts.deadline):
-        return Timeout("DEADLINE_EXCEEDED", f"not done {facts.deadline:g} s after it was queued", False)
+        return Timeout("DEADLINE_EXCEEDED", f"did not finish within {facts.deadline:g} s of being queued", False)
     if phase is PluginPhase.RUNNING:
         if over(state.started_at, facts.max_runtime):
-            message = f"attempt {action.attempt} ran longer than its limit of {facts.max_runtime:g} s"
+            message = f"attempt {action.attempt} exceeded its maximum runtime of {facts.max_runtime:g} s"
             return Timeout("MAX_RUNTIME_EXCEEDED", message, True)
     elif state.started_at is None and over(state.queued_at, facts.queued_timeout):
         return Timeout("QUEUED_TIMEOUT_EXCEEDED", f"did not start within {facts.queued_timeout:g} s", False)

@@ -30,19 +30,21 @@ class Step(msgspec.Struct, frozen=True):
 
 _FIRST_LOOK = (
     Step(None, P.QUEUED, "it was created"),
-    Step(None, P.WAITING_FOR_RESOURCES, "another action computes the same cached outputs"),
-    Step(None, P.INITIALIZING, "a server that ended at once had launched it", shortcut=True),
-    Step(None, P.RUNNING, "a server that ended at once had launched it", shortcut=True),
-    Step(None, P.FAILED, "the same, and it failed and has attempts left", retried=True, shortcut=True),
+    Step(None, P.WAITING_FOR_RESOURCES, "another action is computing outputs with the same cache key"),
+    Step(None, P.INITIALIZING, "a server launched it and crashed before recording that", shortcut=True),
+    Step(None, P.RUNNING, "a server launched it and crashed before recording that", shortcut=True),
+    Step(
+        None, P.FAILED, "a server launched it and crashed; it failed and has retries left", retried=True, shortcut=True
+    ),
     Step(None, P.PAUSED, "it is a condition"),
-    Step(None, P.SUCCEEDED, "its outputs were in the cache, or a condition was answered at once"),
-    Step(None, P.FAILED, "its specification can never run"),
-    Step(None, P.TIMED_OUT, "the time of a condition was over at the first look"),
-    Step(None, P.ABORTED, "it was aborted before the engine looked at it"),
+    Step(None, P.SUCCEEDED, "cache hit, or a condition was signalled immediately"),
+    Step(None, P.FAILED, "its specification is invalid"),
+    Step(None, P.TIMED_OUT, "a condition had timed out by the first reconcile"),
+    Step(None, P.ABORTED, "it was aborted before the first reconcile"),
 )
 _CONDITION = (
-    Step(P.PAUSED, P.SUCCEEDED, "a signal came"),
-    Step(P.PAUSED, P.TIMED_OUT, "no signal came in time"),
+    Step(P.PAUSED, P.SUCCEEDED, "a signal was received"),
+    Step(P.PAUSED, P.TIMED_OUT, "no signal was received before the timeout"),
     Step(P.PAUSED, P.ABORTED, "its run or its parent was aborted"),
 )
 
@@ -52,23 +54,25 @@ def _forward() -> tuple[Step, ...]:
     steps = []
     live = (P.QUEUED, P.WAITING_FOR_RESOURCES, P.INITIALIZING, P.RUNNING)
     why = {
-        P.QUEUED: "the machine let it down, or the server was restarted: it starts again in the same attempt",
-        P.WAITING_FOR_RESOURCES: "it waits for CPUs, memory, GPUs or the cache, and says for what",
-        P.INITIALIZING: "its process is being started",
-        P.RUNNING: "its process runs",
+        P.QUEUED: "system failure or server restart: it restarts within the same attempt",
+        P.WAITING_FOR_RESOURCES: "it is waiting for CPUs, memory, GPUs or the cache; the reason says which",
+        P.INITIALIZING: "its process is starting",
+        P.RUNNING: "its process is running",
     }
     for index, before in enumerate(live):
         for after in live[index + 1 :]:
             steps.append(Step(before, after, why[after], shortcut=after is not live[index + 1]))
         steps.append(Step(before, P.QUEUED, why[P.QUEUED]))
         quick = before is not P.RUNNING
-        steps.append(Step(before, P.SUCCEEDED, "it has its outputs", shortcut=quick))
-        steps.append(Step(before, P.FAILED, "it failed for good, or in its last attempt", shortcut=quick))
-        steps.append(Step(before, P.FAILED, "it failed and has attempts left", retried=True, shortcut=quick))
-        steps.append(Step(before, P.TIMED_OUT, "a limit on time was passed"))
+        steps.append(Step(before, P.SUCCEEDED, "it produced its outputs", shortcut=quick))
+        steps.append(
+            Step(before, P.FAILED, "it failed with a non-retryable error, or in its last attempt", shortcut=quick)
+        )
+        steps.append(Step(before, P.FAILED, "it failed and has retries left", retried=True, shortcut=quick))
+        steps.append(Step(before, P.TIMED_OUT, "a timeout expired"))
         steps.append(Step(before, P.ABORTED, "its run or its parent was aborted, or its parent ended"))
-    steps.append(Step(P.WAITING_FOR_RESOURCES, P.WAITING_FOR_RESOURCES, "it waits for something else now"))
-    steps.append(Step(P.RUNNING, P.TIMED_OUT, "the attempt ran too long and others are left", retried=True))
+    steps.append(Step(P.WAITING_FOR_RESOURCES, P.WAITING_FOR_RESOURCES, "the reason for waiting changed"))
+    steps.append(Step(P.RUNNING, P.TIMED_OUT, "the attempt timed out and retries are left", retried=True))
     steps.append(Step(P.FAILED, P.QUEUED, "the next attempt"))
     steps.append(Step(P.TIMED_OUT, P.QUEUED, "the next attempt"))
     return tuple(steps)

@@ -31,7 +31,7 @@ def render_inputs(args: Iterable[str], inputs: Mapping[str, Any]) -> list[str]:
     problems = []
     for name in sorted(wanted):
         if name not in inputs:
-            problems.append(f"there is no input {name!r}")
+            problems.append(f"unknown input {name!r}")
             continue
         try:
             texts[name] = literal_text(inputs[name])
@@ -39,7 +39,7 @@ def render_inputs(args: Iterable[str], inputs: Mapping[str, Any]) -> list[str]:
             problems.append(f"the input {name!r} {error}")
     if problems:
         known = ", ".join(sorted(inputs)) or "none"
-        raise BadArguments(f"the command line cannot be filled in: {'; '.join(problems)} (its inputs: {known})")
+        raise BadArguments(f"cannot render the command template: {'; '.join(problems)} (its inputs: {known})")
     return [_INPUT.sub(lambda match: texts[match.group(1)], arg) for arg in args]
 
 
@@ -49,7 +49,7 @@ def literal_text(literal: Any) -> str:
     if kind == "collection":
         return "[" + ",".join(literal_text(item) for item in literal.collection.literals) + "]"
     if kind != "scalar":
-        raise ValueError(f"is a {kind or 'literal without a value'}, which has no text")
+        raise ValueError(f"is a {kind or 'literal without a value'}, which has no string form")
     scalar = literal.scalar
     match scalar.WhichOneof("value"):
         case "primitive":
@@ -65,7 +65,9 @@ def literal_text(literal: Any) -> str:
         case "none_type":
             return "<nil>"
         case other:
-            raise ValueError(f"is a {other}, which has no text; give the command its file instead, /var/inputs/NAME")
+            raise ValueError(
+                f"is a {other}, which has no string form; pass its file to the command instead: /var/inputs/NAME"
+            )
 
 
 def primitive_text(primitive: Any) -> str:

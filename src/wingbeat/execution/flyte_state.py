@@ -100,7 +100,7 @@ def read_web_state(data: bytes) -> WebState:
     found = _read(data, _WEB)
     meta = found.get("ResourceMeta")
     if meta is not None and meta.name not in (CONNECTOR_META, "string"):
-        raise BadGob(f"the job is described by a {meta.name}, which nobody here knows")
+        raise BadGob(f"the job metadata has the unknown type {meta.name}")
     return WebState(
         phase=found.get("Phase", 0),
         phase_version=found.get("PhaseVersion", 0),
@@ -146,10 +146,10 @@ def _check(reader: Reader, number: int, expected: Any, what: str) -> None:
     kind = reader.types.get(number, Kind(kind=""))
     if not isinstance(expected, dict):
         if (kind.kind if expected == _OPAQUE else number) != expected:
-            raise BadGob(f"{what} is of another type than expected")
+            raise BadGob(f"{what} has an unexpected type")
         return
     if kind.kind != _STRUCT:
-        raise BadGob(f"{what} is no struct")
+        raise BadGob(f"{what} is not a struct")
     known = {name: number for name, number in kind.fields if name in expected}
     if not known:
         raise BadGob(f"{what} has none of the fields {', '.join(expected)}")
@@ -162,7 +162,7 @@ def _moment(data: bytes | None) -> Moment:
     if data is None:
         return NEVER
     if len(data) != {1: 15, 2: 16}.get(data[0] if data else 0):
-        raise BadGob("a time is of an unknown version")
+        raise BadGob("a timestamp has an unknown encoding version")
     minutes = int.from_bytes(data[13:15], "big", signed=True)
     seconds = int.from_bytes(data[15:16], "big", signed=True)
     return Moment(

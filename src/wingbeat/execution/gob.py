@@ -91,7 +91,7 @@ class Reader:
                     return number, self._top(number)
                 self.types[-number] = _described(self.read(WIRE_TYPE))
         except (IndexError, KeyError, UnicodeDecodeError, struct.error) as error:
-            raise BadGob(f"it ends or goes wrong at byte {self._at}: {error!r}") from error
+            raise BadGob(f"truncated or malformed at byte {self._at}: {error!r}") from error
 
     def _top(self, number: int) -> Any:
         if number not in self.types or self.types[number].kind != "struct":

@@ -113,7 +113,7 @@ def _split_uri(base: str, root: str) -> tuple[str, str]:
         raise refusal("has a '%' that starts no escape (write it as %25)")
     rest = unquote(rest, errors="surrogateescape").strip("/")
     if ".." in rest.split("/"):
-        raise refusal("climbs with '..'")
+        raise refusal("has a '..' segment")
     if "." in rest.split("/"):
         raise refusal("has a '.' segment")
     return head, rest

@@ -118,7 +118,7 @@ class Session:
     def rebuild(self) -> Environment:
         recipe = self.store.recipe(self.given.digest)
         if recipe is None:
-            raise BuildFailed(f"nothing is known of how environment {self.given.digest} was made")
+            raise BuildFailed(f"no build recipe found for environment {self.given.digest}")
         return self.of_spec(recipe.spec.read_bytes(), recipe.context, self.given.name)
 
     async def build(self) -> Environment:
@@ -144,11 +144,13 @@ def _run_id(run: str) -> str:
 
 async def _fetched(storage: Storage, uri: str, limit: int, what: str) -> bytes:
     if not uri:
-        raise BadSpec(f"the build names no {what}")
+        raise BadSpec(f"the build does not specify its {what}")
     try:
         return await storage.get(uri, limit=limit)
     except ObjectMissing as error:
-        raise BadSpec(f"the {what} of the image is not in the storage ({uri}); run it again: flyte run ...") from error
+        raise BadSpec(
+            f"the {what} of the image is missing from storage ({uri}); run it again: flyte run ..."
+        ) from error
     except ValueError as error:
         raise BadSpec(f"the {what} of the image is larger than {size_text(limit)}: {error}") from error
 

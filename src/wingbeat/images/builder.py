@@ -48,7 +48,7 @@ def nodes_of(recipe: Recipe, context: Context | None, python: Python) -> list[No
 
     def file_digest(path: str) -> str:
         if context is None:
-            raise BuildFailed(f"{path!r} was not sent along with the image")
+            raise BuildFailed(f"{path!r} is not in the image's build context")
         return context.digest(path)
 
     # The same version at another place is another environment: it is made of links to it.
@@ -98,7 +98,7 @@ class Builder:
         self._log.say(f"Python {python.version} ({python.path}), flyte {recipe.sdk}")
         nodes = nodes_of(recipe, context, python)
         if force and not self._store.remove(nodes[-1].digest):
-            self._log.say("the environment is in use: it stays as it is")
+            self._log.say("the environment is in use and will not be rebuilt")
         scratch = Path(tempfile.mkdtemp(prefix="wingbeat-build-"))
         tools = Tools(
             log=self._log,
@@ -123,7 +123,7 @@ class Builder:
         node = nodes[index]
         found = self._store.get(node.digest)
         if found is not None:
-            self._log.say(f"environment {node.digest[:12]} is there already")
+            self._log.say(f"environment {node.digest[:12]} already exists")
             self._store.touch(node.digest)
             return found
 

@@ -18,8 +18,8 @@ from wingbeat.images.tools import NEXT, NO_ROOM, Tools, code_text, tail
 from wingbeat.images.variables import expand
 
 _READ_ONLY = (
-    "\n(A command of an image can write its environment, /opt, /root, /home and folders of its own at the top; this "
-    "computer's /usr and /etc it can only read.)"
+    "\n(Image commands can write to their environment, /opt, /root, /home and their own top-level folders; this "
+    "machine's /usr and /etc are read-only.)"
 )
 
 
@@ -36,8 +36,8 @@ class CommandRunner:
         problem = sandbox.works()
         if problem:
             raise BuildFailed(
-                f"{layer.title()}: commands of an image run in a sandbox, and there can be none here: {problem}. Make "
-                "one possible, or take the commands out of the image and do by hand what they do: wingbeat doctor",
+                f"{layer.title()}: image commands need a sandbox, which is not available: {problem}. Enable it, or "
+                "remove the commands from the image and run them manually: wingbeat doctor",
                 "SandboxUnavailable",
             )
         site.tree.mkdir(exist_ok=True)
@@ -91,7 +91,7 @@ class CommandRunner:
             raise DiskFull
         if ended.code:
             raise BuildFailed(
-                f"{layer.title()}: `{command}` ended with {code_text(ended.code)}\n{tail(ended.said)}"
+                f"{layer.title()}: `{command}` failed with {code_text(ended.code)}\n{tail(ended.said)}"
                 + (_READ_ONLY if "Read-only file system" in ended.said else "")
                 + NEXT
             )
@@ -148,7 +148,7 @@ def _shown(path: Path, entries: Sequence[tuple[str, str]]) -> bool:
 def _process_watch(limits: Limits) -> Callable[[int], str]:
     def look(pid: int) -> str:
         if len(_descendants(pid, limits.processes + 1)) > limits.processes:
-            return f"it has started more than {limits.processes} processes and was ended"
+            return f"it started more than {limits.processes} processes and was terminated"
         return ""
 
     return look

@@ -164,12 +164,12 @@ def _dollars(text: str) -> str:
 
 def _word(text: str) -> str:
     if re.search(r"\s", text):
-        raise BadSpec(f"{text[:80]!r} holds a space, which no image of podman or docker can have there")
+        raise BadSpec(f"{text[:80]!r} contains a space, which is not allowed there in a podman or docker image")
     return _dollars(text)
 
 
 def _value(text: str) -> str:
     """Of ENV, where references to other variables are meant."""
     if "\n" in text or "\r" in text:
-        raise BadSpec("a variable holds a line break, which no image of podman or docker can have")
+        raise BadSpec("an environment variable contains a line break, which is not allowed in a podman or docker image")
     return '"' + re.sub(r'\\(?!\$)|"', r"\\\g<0>", text) + '"'

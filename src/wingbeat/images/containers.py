@@ -82,12 +82,14 @@ class ContainerBuilder:
             text = containerfile(recipe, files.digest, lambda name: lines_of(files, name))
             digest = digest_of([self._engine, text, *(files.digest(p) for x in recipe.layers for p in x.paths)])
             if force and not self._store.remove(digest):
-                self._log.say("the image is in use: it stays as it is")
-            with self._store.build(digest, lambda: self._log.say("another build makes this image; waiting")) as stage:
+                self._log.say("the image is in use and will not be rebuilt")
+            with self._store.build(
+                digest, lambda: self._log.say("another build of this image is in progress; waiting")
+            ) as stage:
                 if stage is None:
                     ready = self._store.get(digest)
                     assert ready is not None
-                    self._log.say(f"image {ready.container} is there already")
+                    self._log.say(f"image {ready.container} already exists")
                     self._store.touch(digest)
                     return ready
                 (stage.directory / "Containerfile").write_text(text)
@@ -124,9 +126,7 @@ class ContainerBuilder:
         values = {SETTINGS: "".join(f"export {name}={shlex.quote(value)}\n" for name, value in settings.items())}
         for secret in (secret for layer in recipe.layers for secret in layer.secrets):
             if secret.handed_in not in self._secrets:
-                raise BuildFailed(
-                    f"the image needs the secret {secret.key!r}, which was not handed in", "SecretMissing"
-                )
+                raise BuildFailed(f"the image needs the secret {secret.key!r}, which was not provided", "SecretMissing")
             values[secret.handed_in] = self._secrets[secret.handed_in]
         arguments += [f"--secret=id={name},type=env,src=_SECRET_{name}" for name in values]
         ended = self._run([*arguments, str(folder)], {f"_SECRET_{name}": value for name, value in values.items()})
@@ -141,7 +141,7 @@ class ContainerBuilder:
         ended = self._run(["run", "--rm", "--network=none", "--entrypoint=python", image, "-c", _ABOUT])
         about = re.search(r"^is (\S+) (\S+)$", ended.said, re.MULTILINE)
         if about is None:
-            raise BuildFailed(f"its Python does not run with flyte\n{tail(ended.said)}{NEXT}")
+            raise BuildFailed(f"its Python cannot run flyte\n{tail(ended.said)}{NEXT}")
         size = self._run(["image", "inspect", "--format", "{{.Size}}", image]).said.strip()
         return msgspec.structs.replace(
             environment, python_version=about[1], sdk_version=about[2], size=int(size) if size.isdigit() else 0
@@ -172,8 +172,8 @@ class Containers:
         if spec.secret_files and self.engine == "docker":
             raise PermanentPluginError(
                 "SecretFileInDocker",
-                "secrets as files cannot be had in a container of docker; take it as a variable "
-                "(flyte.Secret(..., as_env_var=...)), or build with podman: wingbeat up --images podman",
+                "file secrets are not supported in docker containers; use an environment variable (flyte.Secret(..., "
+                "as_env_var=...)), or build with podman: wingbeat up --images podman",
             )
         if spec.gpus:
             raise PermanentPluginError(

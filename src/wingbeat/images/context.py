@@ -35,7 +35,7 @@ class _Entry(tarfile.TarInfo):
     def frombuf(cls, buf: Any, encoding: str, errors: str) -> _Entry:
         entry = super().frombuf(buf, encoding, errors)
         if entry.type in _HEADERS and entry.size > _LONGEST_HEADER:
-            raise BadSpec(f"an entry of the context has headers of {size_text(entry.size)}")
+            raise BadSpec(f"an entry of the build context has headers of {size_text(entry.size)}")
         return entry
 
 
@@ -52,16 +52,16 @@ class Context:
         real = Path(os.path.realpath(path))
         root = Path(os.path.realpath(self.folder))
         if real != root and root not in real.parents:
-            raise BadSpec(f"{name!r} leads out of the files that were sent along")
+            raise BadSpec(f"{name!r} points outside the build context")
         if not os.path.lexists(real):
-            raise BadSpec(f"{name!r} is not among the files that were sent along with the image")
+            raise BadSpec(f"{name!r} is not in the image's build context")
         return real
 
     def file(self, name: str) -> Path:
         """A file of the context. Raises BadSpec."""
         path = self.path(name)
         if not path.is_file():
-            raise BadSpec(f"{name!r} in the files that were sent along is not a file")
+            raise BadSpec(f"{name!r} in the build context is not a file")
         return path
 
     def digest(self, name: str) -> str:
@@ -102,23 +102,23 @@ def unpack(archive: IO[bytes], folder: Path, limits: Limits = DEFAULTS) -> Conte
                 entries += 1
                 if entries > limits.context_entries:
                     raise BadSpec(
-                        f"the files sent along with the image are more than {limits.context_entries}; leave out what "
-                        "the image does not need, with a .dockerignore file"
+                        f"the build context has more than {limits.context_entries} files; exclude those the image "
+                        "does not need with a .dockerignore file"
                     )
                 if not (entry.isreg() or entry.isdir() or entry.issym() or entry.islnk()):
-                    raise BadSpec(f"{entry.name[:200]!r} in the context is neither a file, a folder nor a link")
+                    raise BadSpec(f"{entry.name[:200]!r} in the build context is neither a file, a folder nor a link")
                 total += max(entry.size, 0) if entry.isreg() else 0
                 if total > limits.context_bytes:
                     raise BadSpec(
-                        f"the files sent along with the image take more than {size_text(limits.context_bytes)}; leave "
-                        "out what the image does not need, with a .dockerignore file"
+                        f"the build context is larger than {size_text(limits.context_bytes)}; exclude files the image "
+                        "does not need with a .dockerignore file"
                     )
                 try:
                     tar.extract(entry, folder, set_attrs=True, filter=_harmless)
                 except tarfile.FilterError as error:
-                    raise BadSpec(f"{entry.name[:200]!r} in the context is refused: {error}") from error
+                    raise BadSpec(f"{entry.name[:200]!r} in the build context was rejected: {error}") from error
     except (tarfile.TarError, EOFError, zlib.error) as error:
-        raise BadSpec(f"the files sent along with the image cannot be unpacked: {error}") from error
+        raise BadSpec(f"the build context cannot be unpacked: {error}") from error
     return Context(folder)
 
 

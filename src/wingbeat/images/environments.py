@@ -129,7 +129,7 @@ class Environments:
             raise PermanentPluginError("ImageRefused", rule.message)
         if isinstance(rule, Foreign):
             assert self._containers is not None
-            return self._containers.place(image, f"image {image}: in a container of {self._engine}")
+            return self._containers.place(image, f"image {image}: in a {self._engine} container")
         place = await asyncio.to_thread(self._take, rule, image, token)
         if place is not None:
             return place
@@ -140,7 +140,7 @@ class Environments:
         if failure := self._builds.failure(job.key, id):
             raise PermanentPluginError(
                 "ImageBuildFailed",
-                f"{job.title} could not be built: {failure}\nThe whole log: {self._builds.log_path(job.key)}",
+                f"{job.title} could not be built: {failure}\nFull log: {self._builds.log_path(job.key)}",
             )
         if isinstance(rule, Base) and (problem := await asyncio.to_thread(self._jobs.python_problem, rule)):
             raise PermanentPluginError("PythonNotFound", problem)
@@ -220,7 +220,7 @@ def _outdated(template: Any, rule: Rule) -> str:
     if not sdk_too_old(runtime.version, preinstalled=not isinstance(rule, Base | Named)):
         return ""
     return (
-        f"task {template.id.name} was made with flyte {runtime.version}, and Wingbeat needs flyte {MINIMUM_SDK} or "
+        f"task {template.id.name} was created with flyte {runtime.version}, but Wingbeat needs flyte {MINIMUM_SDK} or "
         f"newer. Upgrade it, then run or deploy the task again: python -m pip install 'flyte>={MINIMUM_SDK}'"
     )
 
@@ -231,15 +231,14 @@ def _sdk_problem(template: Any, ours: str, where: str) -> str:
     if runtime.type != RuntimeMetadata.FLYTE_SDK or runtime.flavor != "python" or same_minor(runtime.version, ours):
         return ""
     return (
-        f"task {template.id.name} was made with flyte {runtime.version}, and {where.format(ours)}. "
-        "Install the same where you submit or deploy it, and do that again: "
-        f"python -m pip install 'flyte=={ours}'"
+        f"task {template.id.name} was created with flyte {runtime.version}, but {where.format(ours)}. Install the same "
+        f"version where you submit or deploy it, and try again: python -m pip install 'flyte=={ours}'"
     )
 
 
 def _unknown(template: Any, rule: Named) -> str:
     return (
-        f"the image {rule.name} of task {template.id.name} is not known here (any more): it was built by another "
-        "server, or before the data folder was reset, and the client still remembers it. Have the client forget what "
-        "it remembers, then run or deploy again: flyte delete local-cache"
+        f"the image {rule.name} of task {template.id.name} is unknown to this server: it was built by another server, "
+        "or before the data folder was reset, and the client has cached it. Clear the client's cache, then run or "
+        "deploy again: flyte delete local-cache"
     )

@@ -27,6 +27,6 @@ class DiskFull(BuildFailed):
 
     def __init__(self) -> None:
         super().__init__(
-            "there is no room left on the disk of the environments; make room and run again: wingbeat images prune",
+            "the disk that holds the environments is full; free up space and run again: wingbeat images prune",
             "DiskFull",
         )

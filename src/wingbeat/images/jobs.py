@@ -98,7 +98,7 @@ def _told(result: Path, status: ProcessStatus) -> str:
     except FileNotFoundError:
         if status.exit_code == 0:
             return ""
-        return status.reason or f"its process ended with exit code {status.exit_code}, signal {status.signal}"
+        return status.reason or f"its process exited with code {status.exit_code}, signal {status.signal}"
     except (OSError, msgspec.DecodeError) as error:
         return f"its result cannot be read: {error}"
     result.unlink(missing_ok=True)

@@ -22,23 +22,23 @@ _OUTSIDE = {
     "--user": "installs outside the environment",
     "--python": "installs into another Python",
     "-p": "installs into another Python",
-    "--system": "installs into this computer's own Python",
-    "--break-system-packages": "installs into this computer's own Python",
-    "--directory": "works in another folder",
-    "--project": "works in another folder",
+    "--system": "installs into the system Python",
+    "--break-system-packages": "installs into the system Python",
+    "--directory": "changes the working directory",
+    "--project": "changes the working directory",
     "--cache-dir": "writes to another cache",
     "--no-active": "installs into another environment",
     "--script": "installs into another environment",
-    "--active": "is always so here",
-    "--python-platform": "installs packages of another platform",
-    "--python-version": "installs packages of another Python",
-    "--config-file": "reads a file of this computer",
+    "--active": "is always in effect here",
+    "--python-platform": "installs packages for another platform",
+    "--python-version": "installs packages for another Python",
+    "--config-file": "reads a file on the server",
     "--report": "writes a file",
     "--log": "writes a file",
     "--managed-python": "installs into another Python",
     "--python-preference": "installs into another Python",
-    "--quiet": "hides what went wrong",
-    "-q": "hides what went wrong",
+    "--quiet": "hides errors",
+    "-q": "hides errors",
     "--dry-run": "installs nothing",
     "--help": "installs nothing",
     "-h": "installs nothing",
@@ -78,9 +78,9 @@ def read_pip_options(message: Any, limits: Limits) -> PipOptions:
     for url in (message.index_url, *message.extra_index_urls):
         refuse_control_characters(url, "index_url")
         if len(url) > limits.text or url.startswith("-"):
-            raise BadSpec(f"{url[:80]!r} is not the URL of an index")
+            raise BadSpec(f"{url[:80]!r} is not a package index URL")
     if len(message.extra_args) > limits.text:
-        raise BadSpec(f"its extra_args have {len(message.extra_args)} characters; at most {limits.text} can be")
+        raise BadSpec(f"its extra_args have {len(message.extra_args)} characters; at most {limits.text} are allowed")
     try:
         words = shlex.split(message.extra_args)
     except ValueError as error:
@@ -103,16 +103,16 @@ def check_arguments(words: list[str]) -> list[str]:
                 raise BadSpec(f"the option {option} in its extra_args {_OUTSIDE[option]}; leave it out")
             if option in _FILES:
                 raise BadSpec(
-                    f"the option {option} in its extra_args names a file, and files of this computer are not read; "
-                    'send it along with the image: .with_requirements("requirements.txt")'
+                    f"the option {option} in its extra_args names a file, and files on the server are not read; add "
+                    'it to the build context: .with_requirements("requirements.txt")'
                 )
         # clap takes unambiguous beginnings of long options for the option itself only where a program asks for it; uv
         # does not, so that a prefix like `--tar` is an error of uv's own.
         if "\0" in word or "\n" in word:
-            raise BadSpec("its extra_args hold a line break")
+            raise BadSpec("its extra_args contain a line break")
     return words
 
 
 def refuse_control_characters(text: str, what: str) -> None:
     if any(ord(character) < 32 or ord(character) == 127 for character in text):
-        raise BadSpec(f"its {what} holds a control character: {text[:80]!r}")
+        raise BadSpec(f"its {what} contains a control character: {text[:80]!r}")

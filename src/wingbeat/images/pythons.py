@@ -65,7 +65,7 @@ def choose(minor: str, *, environ: Mapping[str, str], say: Callable[[str], None]
         return found
     if not may_fetch():
         raise BuildFailed(missing(minor), "PythonNotFound")
-    say(f"this computer has no Python {minor}; uv is asked for one")
+    say(f"Python {minor} is not installed; fetching it with uv")
     words = _fetch(minor, environ)
     _look.cache_clear()
     found = find(minor)
@@ -88,9 +88,10 @@ def missing(minor: str) -> str:
     versions = list(dict.fromkeys(python.minor for python in installed()))
     version = tuple(int(part) for part in versions[0].split(".")) if versions else (3, 12)
     return (
-        f"there is no Python {minor} on this computer; it has {', '.join(versions) or 'none that can be used'}. "
-        f"Install it (apt-get install python{minor}-venv, pyenv install {minor} or uv python install {minor}), or take "
-        f"one that is here: flyte.Image.from_debian_base(python_version={version})"
+        f"Python {minor} is not installed on this machine; available: "
+        f"{', '.join(versions) or 'none that can be used'}. Install it (apt-get install python{minor}-venv, pyenv "
+        f"install {minor} or uv python install {minor}), or use an available version: "
+        f"flyte.Image.from_debian_base(python_version={version})"
     )
 
 
@@ -107,7 +108,7 @@ def _fetch(minor: str, environ: Mapping[str, str]) -> str:
             cwd="/",
         )
     except subprocess.TimeoutExpired:
-        return f"nothing had come after {_FETCH_SECONDS} s"
+        return f"timed out after {_FETCH_SECONDS} s"
     except OSError as error:
         return str(error)
     return " ".join(done.stderr.split())[-1000:]

@@ -258,22 +258,20 @@ def read_spec(data: bytes, *, sdk: str, platform: str, limits: Limits = DEFAULTS
     """The recipe that a serialized ImageSpec stands for. `sdk` is the version of flyte where the base image names none,
     `platform` this computer's (`linux/amd64`). Raises BadSpec."""
     if len(data) > limits.spec_bytes:
-        raise BadSpec(
-            f"the image specification has {size_text(len(data))}; at most {size_text(limits.spec_bytes)} can be"
-        )
+        raise BadSpec(f"the image specification is {size_text(len(data))}; the limit is {size_text(limits.spec_bytes)}")
     try:
         spec = ImageSpec.FromString(data)
     except DecodeError as error:
         raise BadSpec(f"the image specification cannot be decoded: {error}") from error
     if len(spec.layers) > limits.layers:
         raise BadSpec(
-            f"the image has {len(spec.layers)} layers, and {limits.layers} are allowed; name several packages in one "
-            'layer: .with_pip_packages("a", "b")'
+            f"the image has {len(spec.layers)} layers, but at most {limits.layers} are allowed; list several packages "
+            'in one layer: .with_pip_packages("a", "b")'
         )
     platforms = [name for name in spec.platform if name]
     if platforms and platform not in platforms:
         raise BadSpec(
-            f"the image is for {', '.join(platforms)}, and this computer is {platform}; leave `platform` out, or name "
+            f"the image is for {', '.join(platforms)}, but this machine is {platform}; omit `platform`, or include "
             f'{platform} in it: flyte.Image.from_debian_base(platform=("{platform}",))'
         )
     base = resolve(spec.base_image, Here(interpreter="", python="none"))
@@ -282,7 +280,8 @@ def read_spec(data: bytes, *, sdk: str, platform: str, limits: Limits = DEFAULTS
         python, version = base.python, base.sdk or sdk
     if not _PYTHON.fullmatch(python):
         raise BadSpec(
-            f"{python[:40]!r} is not a Python version; name one: flyte.Image.from_debian_base(python_version=(3, 12))"
+            f"{python[:40]!r} is not a Python version; specify one: flyte.Image.from_debian_base(python_version=(3, "
+            "12))"
         )
     layers: list[AnyLayer] = []
     for number, message in enumerate(spec.layers, start=1):
@@ -297,7 +296,7 @@ def read_spec(data: bytes, *, sdk: str, platform: str, limits: Limits = DEFAULTS
 
 def _layer(message: Any, kind: str | None, limits: Limits) -> AnyLayer:
     if kind is None:
-        raise BadSpec(f"its kind is not known here; a newer server may know it: {upgrade_command()}")
+        raise BadSpec(f"unknown layer type; a newer server may support it: {upgrade_command()}")
     part = getattr(message, kind)
     secrets = _secrets(getattr(part, "secret_mounts", ()), limits)
     if kind == "pip_packages":
@@ -311,8 +310,8 @@ def _layer(message: Any, kind: str | None, limits: Limits) -> AnyLayer:
     if kind == "python_wheels":
         package = _text(part.package_name, "package_name", limits)
         if not _DISTRIBUTION.fullmatch(package):
-            raise BadSpec(f"{package[:80]!r} is not the name of a package")
-        folder = inside(part.dir, "folder of wheels", limits)
+            raise BadSpec(f"{package[:80]!r} is not a valid package name")
+        folder = inside(part.dir, "wheel folder", limits)
         return PythonWheels(
             folder=folder, package=package, options=read_pip_options(part.options, limits), secrets=secrets
         )
@@ -321,7 +320,7 @@ def _layer(message: Any, kind: str | None, limits: Limits) -> AnyLayer:
         lock = inside(part.uvlock, "uv.lock", limits) if part.uvlock else ""
         source = inside(part.source_dir, "source_dir", limits) if part.source_dir else ""
         if source and not _below(folder, source):
-            raise BadSpec(f"its source_dir {source!r} does not hold the project {folder!r}")
+            raise BadSpec(f"its source_dir {source!r} does not contain the project {folder!r}")
         options = read_pip_options(part.options, limits)
         return UvProject(folder=folder, lock=lock, source=source, options=options, secrets=secrets)
     if kind == "poetry_project":
@@ -337,7 +336,7 @@ def _layer(message: Any, kind: str | None, limits: Limits) -> AnyLayer:
         packages = tuple(_text(item, "package", limits).strip() for item in part.packages)
         for package in packages:
             if not _APT.fullmatch(package):
-                raise BadSpec(f"{package[:80]!r} is not the name of a Debian package")
+                raise BadSpec(f"{package[:80]!r} is not a valid Debian package name")
         return AptPackages(packages=packages, secrets=secrets)
     if kind == "copy_config":
         target = _text(part.dst, "dst", limits)
@@ -358,7 +357,7 @@ def inside(path: str, what: str, limits: Limits = DEFAULTS) -> str:
     refuse_control_characters(text, what)
     normal = posixpath.normpath(text) if text else ""
     if not text or normal.startswith(("/", "../")) or normal == "..":
-        raise BadSpec(f"its {what} {path[:200]!r} is not a path within the files that were sent along")
+        raise BadSpec(f"its {what} {path[:200]!r} is not a path within the build context")
     return normal
 
 
@@ -368,9 +367,9 @@ def _below(path: str, folder: str) -> bool:
 
 def _text(value: str, what: str, limits: Limits) -> str:
     if len(value) > limits.text:
-        raise BadSpec(f"its {what} has {len(value)} characters; at most {limits.text} can be: {value[:60]!r}...")
+        raise BadSpec(f"its {what} has {len(value)} characters; at most {limits.text} are allowed: {value[:60]!r}...")
     if "\0" in value:
-        raise BadSpec(f"its {what} holds a NUL character: {value[:60]!r}")
+        raise BadSpec(f"its {what} contains a NUL character: {value[:60]!r}")
     return value
 
 
@@ -392,7 +391,7 @@ def _words(text: str, limits: Limits) -> tuple[str, ...]:
 
 def _variable(name: str, value: str, limits: Limits) -> tuple[str, str]:
     if not _VARIABLE.fullmatch(_text(name, "variable", limits)):
-        raise BadSpec(f"{name[:80]!r} is not a name for an environment variable")
+        raise BadSpec(f"{name[:80]!r} is not a valid environment variable name")
     return name, _text(value, f"variable {name}", limits)
 
 
@@ -402,7 +401,7 @@ def _secrets(messages: Iterable[Any], limits: Limits) -> tuple[Secret, ...]:
         key, group = _text(message.key, "secret", limits), _text(message.group, "secret's group", limits)
         for part in (key, group):
             if "/" in part or part in (".", ".."):
-                raise BadSpec(f"{part[:80]!r} is not a name for a secret")
+                raise BadSpec(f"{part[:80]!r} is not a valid secret name")
         variable = ""
         if message.mount_requirement != SecretMessage.MountType.FILE or message.env_var:
             variable, _ = _variable(message.env_var or key.replace("-", "_").upper(), "", limits)

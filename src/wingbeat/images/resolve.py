@@ -94,8 +94,8 @@ def resolve(image: str, here: Here) -> Rule:
         match = _ENVIRONMENT.fullmatch(image)
         if match is None:
             return Refused(
-                f"the image {image[:200]!r} looks like an environment of this server and is none; let the client ask "
-                "for it again: flyte delete local-cache, then flyte run ..."
+                f"the image {image[:200]!r} is not a valid reference to an environment of this server; clear the "
+                "client's cache: flyte delete local-cache, then flyte run ..."
             )
         return Named(match["name"], match["digest"] or "")
     if here.containers and image:
@@ -109,12 +109,12 @@ def resolve(image: str, here: Here) -> Rule:
         return Base(python, sdk.replace("-", "+", 1) if ".dev" in sdk else sdk)
     if here.unknown == "refuse":
         return Refused(
-            f"the image {image!r} cannot be had without containers, and this server refuses such images "
-            "(unknown_images is `refuse`). Describe it with flyte.Image.from_debian_base().with_..., or let its tasks "
-            "run in the server's own Python: wingbeat up --unknown-images own"
+            f"the image {image!r} requires a container runtime, and this server refuses such images (unknown_images "
+            "is `refuse`). Describe it with flyte.Image.from_debian_base().with_..., or let its tasks run in the "
+            "server's own Python: wingbeat up --unknown-images own"
         )
     if not image:
-        return Own(f"no image is named: it runs in the server's own Python {here.python} ({here.interpreter})")
+        return Own(f"no image specified: it runs in the server's own Python {here.python} ({here.interpreter})")
     return Own(
         f"image {image} is not built here: it runs in the server's own Python {here.python} ({here.interpreter})"
     )

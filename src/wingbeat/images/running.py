@@ -143,7 +143,7 @@ def _read(
             log.say(f"  {text}")
         elif not dropped:
             dropped = True
-            log.say(f"  (it has printed {size_text(limits.output_bytes)}; what follows is not kept)")
+            log.say(f"  (output truncated after {size_text(limits.output_bytes)})")
         kept.append(text)
 
     with selectors.DefaultSelector() as selector:
@@ -159,7 +159,7 @@ def _read(
                     break
                 total += len(chunk or b"")
                 if total > limits.output_flood:
-                    raise BuildFailed(f"it printed more than {size_text(limits.output_flood)} and was ended")
+                    raise BuildFailed(f"it printed more than {size_text(limits.output_flood)} and was terminated")
                 *lines, rest = (rest + (chunk or b"")).split(b"\n")
                 for line in lines:
                     tell(line)
@@ -179,8 +179,8 @@ def _read(
 
 def _too_long(limits: Limits) -> BuildFailed:
     return BuildFailed(
-        f"the build took longer than {limits.build_seconds:g} s and was ended; give builds more time with: "
-        "wingbeat up --image-build-timeout SECONDS",
+        f"the build timed out after {limits.build_seconds:g} s; raise the timeout with: wingbeat up "
+        "--image-build-timeout SECONDS",
         "ImageBuildTimeout",
     )
 

@@ -47,7 +47,7 @@ def inside_tree(tree: Path, path: str) -> Path:
             continue
         current = current / part
         if current.is_symlink():
-            raise BadSpec(f"{path!r} leads through a link of the image")
+            raise BadSpec(f"{path!r} passes through a symlink in the image")
     return current
 
 
@@ -57,8 +57,8 @@ def too_large(folder: Path, limits: Limits) -> str:
     if size <= limits.environment_bytes:
         return ""
     return (
-        f"the environment takes more than {size_text(limits.environment_bytes)}; allow larger ones with: "
-        "wingbeat up --image-max-size SIZE"
+        f"the environment is larger than {size_text(limits.environment_bytes)}; raise the limit with: wingbeat up "
+        "--image-max-size SIZE"
     )
 
 

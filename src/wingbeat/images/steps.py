@@ -134,7 +134,9 @@ class Steps:
             more = {"VIRTUAL_ENV": str(site.directory), "UV_PROJECT_ENVIRONMENT": str(site.directory)}
             self._tools.uv(layer.title(), arguments, layer, site, cwd=project, more=more)
             if site.python.resolve() != before:
-                raise BuildFailed(f"{layer.title()}: the project wants another Python than the image has")
+                raise BuildFailed(
+                    f"{layer.title()}: the project requires a different Python version than the image has"
+                )
         self._keep_sdk(site, layer)
 
     def _poetry_project(self, site: Site, layer: PoetryProject, context: Context) -> None:
@@ -162,18 +164,20 @@ class Steps:
         """A lock file may have taken the SDK away or moved what it needs."""
         ended = self._tools.run(["pip", "check", "--python", str(site.python)], layer=layer, site=site)
         if ended.code:
-            self._tools.log.say("  the versions of this project do not all fit those that flyte asks for (see above)")
+            self._tools.log.say(
+                "  some of this project's dependency versions conflict with flyte's requirements (see above)"
+            )
 
     def _apt(self, layer: AptPackages) -> None:
         if layer.of_sdk or not layer.packages:
             return
         missing = missing_packages(layer.packages)
         if missing is None:
-            self._tools.log.say("  this computer has no dpkg: whether they are there is not known")
+            self._tools.log.say("  this machine has no dpkg: cannot check whether the packages are installed")
         elif missing:
             raise BuildFailed(
-                f"{layer.title()}: this computer lacks {', '.join(missing)}, and installing them is up to its owner; "
-                f"do it, and run again: sudo apt-get install {' '.join(missing)}",
+                f"{layer.title()}: this machine lacks {', '.join(missing)}, and Wingbeat does not install system "
+                f"packages; install them and run again: sudo apt-get install {' '.join(missing)}",
                 "SystemPackagesMissing",
             )
 
@@ -236,13 +240,13 @@ def poetry_arguments(words: Sequence[str]) -> tuple[list[str], bool]:
         if name == "--no-root":
             root_too = False
         elif name == "--only-root":
-            raise BadSpec("the option --only-root in its extra_args leaves out what the project needs; leave it out")
+            raise BadSpec("the option --only-root in its extra_args skips the project's dependencies; leave it out")
         elif name in _POETRY_SELECTS:
             chosen += [f"{'--extras' if name == '-E' else name}={value if equals else next(rest, '')}"]
         elif name in _POETRY_FLAGS:
             chosen.append(name)
         elif name not in _POETRY_NOTHING:
-            raise BadSpec(f"the option {name} in its extra_args is not known here; leave it out")
+            raise BadSpec(f"the option {name} in its extra_args is not supported; leave it out")
     return chosen, root_too
 
 
@@ -253,7 +257,7 @@ def _copy_tree(source: Path, destination: Path) -> None:
 
 def _needed(context: Context | None, layer: Layer) -> Context:
     if context is None:
-        raise BadSpec(f"{layer.title()}: no files were sent along with the image")
+        raise BadSpec(f"{layer.title()}: the image has no build context")
     return context
 
 
@@ -264,12 +268,12 @@ def lines_of(context: Context, name: str, seen: frozenset[str] = frozenset()) ->
         match = _INCLUDE.match(line)
         if match is not None and "://" not in match["path"]:
             if match["path"].startswith("/"):
-                raise BadSpec(f"{name!r} includes {match['path'][:200]!r}, a file of this computer")
+                raise BadSpec(f"{name!r} includes {match['path'][:200]!r}, a file on the server")
             other = posixpath.normpath(posixpath.join(posixpath.dirname(name), match["path"]))
             if other.startswith("../"):
-                raise BadSpec(f"{name!r} includes {match['path'][:200]!r}, which is not among the files sent along")
+                raise BadSpec(f"{name!r} includes {match['path'][:200]!r}, which is not in the build context")
             if match[1] not in ("-e", "--editable") and other not in seen:
                 lines += lines_of(context, other, seen | {name, other})
         elif line.strip().startswith("file:") or " @ file:" in line:
-            raise BadSpec(f"{name!r} names a file of this computer: {line.strip()[:200]!r}")
+            raise BadSpec(f"{name!r} refers to a file on the server: {line.strip()[:200]!r}")
     return lines

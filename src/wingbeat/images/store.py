@@ -225,7 +225,7 @@ class EnvironmentStore:
         with _locked(self.root / "locks" / "leases"):
             environment = self.get(digest)
             if environment is None:
-                raise EnvironmentMissing(f"there is no environment {digest}")
+                raise EnvironmentMissing(f"environment {digest} not found")
             folder = self.root / "leases" / digest
             folder.mkdir(mode=0o700, exist_ok=True)
             (folder / token).touch()
@@ -328,11 +328,13 @@ class EnvironmentStore:
                 if environment is None:
                     self._clear(folder.name)
                 elif environment.boot != boot_id() and not (folder / SETTLED).exists():
-                    problems.append(f"environment {folder.name}: the computer stopped before it was all on the disk")
+                    problems.append(
+                        f"environment {folder.name}: the machine stopped before it was fully written to disk"
+                    )
                     self._clear(folder.name)
                 elif environment.engine:
                     if not _done([environment.engine, "image", "inspect", environment.container]):
-                        problems.append(f"image {environment.container} is gone from {environment.engine}")
+                        problems.append(f"image {environment.container} no longer exists in {environment.engine}")
                         self._clear(folder.name)
                 elif not _done([environment.interpreter, "-I", "-c", ""]):
                     problems.append(f"environment {folder.name}: its Python {environment.interpreter} does not run")
@@ -385,7 +387,7 @@ def _write(path: Path, data: bytes) -> None:
 
 def _checked(digest: str) -> str:
     if not _DIGEST.fullmatch(digest):
-        raise ValueError(f"{digest!r} is no digest of an environment")
+        raise ValueError(f"{digest!r} is not a valid environment digest")
     return digest
 
 

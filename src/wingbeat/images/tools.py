@@ -45,8 +45,8 @@ class Tools:
         value = self._secrets.get(name)
         if value is None:
             raise BuildFailed(
-                f"the image needs the secret {key!r}, which was not handed in (an environment that was removed is not "
-                "built again without it); build it anew by running with: flyte delete local-cache, then flyte run ...",
+                f"the image needs the secret {key!r}, which was not provided (a removed environment cannot be rebuilt "
+                "without it); rebuild it with: flyte delete local-cache, then flyte run ...",
                 "SecretMissing",
             )
         self.log.hide(value)
@@ -64,7 +64,7 @@ class Tools:
     ) -> None:
         ended = self.run(arguments, layer=layer, site=site, cwd=cwd, more=more)
         if ended.code and _NO_NETWORK.search(ended.said):
-            self.log.say("  an index cannot be reached; once more with what uv's cache holds")
+            self.log.say("  a package index is unreachable; retrying with uv's cache")
             again = self.run(arguments, layer=layer, site=site, cwd=cwd, more={**(more or {}), "UV_OFFLINE": "1"})
             if again.code == 0:
                 return
@@ -97,7 +97,7 @@ class Tools:
                 watches=[self.size_watch(site)] if site is not None else [],
             )
         except OSError as error:
-            raise BuildFailed(f"uv does not run: {error}; install it again: python -m pip install uv") from error
+            raise BuildFailed(f"uv does not run: {error}; reinstall it: python -m pip install uv") from error
 
     def size_watch(self, site: Site) -> Callable[[int], str]:
         next_look = time.monotonic() + _MEASURE_SECONDS

@@ -89,7 +89,7 @@ class ObjectCache(Generic[T]):
                 version = ""
             except (ApiError, Unreachable) as error:
                 self.last_error = error
-                log.warning("%s cannot be followed now, trying again: %s", self._path, error)
+                log.warning("cannot watch %s, retrying: %s", self._path, error)
                 await asyncio.sleep(wait)
                 wait = min(wait * 2, LAST_RETRY)
 
@@ -120,4 +120,4 @@ class ObjectCache(Generic[T]):
             try:
                 self._changed(old, None if gone else object)
             except Exception:
-                log.exception("a handler of the cache of %s failed", self._path)
+                log.exception("an event handler of the %s watch cache failed", self._path)

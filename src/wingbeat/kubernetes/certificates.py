@@ -112,7 +112,7 @@ class SharedCertificate:
             await self._refresh()
             self.last_error = None
         except (ApiError, Unreachable, NotServed) as error:
-            log.warning("the webhook's certificate cannot be looked after: %s", error)
+            log.warning("cannot reconcile the webhook certificate: %s", error)
             self.last_error = error
 
     async def _refresh(self) -> None:
@@ -163,9 +163,9 @@ class SharedCertificate:
                 if error.status != 409:
                     raise
                 continue  # another replica was faster; its certificate is as good
-            log.info("made a new certificate for the webhook, good for %d days", LASTS.days)
+            log.info("issued a new webhook certificate, valid for %d days", LASTS.days)
             return made
-        raise NotServed(f"the Secret {self._secret} changes all the time")
+        raise NotServed(f"repeated write conflicts on the Secret {self._secret}")
 
     async def _have_trusted(self, configuration: Any, pem: bytes) -> bool:
         """Whether the API server has been told of the certificate before; if not, it is now."""

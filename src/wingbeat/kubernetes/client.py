@@ -141,7 +141,7 @@ class Client:
                 continue
             error = api_error(status, answer)
             if status >= 500 or status == 429:
-                raise Unreachable(f"the API server cannot serve {method} {path} now: {error}") from error
+                raise Unreachable(f"the API server is unavailable for {method} {path}: {error}") from error
             raise error
 
     async def _credentials(self) -> dict[str, str]:
@@ -177,7 +177,7 @@ class Client:
                     body = await response.read()
                     return response.status, body, _seconds(response.headers.get("Retry-After", ""))
             except TimeoutError as error:
-                raise Unreachable(f"the API server did not answer {method} {path} within {timeout:g} s") from error
+                raise Unreachable(f"the API server did not respond to {method} {path} within {timeout:g} s") from error
             except (aiohttp.ClientError, OSError) as error:
                 raise Unreachable(f"the API server {self.credentials.server} cannot be reached: {error}") from error
 
@@ -195,7 +195,7 @@ class Client:
                     if response.status == 401:
                         self.credentials.refused()
                     if response.status >= 500 or response.status in (401, 429):
-                        raise Unreachable(f"the API server cannot serve {path} now: {error}") from error
+                        raise Unreachable(f"the API server is unavailable for {path}: {error}") from error
                     raise error
                 rest = b""
                 async for chunk in response.content.iter_any():
@@ -204,7 +204,7 @@ class Client:
                         if line:
                             yield line
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
-            raise Unreachable(f"the connection to the API server broke: {error or type(error).__name__}") from error
+            raise Unreachable(f"the connection to the API server was lost: {error or type(error).__name__}") from error
 
 
 def _seconds(text: str) -> float:

@@ -107,16 +107,18 @@ async def _run_helper(helper: dict[str, Any]) -> dict[str, Any]:
         )
     except OSError as error:
         raise CredentialsError(
-            f"the program {command[0]!r}, which the kubeconfig names for credentials, cannot be run: {error.strerror}"
+            f"cannot run the kubeconfig's credential plugin {command[0]!r}: {error.strerror}"
         ) from error
     output, said = await process.communicate()
     if process.returncode:
         last = said.decode(errors="replace").strip().rpartition("\n")[2]
-        raise CredentialsError(f"{command[0]!r} gave no credentials (exit code {process.returncode}): {last}")
+        raise CredentialsError(f"{command[0]!r} returned no credentials (exit code {process.returncode}): {last}")
     try:
         status = json.loads(output)["status"]
     except (ValueError, KeyError, TypeError) as error:
-        raise CredentialsError(f"{command[0]!r} gave no credentials: its output is no ExecCredential") from error
+        raise CredentialsError(
+            f"{command[0]!r} returned no credentials: its output is not an ExecCredential"
+        ) from error
     return dict(status)
 
 
@@ -150,7 +152,7 @@ def _read(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise CredentialsError(f"the kubeconfig {path} cannot be read: {error.strerror}") from error
     except yaml.YAMLError as error:
-        raise CredentialsError(f"the kubeconfig {path} is no YAML: {' '.join(str(error).split())}") from error
+        raise CredentialsError(f"the kubeconfig {path} is not valid YAML: {' '.join(str(error).split())}") from error
     if not isinstance(config, dict):
         raise CredentialsError(f"the kubeconfig {path} is empty")
     for section, kind in (("clusters", "cluster"), ("users", "user")):
@@ -172,8 +174,8 @@ def _in_cluster() -> Credentials:
         namespace = (SERVICE_ACCOUNT / "namespace").read_text().strip()
     except OSError as error:
         raise CredentialsError(
-            f"this pod has no service account to use ({authority}: {error.strerror}); is automountServiceAccountToken "
-            "off?"
+            f"this pod has no service account credentials ({authority}: {error.strerror}); is "
+            "automountServiceAccountToken off?"
         ) from error
     return Credentials(f"https://{host}:{port}", namespace=namespace, tls=tls, token_file=SERVICE_ACCOUNT / "token")
 
@@ -207,7 +209,7 @@ def _named(config: dict[str, Any], section: str, kind: str, name: str, path: str
         if each.get("name") == name:
             return each.get(kind) or {}
     known = ", ".join(str(each.get("name")) for each in config.get(section) or []) or "none"
-    raise CredentialsError(f"there is no {kind} {name!r} in {path}; it has {known}")
+    raise CredentialsError(f"{kind} {name!r} not found in {path}; available: {known}")
 
 
 def _tls(cluster: dict[str, Any], user: dict[str, Any], path: str) -> ssl.SSLContext:

@@ -56,16 +56,16 @@ class Election:
         while True:
             try:
                 if await self._try():
-                    log.info("this replica leads now (%s)", self._identity)
+                    log.info("this replica is now the leader (%s)", self._identity)
                     return
                 holder = self._spec().get("holderIdentity", "")
                 if holder != told:
-                    log.info("standing by: %s leads", holder)
+                    log.info("standing by: %s is the leader", holder)
                     told = holder
             except (ApiError, Unreachable) as error:
                 if isinstance(error, ApiError) and error.status == 404:
                     raise
-                log.warning("the lease cannot be had now: %s", error)
+                log.warning("cannot acquire the leader lease: %s", error)
             await asyncio.sleep(self._every)
 
     async def hold(self) -> None:
@@ -76,12 +76,12 @@ class Election:
             try:
                 async with asyncio.timeout(max(self._renew_within - (self._clock() - renewed), 0.1)):
                     if not await self._try():
-                        log.error("%s has taken the lease", self._spec().get("holderIdentity"))
+                        log.error("%s has taken over the leader lease", self._spec().get("holderIdentity"))
                         break
                 renewed = self._clock()
             except (ApiError, Unreachable, TimeoutError) as error:
                 if self._clock() - renewed >= self._renew_within:
-                    log.error("the lease could not be renewed for %g s: %s", self._renew_within, error)
+                    log.error("the leader lease could not be renewed for %g s: %s", self._renew_within, error)
                     break
         self.leading = False
 
@@ -97,7 +97,7 @@ class Election:
                 self._spec().update(holderIdentity="", leaseDurationSeconds=1, renewTime=_now())
                 await self._write()
         except (ApiError, Unreachable) as error:
-            log.warning("the lease could not be given back, it ends by itself: %s", error)
+            log.warning("could not release the leader lease; it will expire: %s", error)
 
     def _spec(self) -> dict[str, Any]:
         assert self._lease is not None

@@ -74,7 +74,7 @@ class EventRecorder:
         if len(self._remembered) > REMEMBERED:
             del self._remembered[next(iter(self._remembered))]
         if warning not in self._waiting and len(self._waiting) >= WAITING:
-            self._lost(f"more than {WAITING} of them wait")
+            self._lost(f"more than {WAITING} are queued")
             return
         self._waiting[warning] = series
         if self._writing is None or self._writing.done():
@@ -85,7 +85,7 @@ class EventRecorder:
             self._writing.cancel()
             await asyncio.gather(self._writing, return_exceptions=True)
         if self._waiting:
-            self._lost(f"{len(self._waiting)} were not written yet at the end")
+            self._lost(f"{len(self._waiting)} were still queued at shutdown")
 
     async def _write_all(self) -> None:
         while self._waiting:
@@ -123,5 +123,5 @@ class EventRecorder:
     def _lost(self, why: str) -> None:
         """Say it once, until all goes well again."""
         if not self._failing:
-            log.warning("Events are lost, so `kubectl describe` does not show all that goes wrong: %s", why)
+            log.warning("dropping Events, so `kubectl describe` may not show every warning: %s", why)
         self._failing = True

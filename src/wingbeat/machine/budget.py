@@ -150,17 +150,17 @@ class Budget:
         if claim.memory > self.settings.memory:
             raise LaunchError(
                 "ResourcesExceedMachine",
-                f"It asks for {size(claim.memory)} of memory, and this machine gives its tasks "
-                f"{size(self.settings.memory)}. Ask for less in its resources, or run it on a bigger machine.",
+                f"It requests {size(claim.memory)} of memory, but this machine has {size(self.settings.memory)} for "
+                "tasks. Lower the request in its resources, or run it on a bigger machine.",
             )
         if claim.gpus > self.settings.gpus:
             raise LaunchError(
                 "ResourcesExceedMachine",
-                f"It asks for {_gpus(claim.gpus)}, and this machine has {self.settings.gpus or 'none'}. "
-                "Ask for fewer in its resources, or run it where there are more.",
+                f"It requests {_gpus(claim.gpus)}, but this machine has {self.settings.gpus or 'none'}. Lower the "
+                "request in its resources, or run it on a machine with more GPUs.",
             )
         if claim.cpus > self.settings.cpus:
-            note = f"asks for {_cpus(claim.cpus)} and gets the {_cpus(self.settings.cpus)} that this machine has"
+            note = f"requested {_cpus(claim.cpus)}, capped at the {_cpus(self.settings.cpus)} that this machine has"
             return msgspec.structs.replace(claim, cpus=self.settings.cpus), note
         return claim, ""
 
@@ -308,10 +308,10 @@ class Budget:
         if claim.shared:
             return ""
         if claim.run_limit and active["run", claim.run] >= claim.run_limit:
-            return f"as many actions of its run are running as max_action_concurrency allows ({claim.run_limit})"
+            return f"its run has reached max_action_concurrency ({claim.run_limit})"
         limit = self.settings.queues.get(claim.queue, NO_QUEUE).limit
         if limit and active["queue", claim.queue] >= limit:
-            return f"as many actions of the queue {claim.queue!r} are running as its limit allows ({limit})"
+            return f"the queue {claim.queue!r} has reached its limit ({limit})"
         return ""
 
     def _cannot_be_freed(self, active: list[_Held]) -> Amount:
@@ -348,13 +348,13 @@ class Budget:
         """Why a queued process does not start yet; why a running one was let in over budget; else empty."""
         if token in self._held:
             if self._held[token].over:
-                return "started over budget: what others wait for would have waited for them"
+                return "started over budget to avoid a deadlock with the actions that are waiting for it"
             return ""
         claim = self._queue.get(token)
         if claim is None:
             return ""
         if limit := self._limit(claim, self._active()):
-            return f"waits for its turn: {limit}"
+            return f"waiting for a concurrency slot: {limit}"
         used = self.used()
         lacks = self._lacks(claim, used)
         parts = []
@@ -366,12 +366,12 @@ class Budget:
         if "gpus" in lacks:
             parts.append(f"{_gpus(claim.gpus)}: {used.gpus} of {self.settings.gpus} in use{self._by('gpus')}")
         if parts:
-            return "waits for " + "; ".join(parts)
+            return "waiting for " + "; ".join(parts)
         starting = len([held for held in self._held.values() if held.starting])
         if starting >= self.startups:
-            return f"waits for its turn to start: {starting} of {self.startups} are starting"
+            return f"waiting for a start-up slot: {starting} of {self.startups} in use"
         first = self._firsts()[0]
-        return f"waits behind {first.name}, whose turn comes first" if first.token != token else "about to start"
+        return f"queued behind {first.name}" if first.token != token else "about to start"
 
     def _by(self, what: str) -> str:
         names = [

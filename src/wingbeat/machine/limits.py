@@ -132,7 +132,7 @@ def choose(mode: LimitsMode, marker: str) -> ControlGroups | None:
     groups = ControlGroups.find(marker) if mode in ("auto", "cgroup") else None
     if mode == "cgroup" and groups is None:
         raise LimitsError(
-            "Memory limits by control group were asked for, but no memory control group is writable here. "
-            "Use memory_limits = auto or watchdog, or run the server in a systemd unit with Delegate=yes."
+            "Cgroup memory limits were requested, but no memory cgroup is writable here. Use memory_limits = auto or "
+            "watchdog, or run the server in a systemd unit with Delegate=yes."
         )
     return groups

@@ -253,7 +253,7 @@ class LocalMachine:
             return launch
         if claim is not None and claim.pid == 0:
             self._know(launch)
-            self._set_ended(launch, ProcessState.EXITED, "it was called off before it started")
+            self._set_ended(launch, ProcessState.EXITED, "it was cancelled before it started")
             return None
         if claim is not None or request.boot != boot_id():
             # With another boot the claim may have been lost with the power. Perhaps it ran: it must not run again.
@@ -269,7 +269,11 @@ class LocalMachine:
             await self._finish(launch, ProcessState.EXITED, "")
             return
         alive = is_alive(launch.pid, launch.start)
-        why = "its supervisor is gone, so it was ended" if alive else "it is gone, and nobody saw how it ended"
+        why = (
+            "it was terminated because its supervisor is gone"
+            if alive
+            else "it disappeared, and its exit status is unknown"
+        )
         await self._finish(launch, ProcessState.LOST, why)
 
     async def tokens(self) -> list[str]:
@@ -279,7 +283,7 @@ class LocalMachine:
 
     async def launch(self, spec: LaunchSpec) -> None:
         if not TOKEN.fullmatch(spec.token):
-            raise LaunchError("InvalidToken", f"{spec.token!r} cannot be the name of a launch.")
+            raise LaunchError("InvalidToken", f"{spec.token!r} is not a valid launch name.")
         if why := impossible(spec.argv, {**spec.env, **spec.secret_env}):
             raise LaunchError("InvalidCommand", f"It cannot be started: {why}.")
         if (free := self._free()) < ROOM_BYTES:
@@ -304,7 +308,8 @@ class LocalMachine:
         if not os.access(spec.interpreter, os.X_OK) or not Path(spec.interpreter).is_file():
             raise LaunchError(
                 "InterpreterNotFound",
-                f"There is no Python to run it at {spec.interpreter}. Give one that has the flyte package installed.",
+                f"Python interpreter not found at {spec.interpreter}. Specify one that has the flyte package "
+                "installed.",
             )
         claim, note = self._budget.fit(claim_of(spec))
         zygote = await self._zygote(spec.interpreter, spec.preload)
@@ -318,9 +323,9 @@ class LocalMachine:
         if spec.secret_files and (problem := await self._why_unseen(SECRETS_FOLDER)):
             raise LaunchError(
                 "SecretFilesUnsupported",
-                f"It wants secrets as files in {SECRETS_FOLDER}, and this computer lets no process see files of its "
-                f"own ({problem}). Take them as variables: flyte.Secret(key=..., as_env_var=...), and start it again: "
-                "flyte run ...",
+                f"It requests file secrets in {SECRETS_FOLDER}, but mount namespaces are not available on this "
+                f"machine ({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it "
+                "again: flyte run ...",
             )
         facts = Facts(self._state_dir, spec.token)
         launch = Launch(spec=spec, facts=facts, state=ProcessState.WAITING, note=note)
@@ -351,7 +356,7 @@ class LocalMachine:
                     *(sys.executable, "-I", str(SEEN), folder, f"{scratch}/view"), stdout=asyncio.subprocess.PIPE
                 )
                 said, _ = await trial.communicate()
-            why = said.decode().strip() or ("" if trial.returncode == 0 else "it could not be tried")
+            why = said.decode().strip() or ("" if trial.returncode == 0 else "the check could not be run")
             self._unseen[folder] = why
         return self._unseen[folder]
 
@@ -489,12 +494,12 @@ class LocalMachine:
             await self._call_off(launch.facts)  # it was ended before it had made its claim, and nobody may make it now
         claim = launch.facts.claim()
         if claim is not None and claim.pid == 0:
-            await self._finish(launch, ProcessState.EXITED, "it was called off before it started")
+            await self._finish(launch, ProcessState.EXITED, "it was cancelled before it started")
         elif claim is None:
-            await self._finish(launch, ProcessState.LOST, "it could not be set up; its log may say why")
+            await self._finish(launch, ProcessState.LOST, "its setup failed; check its log")
         else:
             launch.pid, launch.start = claim.pid, claim.start
-            await self._finish(launch, ProcessState.LOST, "it had been started before, and nobody saw how it ended")
+            await self._finish(launch, ProcessState.LOST, "it was started earlier, and its exit status is unknown")
 
     # - what the zygotes tell -
 
@@ -543,7 +548,7 @@ class LocalMachine:
         for launch in list(self._launches.values()):
             if launch.zygote is zygote and launch.state in _RUNNING and launch.exit is None:
                 self._lost[launch.spec.action] += 1
-                self._spawn(self._finish(launch, ProcessState.LOST, "its supervisor died, so it was ended"))
+                self._spawn(self._finish(launch, ProcessState.LOST, "it was terminated because its supervisor died"))
 
     def _runs(self, launch: Launch, pid: int, start: int) -> None:
         launch.pid, launch.start = pid, start
@@ -626,10 +631,10 @@ class LocalMachine:
             await asyncio.to_thread(launch.facts.write_kill, why, grace=grace)
         if launch.state is ProcessState.WAITING:
             await self._call_off(launch.facts)
-            self._set_ended(launch, ProcessState.EXITED, "it was called off before it started")
+            self._set_ended(launch, ProcessState.EXITED, "it was cancelled before it started")
             self._admit()
             return
-        await self._note(launch, f"ending it: {why}")
+        await self._note(launch, f"terminating: {why}")
         await self._end(launch, grace)
 
     async def _end(self, launch: Launch, grace: float) -> None:
@@ -645,7 +650,9 @@ class LocalMachine:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(launch.ended.wait(), EXIT_SECONDS)
         if launch.state not in _ENDED:
-            await self._finish(launch, ProcessState.LOST, "it was ended, and its supervisor did not say how")
+            await self._finish(
+                launch, ProcessState.LOST, "it was terminated, and its supervisor reported no exit status"
+            )
         await launch.ended.wait()
 
     async def forget(self, token: str, *, keep_work: bool = False) -> None:

@@ -182,7 +182,7 @@ class _Reader:
             if skipped:
                 return [
                     *self._take(b"u"),
-                    LogLine(self._time, "system", "... the log passed its limit; a part is missing here ..."),
+                    LogLine(self._time, "system", "... the log exceeded its size limit; lines are omitted here ..."),
                 ]
 
     def _join(self, records: list[bytes]) -> Iterator[LogLine]:

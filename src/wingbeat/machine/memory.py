@@ -89,7 +89,7 @@ class MemoryLimits:
             if self._groups is not None and grouped and self._groups.kills(token):
                 self._tell(launch, out_of_memory(launch.spec))
             elif not launch.spec.memory_limit and self._was_in_the_way(launch):
-                self._tell(launch, "killed: this computer was out of memory")
+                self._tell(launch, "killed: this machine ran out of memory")
         if self._groups is not None and grouped and not self._groups.release(token):
             self._busy.add(token)
 

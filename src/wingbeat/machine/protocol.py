@@ -178,10 +178,10 @@ def impossible(argv: Sequence[str], env: Mapping[str, str]) -> str:
     if not argv or not argv[0]:
         return "it has no command to run"
     if any("\0" in word for word in argv):
-        return "its command has a NUL character in it"
+        return "its command contains a NUL character"
     for name, value in env.items():
         if not name or "=" in name or "\0" in name:
-            return f"it has a variable named {name!r}, which no variable can be"
+            return f"{name!r} is not a valid environment variable name"
         if "\0" in value:
-            return f"its variable {name} has a NUL character in its value"
+            return f"its environment variable {name} contains a NUL character"
     return ""

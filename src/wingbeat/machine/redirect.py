@@ -52,7 +52,7 @@ def enter() -> int:
     """Have this process and all that it starts held at these calls, for good. Returns the descriptor by
     which they are let go on. Raises OSError where the kernel does not do this."""
     if platform.machine() not in _MACHINES or ctypes.sizeof(ctypes.c_void_p) != 8:
-        raise OSError(errno.ENOSYS, f"not known for {platform.machine()}")
+        raise OSError(errno.ENOSYS, f"not supported on {platform.machine()}")
     architecture, seccomp, *calls = _MACHINES[platform.machine()]
     libc = ctypes.CDLL(None, use_errno=True)
     code = _program(architecture, *calls)
@@ -165,7 +165,7 @@ def _only_version_6(process: int, descriptor: int) -> bool:
     finally:
         os.close(handle)
     if copy < 0:
-        raise OSError(ctypes.get_errno(), "the socket cannot be looked at")
+        raise OSError(ctypes.get_errno(), "the socket cannot be inspected")
     with socket.socket(fileno=copy) as theirs:
         return bool(theirs.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY))
 
@@ -216,7 +216,7 @@ def why_not() -> str:
             ours.settimeout(5)
             said, descriptors, _, _ = socket.recv_fds(ours, 200, 1)
             if not descriptors:
-                return said.decode(errors="replace") or "it did not work"
+                return said.decode(errors="replace") or "port redirection failed"
             redirect = Redirect(descriptors[0], {1: wanted})
             waiting = select.poll()
             waiting.register(redirect.descriptor, select.POLLIN)
@@ -225,7 +225,7 @@ def why_not() -> str:
             redirect.close()
             return "" if ours.recv(20) == str(wanted).encode() else "a port was not redirected"
         except OSError as error:
-            return f"it did not work: {error}"
+            return f"port redirection failed: {error}"
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, 9)

@@ -90,7 +90,7 @@ def _digest(text: str) -> str:
 
 def _check_owner(path: Path) -> None:
     if path.lstat().st_uid != os.geteuid():
-        raise PermissionError(errno.EACCES, f"{path} belongs to another user; have it removed")
+        raise PermissionError(errno.EACCES, f"{path} belongs to another user; ask its owner to remove it")
 
 
 def remove_tree(path: Path) -> None:

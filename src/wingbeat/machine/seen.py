@@ -66,7 +66,7 @@ def enter(
         _check(libc.mount(words[0], words[1], words[2], ctypes.c_ulong(flags), words[3]), f"mounting {target}")
 
     user, group = os.getuid(), os.getgid()
-    _check(libc.unshare(_NEW_MOUNTS | (_NEW_USER if user else 0)), "a view of its own")
+    _check(libc.unshare(_NEW_MOUNTS | (_NEW_USER if user else 0)), "creating a mount namespace")
     if user:
         for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
             with open(f"/proc/self/{name}", "w") as file:
@@ -128,9 +128,9 @@ def _make_room(libc: Any, mount: Any, above: str, paths: list[str], scratch: str
     os.chdir(scratch)
     number = _PIVOT_ROOT.get(os.uname().machine)
     if number is None:
-        raise OSError(0, f"folders at the top cannot be added on {os.uname().machine}")
-    _check(libc.syscall(number, b".", b"."), "another root")
-    _check(libc.umount2(b".", _DETACH), "leaving the old root")
+        raise OSError(0, f"top-level folders cannot be added on {os.uname().machine}")
+    _check(libc.syscall(number, b".", b"."), "changing the root")
+    _check(libc.umount2(b".", _DETACH), "unmounting the old root")
     os.chdir("/")
 
 

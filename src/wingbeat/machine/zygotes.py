@@ -77,7 +77,7 @@ class Zygote:
         try:
             reader, writer = await asyncio.open_unix_connection(str(self.path), limit=64 * 1024 * 1024)
         except OSError as error:
-            raise ZygoteError(f"nothing answers on {self.path}: {error}") from error
+            raise ZygoteError(f"cannot connect to {self.path}: {error}") from error
         pid, uid = host.peer(writer.get_extra_info("socket"))
         if uid != os.getuid():
             writer.close()
@@ -87,7 +87,7 @@ class Zygote:
         try:
             self.hello = await self.request("hello", timeout=10.0)
             if self.hello.get("protocol") != PROTOCOL:
-                raise ZygoteError(f"the zygote on {self.path} speaks protocol {self.hello.get('protocol')}")
+                raise ZygoteError(f"the zygote on {self.path} uses protocol {self.hello.get('protocol')}")
         except ZygoteError:
             if pid and self.hello == {} and not self.lost:
                 # It holds the socket and does not answer: stopped, or stuck. Nothing will come of it.
@@ -114,7 +114,7 @@ class Zygote:
         try:
             message = await asyncio.wait_for(answer, timeout)
         except TimeoutError:
-            raise ZygoteError(f"the zygote on {self.path} did not answer {op} within {timeout:g} s") from None
+            raise ZygoteError(f"the zygote on {self.path} did not respond to {op} within {timeout:g} s") from None
         finally:
             self._answers.pop(number, None)
         if not message.get("ok"):
@@ -356,14 +356,16 @@ class Zygotes:
             line = await asyncio.wait_for(asyncio.to_thread(process.stdout.readline), START_SECONDS)
         except TimeoutError:
             process.kill()
-            raise ZygoteError(f"{interpreter} was not up within {START_SECONDS:g} s; see {log}") from None
+            raise ZygoteError(f"{interpreter} did not start within {START_SECONDS:g} s; see {log}") from None
         finally:
             del self._booting[path]
             process.stdout.close()
         if not line:
             process.wait()
             tail = log.read_text(errors="replace").strip().splitlines()[-3:]
-            raise ZygoteError(f"{interpreter} ended with status {process.returncode} at its start: {' / '.join(tail)}")
+            raise ZygoteError(
+                f"{interpreter} exited with status {process.returncode} during start-up: {' / '.join(tail)}"
+            )
         zygote = Zygote(path, self._event, self._gone)
         await zygote.connect()
         zygote.process = process

@@ -48,8 +48,8 @@ def load_plugins(services: Services) -> list[Plugin]:
         except Exception as error:
             where = f" of {entry.dist.name} {entry.dist.version}" if entry.dist else ""
             raise BrokenPlugin(
-                f"the plugin {entry.name!r}{where} cannot be loaded: {type(error).__name__}: {error}. "
-                f"Mend it or remove the package: pip uninstall {entry.dist.name if entry.dist else entry.name}"
+                f"the plugin {entry.name!r}{where} cannot be loaded: {type(error).__name__}: {error}. Fix it or "
+                f"remove the package: pip uninstall {entry.dist.name if entry.dist else entry.name}"
             ) from error
         plugins.extend(made if isinstance(made, Iterable) else [made])
     return plugins

@@ -27,7 +27,7 @@ class PluginRegistry:
         for task_type, id in (defaults or {}).items():
             if id not in by_id:
                 raise UnknownPlugin(
-                    f"tasks of type {task_type} are to go to the plugin {id!r}, which is not installed; there are "
+                    f"task type {task_type} is assigned to the plugin {id!r}, which is not installed; available: "
                     f"{', '.join(sorted(by_id))}"
                 )
         self._defaults = {task_type: by_id[id] for task_type, id in (defaults or {}).items()}

@@ -37,8 +37,8 @@ def current_state(plugin: Plugin, state: dict[str, Any] | None) -> dict[str, Any
     version = int(state.get("v", 1))
     if version > plugin.state_version:
         raise NewerState(
-            f"the state of this attempt was written by a newer version of the plugin {plugin.id} "
-            f"(version {version} of it, this one knows {plugin.state_version}); start that version again"
+            f"the state of this attempt was written by a newer version of the plugin {plugin.id} (state version "
+            f"{version}, this one supports {plugin.state_version}); run the newer version"
         )
     while version < plugin.state_version and isinstance(plugin, Migrating):
         state = {**plugin.migrate(state, version), "v": version + 1}

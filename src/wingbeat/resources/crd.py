@@ -78,7 +78,7 @@ def schema(kind: Any) -> dict[str, Any]:
         return schema(inner)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return _struct(kind)
-    raise TypeError(f"{kind!r} has no place in the resource")
+    raise TypeError(f"{kind!r} cannot be represented in the CRD schema")
 
 
 def _struct(kind: type[msgspec.Struct]) -> dict[str, Any]:

@@ -53,24 +53,24 @@ async def _value(headers: dict[bytes, bytes], receive: Receive) -> Any:
         body += message.get("body", b"")
         more = message.get("more_body", False)
         if len(body) > MAX_ANSWER_BYTES:
-            raise InvalidRequest(f"an answer has at most {MAX_ANSWER_BYTES} bytes")
+            raise InvalidRequest(f"the answer exceeds the limit of {MAX_ANSWER_BYTES} bytes")
     if headers.get(b"content-type", b"").startswith(b"application/x-www-form-urlencoded"):
         return parse_qs(body.decode("utf-8", "replace"), keep_blank_values=True).get("value", [None])[0]
     try:
         value = json.loads(body)
     except ValueError:
-        raise InvalidRequest('the answer is no JSON; send for example: {"value": true}') from None
+        raise InvalidRequest('the answer is not valid JSON; send for example: {"value": true}') from None
     return value["value"] if isinstance(value, dict) and "value" in value else value
 
 
 def _words(condition: Any, ended: str) -> Answer:
-    state = f"it has ended already ({ended})" if ended else 'answer it with a POST of {"value": ...}'
+    state = f"it has already ended ({ended})" if ended else 'answer it with a POST of {"value": ...}'
     return text_answer(f"{condition.name}: {condition.prompt}\n{state}\n")
 
 
 def _form(condition: Any, ended: str) -> Answer:
     if ended:
-        fields: list[Html] = [tag("p", f"It has ended already ({ended}).")]
+        fields: list[Html] = [tag("p", f"It has already ended ({ended}).")]
     elif condition.type.simple == SimpleType.BOOLEAN:
         fields = [tag("button", word, name="value", value=value) for word, value in (("Yes", "true"), ("No", "false"))]
     else:

@@ -390,7 +390,7 @@ class Server:
             # As of now: no action has been looked at yet.
             live = [read_state(action).plugin for action in self.controller.live_actions()]
         except Exception:
-            log.exception("the engine could not start; the server stops")
+            log.exception("the engine could not start; shutting down")
             os.kill(os.getpid(), signal.SIGTERM)
             return
         await self._sweep(plugin, left, live)
@@ -508,7 +508,9 @@ async def _serve(settings: Settings, listener: socket.socket) -> int:
     if drains and not hurry.is_set():
         live = len(server.controller.live_actions())
         if live:
-            log.info("draining: waiting for running actions; Ctrl-C again ends them now", live_actions=live)
+            log.info(
+                "draining: waiting for running actions; press Ctrl-C again to terminate them now", live_actions=live
+            )
         await server.drain(settings.drain, hurry)
     log.info("stopping")
     await server.stop()

@@ -34,7 +34,7 @@ class Ask(msgspec.Struct, forbid_unknown_fields=True):
     @property
     def app(self) -> AppId:
         if not (self.project and self.domain and self.name):
-            raise InvalidRequest("which app?")
+            raise InvalidRequest("the request must specify the app's project, domain and name")
         return AppId(DEFAULT_ORG, self.project, self.domain, self.name)
 
 
@@ -73,12 +73,14 @@ def app_verbs(serving: AppServing) -> list[tuple[str, ASGIApp]]:
     async def answer(scope: Scope, receive: Receive, send: Send) -> None:
         verb = verbs.get(scope["path"].removeprefix(PREFIX).strip("/"))
         if verb is None or scope["method"] != "POST":
-            return await send_json(send, 404, {"error": "there is no such verb; is the command as new as the server?"})
+            return await send_json(
+                send, 404, {"error": "unknown operation; check that the CLI and the server have the same version"}
+            )
         try:
             ask = msgspec.json.decode(await read_body(receive) or b"{}", type=Ask)
             return await send_json(send, 200, await verb(ask))
         except msgspec.MsgspecError as error:
-            return await send_json(send, 400, {"error": f"the request is not understood: {error}"})
+            return await send_json(send, 400, {"error": f"invalid request: {error}"})
         except ControlError as error:
             return await send_json(send, 404 if isinstance(error, Missing) else 409, {"error": str(error)})
 

@@ -128,11 +128,11 @@ class Application:
             return await self._serve(service, scope, receive, send)
         if path.startswith("/flyteidl2."):
             name = path[1:].partition("/")[0][:200]
-            return await respond_error(scope, send, 501, Code.UNIMPLEMENTED, f"this server does not offer {name} (yet)")
+            return await respond_error(scope, send, 501, Code.UNIMPLEMENTED, f"this server does not implement {name}")
         for prefix, page in self._pages:
             if path == prefix or path.startswith(prefix.rstrip("/") + "/"):
                 return await self._serve(page, scope, receive, send)
-        return await respond_error(scope, send, 404, Code.NOT_FOUND, f"there is nothing at {path[:200]}")
+        return await respond_error(scope, send, 404, Code.NOT_FOUND, f"path not found: {path[:200]}")
 
     async def _serve(self, app: Any, scope: Scope, receive: Receive, send: Send) -> None:
         task = asyncio.current_task()

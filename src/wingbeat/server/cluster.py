@@ -230,7 +230,7 @@ class ClusterEngine:
                 if not await _unless(stop, election.acquire()):
                     return
             except ApiError as error:
-                raise NotInstalled(f"there can be no lease: {error}") from error
+                raise NotInstalled(f"leader election failed: {error}") from error
         try:
             await self._work(stop, election)
         finally:
@@ -245,27 +245,27 @@ class ClusterEngine:
                 await self._client.request("GET", needed.path(self._settings.namespace), query={"limit": "1"})
             except ApiError as error:
                 if error.status == 404:
-                    raise NotInstalled("this cluster does not know TaskActions") from error
+                    raise NotInstalled("the TaskAction CRD is not installed in this cluster") from error
                 raise NotInstalled(f"{needed.plural} cannot be read: {error}") from error
 
     async def _work(self, stop: asyncio.Event, election: Election | None) -> None:
         tasks = [
-            asyncio.create_task(self.plugin.run(), name="the watch of pods"),
-            *(asyncio.create_task(each.run(), name=f"the watch of {each.kind}s") for each in self._operators),
+            asyncio.create_task(self.plugin.run(), name="the pod watch"),
+            *(asyncio.create_task(each.run(), name=f"the {each.kind} watch") for each in self._operators),
             asyncio.create_task(self._engine(), name="the engine"),
         ]
         if self.shared is not None:
             tasks.append(asyncio.create_task(self.shared.workers.run(), name="shared pods"))
         if self._connectors is not None:
-            tasks.append(asyncio.create_task(self._connectors.keep_fresh(), name="the questions to connector servers"))
+            tasks.append(asyncio.create_task(self._connectors.keep_fresh(), name="connector polling"))
         if election is not None:
-            tasks.append(asyncio.create_task(election.hold(), name="the lease"))
+            tasks.append(asyncio.create_task(election.hold(), name="the leader lease"))
         stopped = asyncio.create_task(stop.wait())
         try:
             done, _ = await asyncio.wait({*tasks, stopped}, return_when=asyncio.FIRST_COMPLETED)
             for task in done - {stopped}:
                 task.result()
-                raise LeaseLost(f"{task.get_name()} has ended: this replica works no more")
+                raise LeaseLost(f"{task.get_name()} has ended; this replica is exiting")
         finally:
             await self.controller.stop()
             for task in (*tasks, stopped):
@@ -288,7 +288,7 @@ class ClusterEngine:
             try:
                 return await self._store.redeliver()
             except Unavailable as error:
-                log.warning("the engine cannot begin yet", error=str(error))
+                log.warning("the engine cannot start yet", error=str(error))
                 await asyncio.sleep(AGAIN_SECONDS)
 
 

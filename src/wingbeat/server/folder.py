@@ -115,8 +115,8 @@ class DataFolder:
         layout = self._read("layout")
         if layout.isdigit() and int(layout) > LAYOUT:
             raise NewerFolder(
-                f"the data folder {self.path} was used by a newer version of Wingbeat "
-                f"(layout {layout}, this version knows {LAYOUT})"
+                f"the data folder {self.path} was used by a newer version of Wingbeat (layout {layout}, this version "
+                f"supports {LAYOUT})"
             )
         with _problems(self.path):
             # More than the file system's last reserve, and gone again at once.
@@ -166,7 +166,9 @@ class DataFolder:
             os.close(handle)
             if error.errno in (errno.EWOULDBLOCK, errno.EACCES):
                 return None
-            raise FolderError(f"the file system of {self.path} has no working locks: {error.strerror}") from error
+            raise FolderError(
+                f"the file system of {self.path} does not support file locks: {error.strerror}"
+            ) from error
         held = contextlib.ExitStack()
         held.callback(os.close, handle)
         return held
@@ -333,7 +335,7 @@ def listen_near(host: str, preferred: int) -> socket.socket:
         listener = listen(host, port)
         if listener is not None:
             return listener
-    raise AddressUnusable(f"cannot listen on {host}: all ports are taken")
+    raise AddressUnusable(f"cannot listen on {host}: all ports are in use")
 
 
 def port_is_free(host: str, port: int) -> bool:
@@ -355,5 +357,5 @@ def _problems(path: Path) -> Iterator[None]:
         if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
             raise FolderNotWritable(f"the data folder {path} is not writable: {error.strerror}") from error
         if error.errno in (errno.ENOTDIR, errno.EEXIST):
-            raise FolderNotWritable(f"the data folder {path} is no folder, or something above it is a file") from error
+            raise FolderNotWritable(f"the data folder {path} or one of its parents is not a folder") from error
         raise FolderError(f"the data folder {path} cannot be used: {error.strerror}") from error

@@ -163,8 +163,8 @@ class Gate:
         """Raises ListenRefused for an address that others can reach, unless that is allowed."""
         if not is_loopback(host) and not self._allow_remote:
             raise ListenRefused(
-                f"refusing to listen on {host}: everyone who can reach it could run code as you. "
-                "Listen on 127.0.0.1, or pass --allow-remote if the network in front of it keeps others out"
+                f"refusing to listen on {host}: there is no authentication, so anyone who can reach it could run code "
+                "as you. Listen on 127.0.0.1, or pass --allow-remote if the network restricts access"
             )
 
     def refuse_connection(self, peer: Any, local: Any) -> str:
@@ -182,8 +182,8 @@ class Gate:
             return ""
         who = "of an unknown user" if owner is None else f"of uid {owner}"
         return (
-            f"this server belongs to uid {self._uid} and runs code as that user; a process {who} may not use it. "
-            "Start a server of your own, or start this one with --allow-other-users"
+            f"this server belongs to uid {self._uid} and runs code as that user; a process {who} may not use it. Start "
+            "your own server, or start this one with --allow-other-users"
         )
 
     def refuse_request(self, scope: Scope) -> str:
@@ -206,15 +206,15 @@ class Gate:
         host = hosts[0].decode("latin-1").lower()
         if not self._known_host(host):
             return (
-                f"this server does not answer to the name {host[:200]!r}. Use {LOOPBACK_NAMES[0]}:{self._port}, "
-                "or add the name with --allow-host"
+                f"the host name {host[:200]!r} is not allowed. Use {LOOPBACK_NAMES[0]}:{self._port}, or add the name "
+                "with --allow-host"
             )
         for raw in origins:
             origin = raw.decode("latin-1").lower()
             if origin not in (f"http://{host}", f"https://{host}"):
-                return f"pages of another origin ({origin[:200]!r}) may not call this server"
+                return f"cross-origin requests (from {origin[:200]!r}) are not allowed"
         if site in (b"cross-site", b"same-site") and not (mode == b"navigate" and scope["method"] == "GET"):
-            return "pages of another site may not call this server"
+            return "cross-site requests are not allowed"
         return ""
 
     def _known_host(self, host: str) -> bool:

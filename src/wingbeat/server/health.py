@@ -38,7 +38,7 @@ async def _run(name: str, check: Check) -> str:
     try:
         await asyncio.wait_for(check(), CHECK_SECONDS)
     except TimeoutError:
-        return f"{name}: no answer within {CHECK_SECONDS:g} s"
+        return f"{name}: no response within {CHECK_SECONDS:g} s"
     except Exception as error:
         return f"{name}: {error}"
     return ""

@@ -38,7 +38,7 @@ class PortTaken(Exception):
     """Another program listens there."""
 
     def __init__(self, port: int) -> None:
-        super().__init__(f"port {port} is taken by another program; stop it, or choose another port with --port")
+        super().__init__(f"port {port} is in use by another program; stop it, or choose another port with --port")
         self.port = port
 
 
@@ -192,7 +192,7 @@ class HttpServer:
     def _http2_ended(self, task: asyncio.Task[None]) -> None:
         self._http2_tasks.discard(task)
         if not task.cancelled() and task.exception() is not None:
-            logging.getLogger(__name__).warning("an HTTP/2 connection ended badly", exc_info=task.exception())
+            logging.getLogger(__name__).warning("an HTTP/2 connection failed", exc_info=task.exception())
 
     async def stop(self, grace: float = 5.0) -> None:
         """Take no more connections, end streams, let requests finish for `grace` seconds, close everything."""

@@ -41,9 +41,9 @@ async def care_for(
     and the least recently used beyond `most` bytes. Never ends."""
     try:
         for problem in await asyncio.to_thread(store.verify):
-            warn("an environment was removed, it is built again when it is needed", problem=problem)
+            warn("an environment was removed; it will be rebuilt on demand", problem=problem)
     except OSError as error:
-        warn("environments could not be looked through", error=str(error))
+        warn("could not scan environments", error=str(error))
     while True:
         try:
             await asyncio.to_thread(store.settle)
@@ -51,7 +51,7 @@ async def care_for(
                 store.prune, older_than=dt.timedelta(seconds=ttl), keep_bytes=most, live_tokens=await live()
             )
         except OSError as error:
-            warn("environments could not be collected", error=str(error))
+            warn("could not garbage-collect environments", error=str(error))
         else:
             for environment in removed:
                 log.info("environment removed", digest=environment.digest, layers=environment.layers)

@@ -32,13 +32,13 @@ class Figures:
             actions.add_metric([phase], count)
         yield actions
         yield GaugeMetricFamily(
-            "wingbeat_engine_queue_depth", "Actions that wait for a reconcile.", value=self._controller.queue_depth
+            "wingbeat_engine_queue_depth", "Actions queued for a reconcile.", value=self._controller.queue_depth
         )
         yield CounterMetricFamily(
-            "wingbeat_reconciles", "Looks at an action since the start.", value=self._controller.reconciles
+            "wingbeat_reconciles", "Reconciles since start-up.", value=self._controller.reconciles
         )
         yield GaugeMetricFamily(
-            "wingbeat_requests_in_flight", "Calls and streams being served.", value=self._application.in_flight
+            "wingbeat_requests_in_flight", "Requests and streams in flight.", value=self._application.in_flight
         )
 
 

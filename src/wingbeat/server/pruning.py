@@ -22,11 +22,11 @@ class Ask(msgspec.Struct, forbid_unknown_fields=True):
 def pruning(retention: Retention) -> list[tuple[str, ASGIApp]]:
     async def answer(scope: Scope, receive: Receive, send: Send) -> None:
         if scope["method"] != "POST":
-            return await send_json(send, 405, {"error": "POST what is to go"})
+            return await send_json(send, 405, {"error": "method not allowed; use POST"})
         try:
             ask = msgspec.json.decode(await read_body(receive), type=Ask)
         except msgspec.MsgspecError as error:
-            return await send_json(send, 400, {"error": f"the request is not understood: {error}"})
+            return await send_json(send, 400, {"error": f"invalid request: {error}"})
         try:
             return await send_json(send, 200, await retention.prune(ask.policy, ask.runs, dry_run=ask.dry_run))
         except ControlError as error:

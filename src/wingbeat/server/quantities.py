@@ -30,7 +30,7 @@ def parse_size(value: Any) -> Any:
     found = _QUANTITY.fullmatch(str(value))
     unit = found[2].lower().removesuffix("b") if found else ""
     if not found or unit not in _SIZES:
-        raise ValueError(f"{value!r} is no size: write bytes, or a number with a unit, such as 512MiB or 8GiB")
+        raise ValueError(f"{value!r} is not a size: use bytes, or a number with a unit, such as 512MiB or 8GiB")
     size = float(found[1]) * _SIZES[unit]
     if 0 < size < 1:
         raise ValueError(f"{value!r} is less than one byte; add a unit, as in {found[1]}GiB")
@@ -43,7 +43,7 @@ def parse_seconds(value: Any) -> Any:
         return value
     found = _QUANTITY.fullmatch(str(value))
     if not found or found[2].lower() not in _SECONDS:
-        raise ValueError(f"{value!r} is no duration: write seconds, or a number with a unit, such as 90s, 10m or 7d")
+        raise ValueError(f"{value!r} is not a duration: use seconds, or a number with a unit, such as 90s, 10m or 7d")
     if found[2] == "M":
         raise ValueError(f"{value!r} could mean minutes or months: write {found[1]}min, or days such as 180d")
     return float(found[1]) * _SECONDS[found[2].lower()]
@@ -55,7 +55,7 @@ def parse_queues(queues: Iterable[str]) -> dict[str, tuple[int, int]]:
     for queue in queues:
         parts = _QUEUE.fullmatch(queue)
         if parts is None:
-            raise ValueError("names with limits such as `gpu=2,urgent=0:10`, with commas between them")
+            raise ValueError("expected comma-separated names with limits, such as `gpu=2,urgent=0:10`")
         found[parts[1]] = int(parts[2]), int(parts[3] or 0)
     return found
 
@@ -64,7 +64,7 @@ def parse_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     """URLs of servers."""
     found = tuple(addresses)
     if wrong := [address for address in found if not re.fullmatch(r"https?://[^\s/?#]+/?", address)]:
-        raise ValueError(f"{wrong[0]!r} is no address such as http://127.0.0.1:8000")
+        raise ValueError(f"{wrong[0]!r} is not a URL such as http://127.0.0.1:8000")
     return found
 
 
@@ -80,10 +80,10 @@ def parse_links(links: Iterable[str]) -> dict[str, str]:
     for link in links:
         title, _, url = link.partition("=")
         if not title or not re.fullmatch(r"https?://\S+", _IN_LINK.sub("_", url)):
-            raise ValueError(f"{link!r} is no link such as `Loki=https://loki.example/{{{{ .podName }}}}`")
+            raise ValueError(f"{link!r} is not a link such as `Loki=https://loki.example/{{{{ .podName }}}}`")
         for name in _IN_LINK.findall(url):
             if name.lower() not in known and not name.lower().startswith(".taskconfig."):
-                raise ValueError(f"links know no variable {name!r}, only {LINK_VARIABLES} .taskConfig.KEY")
+                raise ValueError(f"unknown link variable {name!r}; available: {LINK_VARIABLES} .taskConfig.KEY")
         found[title] = url
     return found
 
@@ -95,8 +95,8 @@ def parse_deliveries(deliveries: Iterable[str]) -> dict[str, str]:
         name, _, place = delivery.partition("=")
         if not name or not re.fullmatch(r"https?://\S+|mailto:[^\s@]+@[^\s@]+", place):
             raise ValueError(
-                "names with webhooks or mail addresses, such as `slack=https://hooks.example.com/x` and "
-                "`oncall=mailto:oncall@example.com`, with commas between them"
+                "expected comma-separated names with webhook URLs or email addresses, such as "
+                "`slack=https://hooks.example.com/x` and `oncall=mailto:oncall@example.com`"
             )
         found[name] = place
     return found
@@ -104,7 +104,9 @@ def parse_deliveries(deliveries: Iterable[str]) -> dict[str, str]:
 
 def parse_mail_server(url: str) -> str:
     if url and not re.fullmatch(r"smtps?://([^\s:@/]+:[^\s@/]+@)?[^\s:@/]+(:\d+)?", url):
-        raise ValueError("an address such as smtp://USER:PASSWORD@mail.example.com:587; `smtps` for TLS from the start")
+        raise ValueError(
+            "expected a URL such as smtp://USER:PASSWORD@mail.example.com:587; use `smtps` for implicit TLS"
+        )
     return url
 
 

@@ -73,42 +73,46 @@ class Settings(BaseSettings):
         None,
         ge=1,
         le=65535,
-        description=f"Port to listen on. Default: the one used before, else {DEFAULT_PORT} or one free.",
+        description=f"Port to listen on. Default: the previous port, else {DEFAULT_PORT} or any free port.",
     )
-    data_dir: Path = Field(default_factory=default_data_dir, description="Folder that everything is kept in.")
+    data_dir: Path = Field(default_factory=default_data_dir, description="Folder for all server state.")
     database: str = Field(
         "", description="A PostgreSQL URL, or the path of an SQLite file. Default: in the data folder."
     )
     storage: str = Field(
-        "", description="Where data lives: a folder or s3://bucket/prefix. Default: in the data folder."
+        "", description="Storage for task data: a folder or s3://bucket/prefix. Default: in the data folder."
     )
     python: Path = Field(
-        default_factory=lambda: Path(sys.executable), description="Python that tasks run in. It needs `flyte`."
+        default_factory=lambda: Path(sys.executable),
+        description="Python interpreter for tasks. It must have `flyte` installed.",
     )
     cpus: float | None = Field(None, gt=0, description="CPUs that running tasks may use. Default: all.")
     memory: Size | None = Field(None, description="Memory that running tasks may use, e.g. 8GiB. Default: most of it.")
     gpus: int | None = Field(None, ge=0, description="GPUs that running tasks may use. Default: all.")
-    startups: int | None = Field(None, ge=1, description="Task processes that may be starting at once.")
+    startups: int | None = Field(None, ge=1, description="Maximum number of task processes starting at once.")
     queues: Names = Field(
         (),
-        description="Named queues, each with how many of its actions run at once (0: any number) and, if given, its "
-        "priority: NAME=LIMIT[:PRIORITY],... Higher ones go first; without a queue it is 0.",
+        description="Named queues, each with a concurrency limit (0: unlimited) and an optional priority: "
+        "NAME=LIMIT[:PRIORITY],... Higher priorities run first; actions without a queue have priority 0.",
     )
     mode: Literal["zygote", "spawn"] = Field(
-        "zygote", description="Fork tasks from a warm process, or start each anew."
+        "zygote", description="Fork tasks from a warm process, or spawn a new interpreter for each."
     )
     memory_limits: Literal["auto", "cgroup", "watchdog", "off"] = Field(
-        "auto", description="How a task's memory limit is enforced. auto: by control group where that can be."
+        "auto", description="How a task's memory limit is enforced. auto: with cgroups where available."
     )
     containers: Literal["auto", "podman", "docker", "sandbox", "host"] = Field(
         "auto",
-        description="What runs container tasks. auto: the first that works; host: the command itself, unprotected.",
+        description="Runtime for container tasks. auto: the first that works; host: run the command directly, without "
+        "isolation.",
     )
     connectors: Names = Field(
         (), description="Addresses of connector servers, e.g. http://127.0.0.1:8000. Start one with the SDK's `c0`."
     )
-    connector_jobs: int = Field(1000, ge=0, description="Jobs of one task type that connectors may have under way.")
-    plugin_for: Names = Field((), description="Which plugin runs a task type, where several do: TYPE=PLUGIN,...")
+    connector_jobs: int = Field(1000, ge=0, description="Maximum concurrent connector jobs per task type.")
+    plugin_for: Names = Field(
+        (), description="Plugin to use for a task type that several plugins handle: TYPE=PLUGIN,..."
+    )
     preload: Names = Field(
         (), description="Modules to import in every zygote. They must not start threads. See also `auto_preload`."
     )
@@ -124,31 +128,33 @@ class Settings(BaseSettings):
     )
     images: Literal["environments", "podman", "docker"] = Field(
         "environments",
-        description="What images become: environments of this computer, or images of podman or docker in whose "
-        "containers tasks run.",
+        description="How images are built: as virtual environments on this machine, or as podman or docker images, "
+        "with tasks running in containers.",
     )
     unknown_images: Literal["own", "refuse"] = Field(
-        "own", description="Tasks with an image that cannot be built here: in the server's own Python, or not at all."
+        "own",
+        description="What to do with a task whose image cannot be built here: run it in the server's own Python, or "
+        "reject it.",
     )
-    image_build_timeout: Seconds = Field(1800.0, gt=0, description="How long the build of an image may take.")
-    image_max_size: Size = Field(20 << 30, description="How large an environment made of an image may get.")
+    image_build_timeout: Seconds = Field(1800.0, gt=0, description="Timeout for an image build.")
+    image_max_size: Size = Field(20 << 30, description="Maximum size of an environment built from an image.")
     image_ttl: Seconds = Field(
         30 * 86400.0,
-        description="Environments that nothing has used for so long are removed, and built anew if needed.",
+        description="Remove environments unused for this long. They are rebuilt on demand.",
     )
     image_disk: Size = Field(
-        100 << 30, description="What all environments may take. Beyond it, those least recently used are removed."
+        100 << 30, description="Maximum total size of all environments. Above it, the least recently used are removed."
     )
-    zygote_idle: Seconds = Field(
-        600.0, description="How long the warm process of an environment stays when no task of it runs."
+    zygote_idle: Seconds = Field(600.0, description="Idle timeout of an environment's warm process.")
+    log_level: Literal["debug", "info", "warning", "error"] = Field("info", description="Server log level.")
+    log_format: Literal["auto", "text", "json"] = Field(
+        "auto", description="Server log format. auto: text on a terminal, else JSON."
     )
-    log_level: Literal["debug", "info", "warning", "error"] = Field("info", description="What the server logs.")
-    log_format: Literal["auto", "text", "json"] = Field("auto", description="auto: text on a terminal, else JSON.")
-    log_limit: Size = Field(64 << 20, description="What is kept of one attempt's log.")
+    log_limit: Size = Field(64 << 20, description="Maximum log size kept per attempt.")
     log_links: Links = Field(
         (),
-        description="Links beside the attempts of all tasks: NAME=URL,..., e.g. "
-        "`Loki=https://loki.example/{{ .runName }}`. The guide to operating has the variables.",
+        description="Log links shown for every task attempt: NAME=URL,..., e.g. `Loki=https://loki.example/{{ "
+        ".runName }}`. The monitoring guide lists the variables.",
     )
     deliveries: Links = Field(
         (),
@@ -156,48 +162,58 @@ class Settings(BaseSettings):
         "webhook or `mailto:ADDRESS`.",
     )
     mail_server: str = Field(
-        "", description="What sends the mails of runs, e.g. smtp://USER:PASSWORD@mail.example.com:587. Default: none."
+        "",
+        description="SMTP server for run notifications, e.g. smtp://USER:PASSWORD@mail.example.com:587. Default: none.",
     )
-    mail_from: str = Field("", description="Whom they come from. Default: wingbeat at this computer.")
+    mail_from: str = Field(
+        "", description="Sender address of notification emails. Default: wingbeat at this machine's host name."
+    )
     traces: str = Field(
         "",
-        description="Where OpenTelemetry traces go, by OTLP over HTTP, e.g. http://127.0.0.1:4318. "
-        "Needs the extra `tracing`.",
+        description="OTLP/HTTP endpoint for OpenTelemetry traces, e.g. http://127.0.0.1:4318. Requires the `tracing` "
+        "extra.",
     )
-    allow_remote: bool = Field(False, description="Accept clients from other computers. Whoever reaches it runs code.")
-    allow_other_users: bool = Field(False, description="Accept other users of this computer. They run code as you.")
-    allow_host: Names = Field((), description="More host names that clients may call this server by.")
+    allow_remote: bool = Field(
+        False, description="Accept remote clients. There is no authentication: any client can run code."
+    )
+    allow_other_users: bool = Field(False, description="Accept other users of this machine. They can run code as you.")
+    allow_host: Names = Field((), description="Additional host names to accept in the Host header.")
     public_url: str = Field(
-        "", description="Where others reach this server, for links that it sends out. Default: where it listens."
+        "", description="External URL of this server, used in the links it sends. Default: the listen address."
     )
-    project: str = Field("default", description="Project that exists from the start and is the clients' default.")
+    project: str = Field("default", description="Project created at start-up and used as the clients' default.")
     domains: Names = Field(("development", "staging", "production"), description="Domains of every project.")
     catch_up: int = Field(
-        1, ge=0, description="Runs of each schedule made up for after a time without a server: the newest ones."
+        1, ge=0, description="Missed runs per schedule to catch up on after downtime. The most recent ones are started."
     )
     apps_host: str = Field(
-        "", description="Address that apps answer at, e.g. 0.0.0.0 for other computers. Default: that of the server."
+        "", description="Listen address for apps, e.g. 0.0.0.0 for remote access. Default: the server's."
     )
     apps_port: int | None = Field(
         None,
         ge=1,
         le=65535,
-        description=f"Port that apps answer at. Default: the one used before, else {DEFAULT_APPS_PORT} or one free.",
+        description=f"Listen port for apps. Default: the previous port, else {DEFAULT_APPS_PORT} or any free port.",
     )
-    apps_domain: str = Field("localhost", description="Apps answer at names below it. Empty: at paths only.")
+    apps_domain: str = Field(
+        "localhost", description="Base domain for apps; each app gets a subdomain. Empty: path-based routing only."
+    )
     apps_own_domains: Names = Field(
         ("any",),
-        description="Domains that apps may take as their own (`custom_domain`), with all below them. Empty: none.",
+        description="Domains that apps may use as `custom_domain`, including subdomains. Empty: none.",
     )
     apps_auth: Literal["auto", "on", "off"] = Field(
         "auto",
-        description="Whether apps with `requires_auth` ask for a key. auto: where other computers reach them.",
+        description="Whether apps with `requires_auth` require an API key. auto: only if they are reachable from "
+        "other machines.",
     )
     apps_certificate: str = Field(
         "",
-        description="PEM file that apps are served over TLS with. `local`: by an authority that this computer makes.",
+        description="TLS certificate (PEM file) for apps. `local`: issue one from a local certificate authority.",
     )
-    apps_certificate_key: str = Field("", description="Its key, when that is in a file of its own.")
+    apps_certificate_key: str = Field(
+        "", description="Private key of the TLS certificate, if it is in a separate file."
+    )
     apps_trusted_proxies: Names = Field(
         (),
         description="IP addresses or CIDR ranges of reverse proxies in front of apps. Only their `X-Forwarded-*`, "
@@ -206,25 +222,29 @@ class Settings(BaseSettings):
     apps_workers: int | None = Field(
         None, ge=1, le=1024, description="Worker threads of Envoy, the proxy for apps. Default: one per usable CPU."
     )
-    apps_namespace: str = Field("flyte", description="Namespace in the internal names of apps.")
-    gc_ttl: Seconds = Field(3600.0, description="How long the engine remembers finished actions. Records stay.")
-    gc_interval: Seconds = Field(60.0, description="How often it looks for those to forget. 0: never.")
-    gc_page: int = Field(200, ge=1, description="How many it forgets in one write.")
+    apps_namespace: str = Field("flyte", description="Namespace in the internal host names of apps.")
+    gc_ttl: Seconds = Field(
+        3600.0, description="Time until finished TaskActions are garbage-collected. Run history is kept."
+    )
+    gc_interval: Seconds = Field(60.0, description="Interval between garbage collections. 0: disabled.")
+    gc_page: int = Field(200, ge=1, description="TaskActions deleted per garbage-collection batch.")
     keep_runs: Seconds | None = Field(
-        None, description="How long finished runs stay, with their data and logs, e.g. 30d. Default: for ever."
+        None, description="Retention period of finished runs, with their data and logs, e.g. 30d. Default: forever."
     )
     keep_data: Seconds | None = Field(
-        None, description="How long inputs, outputs and raw data of finished runs stay. Default: as long as the run."
+        None,
+        description="Retention period of the inputs, outputs and raw data of finished runs. Default: as long as the "
+        "run.",
     )
     keep_logs: Seconds | None = Field(
-        None, description="How long logs of finished runs stay. Default: as long as the run."
+        None, description="Retention period of the logs of finished runs. Default: as long as the run."
     )
     keep_uploads: Seconds | None = Field(
-        None, description="How long code and files that clients sent stay when nothing uses them. Default: for ever."
+        None, description="Retention period of unused uploads (code bundles and files). Default: forever."
     )
-    kill_grace: Seconds = Field(5.0, description="Between SIGTERM and SIGKILL when a task is ended.")
-    max_system_failures: int = Field(3, ge=0, description="System failures in a row that an action survives.")
-    drain: Seconds = Field(60.0, description="How long a first Ctrl-C waits for running actions.")
+    kill_grace: Seconds = Field(5.0, description="Grace period between SIGTERM and SIGKILL when a task is terminated.")
+    max_system_failures: int = Field(3, ge=0, description="Consecutive system failures tolerated per action.")
+    drain: Seconds = Field(60.0, description="How long the first Ctrl-C waits for running actions.")
 
     _origins: dict[str, str] = PrivateAttr(default_factory=dict)
 
@@ -246,7 +266,7 @@ class Settings(BaseSettings):
     @classmethod
     def _unit_not_forgotten(cls, size: int | None, info: ValidationInfo) -> int | None:
         if size and size < (1000 if info.field_name == "log_limit" else 10**6):
-            raise ValueError(f"{size} bytes is too little; add a unit, as in {size}MiB or {size}GiB")
+            raise ValueError(f"{size} bytes is too small; add a unit, as in {size}MiB or {size}GiB")
         return size
 
     @field_validator("domains")
@@ -260,7 +280,7 @@ class Settings(BaseSettings):
     @classmethod
     def _pairs(cls, pairs: tuple[str, ...]) -> tuple[str, ...]:
         if not all(re.fullmatch(r"[^=]+=[^=]+", pair) for pair in pairs):
-            raise ValueError("pairs such as `spark=my-spark`, with commas between them")
+            raise ValueError("expected comma-separated pairs such as `spark=my-spark`")
         return pairs
 
     @field_validator("queues")
@@ -296,7 +316,7 @@ class Settings(BaseSettings):
     def _host_name(cls, domain: str) -> str:
         domain = domain.strip(".").lower()
         if domain and not re.fullmatch(r"([a-z0-9]([-a-z0-9]*[a-z0-9])?\.)*[a-z0-9]([-a-z0-9]*[a-z0-9])?", domain):
-            raise ValueError("a host name such as `localhost` or `apps.example.com`, without scheme and port")
+            raise ValueError("expected a host name such as `localhost` or `apps.example.com`, without scheme and port")
         return domain
 
     @field_validator("apps_trusted_proxies")
@@ -313,33 +333,33 @@ class Settings(BaseSettings):
     @classmethod
     def _url(cls, url: str) -> str:
         if url and not re.fullmatch(r"https?://[^\s/?#]+(/[^\s?#]*)?", url):
-            raise ValueError("a URL such as https://wingbeat.example.com")
+            raise ValueError("expected a URL such as https://wingbeat.example.com")
         return url.rstrip("/")
 
     @field_validator("traces")
     @classmethod
     def _collector(cls, url: str) -> str:
         if url and not re.fullmatch(r"https?://[^\s?#]+", url):
-            raise ValueError("the URL of a collector, such as http://127.0.0.1:4318")
+            raise ValueError("expected the URL of a collector, such as http://127.0.0.1:4318")
         try:
             if url and not importlib.util.find_spec("opentelemetry.exporter.otlp.proto.http"):
                 raise ModuleNotFoundError
         except ModuleNotFoundError:
-            raise ValueError(f"traces need more packages: {extra_command('tracing')}") from None
+            raise ValueError(f"the tracing dependencies are not installed: {extra_command('tracing')}") from None
         return url
 
     @field_validator("apps_namespace")
     @classmethod
     def _label(cls, name: str) -> str:
         if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", name):
-            raise ValueError("lowercase letters, digits and `-`, at most 63")
+            raise ValueError("use at most 63 lowercase letters, digits and `-`")
         return name
 
     @field_validator("project")
     @classmethod
     def _name(cls, name: str) -> str:
         if not re.fullmatch(r"[A-Za-z0-9][-_.A-Za-z0-9]{0,62}", name):
-            raise ValueError("letters, digits, `-`, `_` and `.`, at most 63, beginning with a letter or digit")
+            raise ValueError("use at most 63 letters, digits, `-`, `_` and `.`, starting with a letter or digit")
         return name
 
     @classmethod
@@ -430,7 +450,7 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
         values = _read_yaml(path, must_exist=False)
         if "data_dir" in values:
             raise SettingsError(
-                f"{path} is in the data folder, so it cannot say where that is: remove `data_dir` from it"
+                f"{path} is in the data folder, so it cannot set that folder's location: remove `data_dir` from it"
             )
         layers.append((str(path), values))
 
@@ -489,7 +509,7 @@ def _read_yaml(path: Path, *, must_exist: bool, only: str = "") -> dict[str, Any
         text = read_text(path)
     except FileNotFoundError:
         if must_exist:
-            raise SettingsError(f"there is no configuration file {path}") from None
+            raise SettingsError(f"the configuration file {path} does not exist") from None
         return {}
     except NotADirectoryError:
         return {}
@@ -504,14 +524,14 @@ def _read_yaml(path: Path, *, must_exist: bool, only: str = "") -> dict[str, Any
     try:
         values = load_yaml(text, only)
     except yaml.YAMLError as error:
-        raise SettingsError(f"{path} is no YAML: {' '.join(str(error).split())}") from None
+        raise SettingsError(f"{path} is not valid YAML: {' '.join(str(error).split())}") from None
     if values is None:
         return {}
     if not isinstance(values, dict):
-        raise SettingsError(f"{path} has to be a list of `setting: value` lines")
+        raise SettingsError(f"{path} must consist of `setting: value` lines")
     for name in values:
         if name not in Settings.model_fields:
             near = difflib.get_close_matches(str(name), list(Settings.model_fields), 1)
             hint = f"; did you mean `{near[0]}`?" if near else "; `wingbeat config` lists all of them"
-            raise SettingsError(f"{path}: there is no setting `{name}`{hint}")
+            raise SettingsError(f"{path}: unknown setting `{name}`{hint}")
     return values

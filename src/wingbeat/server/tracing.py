@@ -100,7 +100,7 @@ class Tracing:
         try:
             attempts = await self._records.attempts(record.id)
         except Exception:
-            log.warning("no trace of an action", run=record.id.run, action=record.id.action, exc_info=True)
+            log.warning("could not trace an action", run=record.id.run, action=record.id.action, exc_info=True)
             return
         told = self._told.get(record.id, 0)
         for attempt in attempts:

@@ -45,13 +45,13 @@ class SecretsWebhook:
             request = json.loads(body)["request"]
             uid, pod = request["uid"], request["object"]
         except (ValueError, KeyError, TypeError):
-            return await respond(send, 400, b"this is no AdmissionReview\n", "text/plain")
+            return await respond(send, 400, b"the body is not an AdmissionReview\n", "text/plain")
         try:
             answer = await self.review(pod)
         except (ApiError, Unreachable) as error:
             # No verdict: whoever makes the pod tries again.
-            log.warning("secrets cannot be read now", error=str(error))
-            return await respond(send, 503, f"secrets cannot be read now: {error}\n".encode(), "text/plain")
+            log.warning("secrets are unavailable", error=str(error))
+            return await respond(send, 503, f"secrets are unavailable: {error}\n".encode(), "text/plain")
         review = {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": {"uid": uid, **answer}}
         return await respond(send, 200, json.dumps(review).encode(), "application/json")
 

@@ -224,9 +224,9 @@ def _install_frames() -> str:
         return f"the SDK has changed: {error}"
     original = Engine.__dict__.get("to_literal")
     if not inspect.iscoroutinefunction(original) or not callable(original):
-        return "the SDK converts data frames in another way"
+        return "the SDK converts data frames differently"
     if list(inspect.signature(original).parameters) != ["self", "python_val", "python_type", "expected"]:
-        return "DataFrameTransformerEngine.to_literal takes other arguments"
+        return "DataFrameTransformerEngine.to_literal has an unexpected signature"
     if not all(isinstance(getattr(DataFrame, name, None), property) for name in ("val", "literal")):
         return "DataFrame has no literal"
     if not getattr(original, _MARK, False):
@@ -265,7 +265,7 @@ def _install_whole() -> str:
     if not inspect.iscoroutinefunction(original):
         return "flyte.storage has no put_stream"
     if not {"data_iterable", "to_path"} <= set(inspect.signature(original).parameters):
-        return "flyte.storage.put_stream takes other arguments"
+        return "flyte.storage.put_stream has an unexpected signature"
     if not getattr(original, _MARK, False):
         wrapper = _put_whole(original)
         setattr(wrapper, _MARK, True)
@@ -290,9 +290,9 @@ def install() -> str:
             method = owner.__dict__.get(name)
             function = getattr(method, "__func__", None)
             if not isinstance(method, classmethod) or not callable(function):
-                return f"{owner.__name__}.{name} is no class method"
+                return f"{owner.__name__}.{name} is not a class method"
             if not {"local_path", "remote_destination"} <= set(inspect.signature(function).parameters):
-                return f"{owner.__name__}.{name} takes other arguments"
+                return f"{owner.__name__}.{name} has an unexpected signature"
             if not getattr(function, _MARK, False):
                 found.append((owner, name, function))
     for owner, name, function in found:
@@ -314,7 +314,7 @@ def main(argv: list[str]) -> None:
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     why_not = install()
     if why_not:
-        print(f"wingbeat: files of temporary folders are not copied: {why_not}", file=sys.stderr)
+        print(f"wingbeat: files in temporary folders are not copied: {why_not}", file=sys.stderr)
     name = argv[0]
     found = [point for point in entry_points(group="console_scripts") if point.name == name]
     if not found:

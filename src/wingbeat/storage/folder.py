@@ -62,11 +62,9 @@ class FolderStorage:
                 name = uri.removeprefix(scheme)
                 break
         if not name.startswith("/") or "\0" in name:
-            raise OutsideStorage(f"{uri!r} is not a path below {self.base_uri}, {ELSEWHERE}")
+            raise OutsideStorage(f"{uri!r} is not a path under {self.base_uri}, {ELSEWHERE}")
         if ".." in name.split("/"):
-            raise OutsideStorage(
-                f"{uri!r} has `..` in it; use the path without, as this prints it: realpath {shlex.quote(uri)}"
-            )
+            raise OutsideStorage(f"{uri!r} contains `..`; use the resolved path: realpath {shlex.quote(uri)}")
         real = os.path.realpath(name)
         if real != self._real and not real.startswith(self._real + "/"):
             raise OutsideStorage(f"{uri!r} is outside {self.base_uri}, {ELSEWHERE}")
@@ -75,7 +73,7 @@ class FolderStorage:
     def _object(self, uri: str) -> Path:
         path = self.path(uri)
         if str(path) == self._real:
-            raise OutsideStorage(f"{uri!r} is the storage itself, not an object in it")
+            raise OutsideStorage(f"{uri!r} is the storage root, not an object in it")
         return path
 
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
@@ -86,10 +84,10 @@ class FolderStorage:
         with _problems(path), _missing(uri), open_regular(path, uri) as file:
             size = os.fstat(file.fileno()).st_size
             if limit and size > limit:
-                raise ValueError(f"{uri} has {size} bytes, more than the {limit} that may be read at once")
+                raise ValueError(f"{uri} has {size} bytes, more than the read limit of {limit}")
             data = file.read()
         if limit and len(data) > limit:
-            raise ValueError(f"{uri} grew past the {limit} bytes that may be read at once")
+            raise ValueError(f"{uri} grew past the read limit of {limit} bytes")
         return data
 
     async def put(self, uri: str, data: bytes) -> None:
@@ -140,7 +138,7 @@ class FolderStorage:
         with _problems(path), _missing(uri):
             found = path.stat()
         if not stat.S_ISREG(found.st_mode):
-            raise ObjectMissing(f"{uri} is no object")
+            raise ObjectMissing(f"{uri} is not an object")
         return ObjectInfo(size=found.st_size, modified_at=dt.datetime.fromtimestamp(found.st_mtime, dt.UTC))
 
     async def existing(self, *uris: str) -> set[str]:
@@ -228,7 +226,7 @@ def open_regular(path: Path, uri: str) -> BinaryIO:
     handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     if not stat.S_ISREG(os.fstat(handle).st_mode):
         os.close(handle)
-        raise ObjectMissing(f"{uri} is no object")
+        raise ObjectMissing(f"{uri} is not an object")
     return open(handle, "rb")
 
 
@@ -268,11 +266,11 @@ def _missing(uri: str) -> Iterator[None]:
     try:
         yield
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
-        raise ObjectMissing(f"there is no object {uri}") from None
+        raise ObjectMissing(f"object {uri} not found") from None
     except OSError as error:
         if error.errno != errno.ELOOP:  # links that lead in a circle
             raise
-        raise ObjectMissing(f"there is no object {uri}") from None
+        raise ObjectMissing(f"object {uri} not found") from None
 
 
 @contextmanager
@@ -282,7 +280,7 @@ def _problems(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            what = "the disk is full" if error.errno == errno.ENOSPC else "the disk quota is used up"
+            what = "the disk is full" if error.errno == errno.ENOSPC else "the disk quota is exceeded"
             raise StorageFull(
                 f"{what} at {path}: free some space there, or move the data folder (--data-dir)"
             ) from error

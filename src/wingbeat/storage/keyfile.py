@@ -30,5 +30,5 @@ def load_key(path: Path, remedy: str) -> bytes:
         new.rename(path)
     key = path.read_bytes()
     if len(key) != KEY_BYTES:
-        raise KeyDamaged(path, f"{path} is damaged ({len(key)} bytes, not {KEY_BYTES}): {remedy}")
+        raise KeyDamaged(path, f"{path} is corrupt ({len(key)} bytes, not {KEY_BYTES}): {remedy}")
     return key

@@ -13,8 +13,8 @@ def checked_elements(parts: tuple[str, ...] | list[str], *, of: str) -> list[str
         for element in part.split("/"):
             if element in ("", ".", "..") or "\0" in element:
                 raise OutsideStorage(
-                    f"{of!r} has the path element {element!r}, which no name in the storage may have; "
-                    "rename it and do the same again: flyte run ..."
+                    f"{of!r} has the path element {element!r}, which is not allowed in storage paths; rename it and "
+                    "try again: flyte run ..."
                 )
             elements.append(element)
     return elements

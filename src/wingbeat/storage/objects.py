@@ -48,8 +48,8 @@ def _hint(base_uri: str) -> str:
     if not base_uri.startswith("s3:"):
         return ""
     return (
-        " (FLYTE_AWS_ENDPOINT, FLYTE_AWS_ACCESS_KEY_ID, FLYTE_AWS_SECRET_ACCESS_KEY and AWS_REGION, or Amazon's own "
-        "variables, say where the bucket is and with which key; an AWS profile is read only when both AWS_PROFILE and "
+        " (FLYTE_AWS_ENDPOINT, FLYTE_AWS_ACCESS_KEY_ID, FLYTE_AWS_SECRET_ACCESS_KEY and AWS_REGION, or the standard "
+        "AWS variables, set the endpoint and credentials; an AWS profile is read only when both AWS_PROFILE and "
         "AWS_CONFIG_FILE are set)"
     )
 
@@ -87,7 +87,7 @@ class ObjectStorage:
         """Reaches nothing yet. Raises StorageUnavailable."""
         if not _BASE.fullmatch(base_uri):
             raise StorageUnavailable(
-                f"storage {base_uri!r} is not of the form s3://BUCKET/PREFIX, without blanks and the characters ?#%\\"
+                f"storage {base_uri!r} is not of the form s3://BUCKET/PREFIX, without spaces or the characters ?#%\\"
             )
         access = access_variables(base_uri, os.environ)
         config = {**store_config(access), **(config or {})}
@@ -123,9 +123,7 @@ class ObjectStorage:
         try:
             found = await obstore.get_async(self.store, self.key(uri))
             if limit and found.meta["size"] > limit:
-                raise ValueError(
-                    f"{uri} has {found.meta['size']} bytes, more than the {limit} that may be read at once"
-                )
+                raise ValueError(f"{uri} has {found.meta['size']} bytes, more than the read limit of {limit}")
             return bytes(await found.bytes_async())
         except (BaseError, OSError) as error:
             raise self._problem(uri, error) from error
@@ -196,5 +194,5 @@ class ObjectStorage:
 
     def _problem(self, uri: str, error: Exception) -> Exception:
         if isinstance(error, (NotFoundError, FileNotFoundError)):
-            return ObjectMissing(f"there is no object {uri}")
+            return ObjectMissing(f"object {uri} not found")
         return unreachable(uri, error)

@@ -141,7 +141,7 @@ class DataServer:
             code = await self._process.wait()
             if loop.time() - since > 60:
                 pause = 0.05
-            _log.error("the data process ended with exit code %s; it is started again", code)
+            _log.error("the data process exited with code %s; restarting it", code)
             while True:
                 await asyncio.sleep(pause)
                 pause = min(pause * 2, _LONGEST_PAUSE)
@@ -149,7 +149,7 @@ class DataServer:
                     await self._launch(port)
                     break
                 except StorageUnavailable as error:
-                    _log.error("%s; the next try is in %.1f s", error, pause)
+                    _log.error("%s; retrying in %.1f s", error, pause)
 
     async def _end(self, process: asyncio.subprocess.Process) -> None:
         if process.stdin is not None:

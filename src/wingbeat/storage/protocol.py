@@ -43,7 +43,7 @@ class StorageUnusable(StorageUnavailable):
 def unreachable(uri: str, error: Exception) -> StorageUnavailable:
     """What a failed request to an object store is to whoever asked for `uri`, with the store's own answer: it says
     whether the key, the bucket or the network is at fault."""
-    return StorageUnavailable(f"{uri} cannot be reached now: {answer_of(error)}")
+    return StorageUnavailable(f"{uri} is unavailable: {answer_of(error)}")
 
 
 def answer_of(error: Exception) -> str:
@@ -57,7 +57,7 @@ class StorageFull(StorageUnavailable):
     """No space is left (or the quota is used up); what was being written is not there."""
 
 
-ELSEWHERE = "the only place that is served. Have another one served with: wingbeat up --storage URI"
+ELSEWHERE = "the server's only storage location. To use another: wingbeat up --storage URI"
 """What OutsideStorage says after the place that is."""
 
 

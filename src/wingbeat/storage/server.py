@@ -186,10 +186,10 @@ class DataHandler(BaseHTTPRequestHandler):
         """A web page that was opened in a browser here must get nowhere, whatever name it gives this host."""
         host = _parts(f"//{self.headers.get('Host', '')}", "Host").hostname or ""
         if host not in self.server.hosts:
-            raise Refused(HTTPStatus.FORBIDDEN, f"this server is not called {host!r}: use 127.0.0.1 or localhost")
+            raise Refused(HTTPStatus.FORBIDDEN, f"the host name {host!r} is not allowed: use 127.0.0.1 or localhost")
         origin = self.headers.get("Origin")
         if origin is not None and _parts(origin, "Origin").netloc != self.headers.get("Host"):
-            raise Refused(HTTPStatus.FORBIDDEN, f"requests of web pages from {origin!r} are refused")
+            raise Refused(HTTPStatus.FORBIDDEN, f"cross-origin requests (from {origin!r}) are not allowed")
 
     def handle_expect_100(self) -> bool:
         return True  # the client may go on once it was found to be allowed to: see _put
@@ -200,20 +200,20 @@ class DataHandler(BaseHTTPRequestHandler):
 
     def _put(self) -> None:
         if not self.path.startswith("/upload/"):
-            raise Refused(HTTPStatus.NOT_FOUND, "there is nothing here; uploads go to /upload/TOKEN")
+            raise Refused(HTTPStatus.NOT_FOUND, "path not found; uploads go to /upload/TOKEN")
         grant = self._grant("upload")
         length = self.headers.get("Content-Length", "")
         if not re.fullmatch(r"[0-9]{1,18}", length):
-            raise Refused(HTTPStatus.LENGTH_REQUIRED, "an upload has to say its Content-Length")
+            raise Refused(HTTPStatus.LENGTH_REQUIRED, "an upload requires a Content-Length header")
         if int(length) > grant.limit:
             raise Refused(
-                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{length} bytes are more than the {grant.limit} allowed"
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the upload of {length} bytes exceeds the limit of {grant.limit}"
             )
         announced = self.headers.get("Content-MD5", "")
         if announced and grant.md5 and announced != base64.b64encode(bytes.fromhex(grant.md5)).decode():
             raise Refused(
                 HTTPStatus.FORBIDDEN,
-                f"the Content-MD5 is not the one that this URL of {grant.uri} was made for; {AGAIN}",
+                f"the Content-MD5 does not match the signed URL for {grant.uri}; {AGAIN}",
             )
         wanted = grant.md5 or (_digest(announced) if announced else "")
         if self.headers.get("Expect", "").lower() == "100-continue":
@@ -225,15 +225,15 @@ class DataHandler(BaseHTTPRequestHandler):
                 self._body_read = True
                 if wanted and digest != wanted:
                     message = (
-                        f"the content for {grant.uri} has the MD5 {digest}, not {wanted}: it was changed while it was "
-                        "uploaded; send it again: flyte run ..."
+                        f"the content for {grant.uri} has the MD5 {digest}, not {wanted}: it changed during the "
+                        "upload; upload it again: flyte run ..."
                     )
                     raise Refused(HTTPStatus.BAD_REQUEST, message)
         except FileExistsError:
             if digest_of(self.server.storage, grant.uri) != digest:
                 message = (
-                    f"{grant.uri} is there already with other content, which is never replaced; send yours to a new "
-                    "place: flyte delete local-cache"
+                    f"{grant.uri} already exists with different content and cannot be overwritten; upload to a new "
+                    "location: flyte delete local-cache"
                 )
                 raise Refused(HTTPStatus.CONFLICT, message) from None
             renew(self.server.storage, grant.uri)
@@ -244,7 +244,7 @@ class DataHandler(BaseHTTPRequestHandler):
             self._respond(HTTPStatus.OK, b"ok\n")
             return
         if not self.path.startswith("/download/"):
-            raise Refused(HTTPStatus.NOT_FOUND, "there is nothing here; downloads come from /download/TOKEN")
+            raise Refused(HTTPStatus.NOT_FOUND, "path not found; downloads come from /download/TOKEN")
         grant = self._grant("download")
         storage = self.server.storage
         if isinstance(storage, FolderStorage):
@@ -330,11 +330,11 @@ class DataHandler(BaseHTTPRequestHandler):
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="wingbeat.storage.server", description=__doc__)
-    parser.add_argument("--folder", type=Path, required=True, help="the server's own folder: key and incoming files")
+    parser.add_argument("--folder", type=Path, required=True, help="folder for the signing key and incoming files")
     parser.add_argument("--storage", required=True, help="the base URI of the storage")
     parser.add_argument("--host", default="127.0.0.1")
     parser.add_argument("--port", type=int, default=0)
-    parser.add_argument("--allow-host", action="append", default=[], help="a further name by which clients may call")
+    parser.add_argument("--allow-host", action="append", default=[], help="an additional host name to accept")
     options = parser.parse_args()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     address = (options.host, options.port)

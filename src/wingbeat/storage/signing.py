@@ -52,7 +52,9 @@ class Signer:
     @classmethod
     def load(cls, key_file: Path, base_url: str = "") -> Signer:
         """Read the key, or make one (mode 0600)."""
-        return cls(load_key(key_file, "move it away and start again (uploads under way have to begin anew)"), base_url)
+        return cls(
+            load_key(key_file, "move it away and restart the server (uploads in progress must be repeated)"), base_url
+        )
 
     def upload_url(self, uri: str, md5: bytes, expires: dt.timedelta, *, limit: int = MAX_UPLOAD) -> str:
         """Where to PUT the object `uri`, whose content has the digest `md5` (16 bytes, or none)."""
@@ -76,15 +78,15 @@ class Signer:
         try:
             payload, signature = _decode(head), _decode(tail)
         except (ValueError, binascii.Error):
-            raise BadToken(f"this URL is damaged; {AGAIN}") from None
+            raise BadToken(f"this signed URL is malformed; {AGAIN}") from None
         if not hmac.compare_digest(signature, self._sign(payload)):
-            raise BadToken(f"this URL was not made here or was changed; {AGAIN}")
+            raise BadToken(f"this URL was not signed by this server, or was modified; {AGAIN}")
         grant = msgspec.json.decode(payload, type=Grant)
         if grant.method != method:
-            raise BadToken(f"this URL of {grant.uri} is for {grant.method}, not for {method}; {AGAIN}")
+            raise BadToken(f"the signed URL for {grant.uri} allows {grant.method}, not {method}; {AGAIN}")
         if grant.expires <= dt.datetime.now(dt.UTC).timestamp():
             when = dt.datetime.fromtimestamp(grant.expires, dt.UTC).isoformat(" ", "seconds")
-            raise BadToken(f"this URL of {grant.uri} has expired at {when}; {AGAIN}")
+            raise BadToken(f"the signed URL for {grant.uri} expired at {when}; {AGAIN}")
         return grant
 
 

@@ -99,7 +99,7 @@ def reading(storage: Storage, uri: str) -> Iterator[tuple[int, Chunks]]:
     try:
         size = obstore.head(cloud.store, key)["size"]
     except FileNotFoundError:
-        raise ObjectMissing(f"there is no object {uri}") from None
+        raise ObjectMissing(f"object {uri} not found") from None
     except Exception as error:
         raise unreachable(uri, error) from error
 
@@ -120,7 +120,7 @@ def open_file(storage: FolderStorage, uri: str) -> Iterator[tuple[BinaryIO, int]
     try:
         file = open_regular(path, uri)
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
-        raise ObjectMissing(f"there is no object {uri}") from None
+        raise ObjectMissing(f"object {uri} not found") from None
     with file:
         yield file, os.fstat(file.fileno()).st_size
 

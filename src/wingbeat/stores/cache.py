@@ -125,11 +125,11 @@ class Informer:
                         self._last_error = None
                         self._take(event)
             except Expired:
-                log.info("the watch of the store cannot be resumed; listing again")
+                log.info("cannot resume the store watch; relisting")
                 await self._relist_until_done()
             except Unavailable as error:
                 self._last_error = error
-                log.warning("the store cannot be watched now, trying again: %s", error)
+                log.warning("cannot watch the store, retrying: %s", error)
                 await self._sleep(min(0.1 * 2.0 ** min(failures, 10), self._longest_wait))
                 failures += 1
 

@@ -187,16 +187,16 @@ def test_a_change_of_a_side_car_is_a_new_deployment_and_another_version_of_the_s
     [
         (
             {"autoscaling": AutoscalingConfig(scaledown_period=Duration(seconds=5))},
-            "scaled down after 5 s.* 6 s to 1 h",
+            "scale-down delay of 5 s.* 6 s to 1 h",
         ),
-        ({"autoscaling": AutoscalingConfig(scaledown_period=Duration(seconds=7200))}, "scaled down after 7200 s"),
+        ({"autoscaling": AutoscalingConfig(scaledown_period=Duration(seconds=7200))}, "scale-down delay of 7200 s"),
         ({"autoscaling": AutoscalingConfig(replicas=Replicas(min=0, max=0))}, "at least one must be allowed"),
-        ({"container": container(ports=[ContainerPort(container_port=8013)])}, "port 8013, which Knative needs"),
-        ({"container": container(env=[KeyValuePair(key="PORT", value="1")])}, "the variable PORT"),
+        ({"container": container(ports=[ContainerPort(container_port=8013)])}, "port 8013, which Knative reserves"),
+        ({"container": container(env=[KeyValuePair(key="PORT", value="1")])}, "the environment variable PORT"),
         ({"container": container(resources=Resources(requests=[ENTRY(name=1, value="a lot")]))}, "'a lot' is not"),
         (
             {"security_context": SecurityContext(secrets=[Secret(key="password")])},
-            "nothing in this cluster puts secrets into pods",
+            "the secrets webhook is not enabled in this cluster",
         ),
     ],
 )

@@ -56,7 +56,7 @@ async def test_an_app_waits_for_its_port_and_says_so(house: House, monkeypatch) 
             port = other.getsockname()[1]
             await backend.apply(revision(port=port))
             seen = await house.seen(lambda seen: phase(seen, 1) == "pending" and seen.revisions[0].message)
-            assert seen.revisions[0].message == f"it waits for port {port}, which another program has"
+            assert seen.revisions[0].message == f"waiting for port {port}, which is in use by another program"
         await house.ready()
 
 
@@ -71,7 +71,7 @@ async def test_an_app_that_cannot_wake_says_why(house: House, monkeypatch) -> No
             request = asyncio.create_task(house.plane.ask())
             seen = await house.seen(lambda seen: seen.replicas and seen.revisions[0].message)
             assert (seen.scaling, phase(seen, 1)) == ("from-zero", "ready")
-            assert seen.revisions[0].message == f"it waits for port {port}, which another program has"
+            assert seen.revisions[0].message == f"waiting for port {port}, which is in use by another program"
         await request
         seen = await house.seen(lambda seen: not seen.scaling)
-        assert "waits" not in seen.revisions[0].message
+        assert "waiting" not in seen.revisions[0].message

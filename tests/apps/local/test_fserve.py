@@ -109,7 +109,7 @@ async def test_a_function_whose_sockets_are_not_python_s_has_one_replica_and_say
     code = bundle(house.root, program=program, helper="GREETING = 'moin'")
     async with house.open(mode="zygote", interpreter_env=unknown_kind) as backend:
         await backend.apply(revision(argv=fserve(code), env=ENDPOINT, port=port, scale=Scale(minimum=1, maximum=2)))
-        assert "is not Python's own" in (await house.ready()).revisions[0].message
+        assert "does not listen through Python's socket module" in (await house.ready()).revisions[0].message
         assert house.plane.ports(HELLO) == (port,)
         await backend.apply(revision(2, argv=fserve(code), env={**ENDPOINT, "NEW": "1"}, port=port))
         await house.ready(2)

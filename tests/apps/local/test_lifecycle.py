@@ -47,7 +47,7 @@ async def test_a_new_revision_that_does_not_start_takes_no_traffic_a17_25(house:
         assert seen.serving == 1
         failed = seen.revisions[-1]
         assert failed.reason == "CrashLoop"
-        assert "exit code 4 before it answered on port 8080" in failed.message
+        assert "exited with code 4 before it responded on port 8080" in failed.message
         assert "cannot find my model" in failed.message
         assert (await house.plane.ask()).startswith("hello ")
 

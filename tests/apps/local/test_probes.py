@@ -10,7 +10,7 @@ async def test_an_app_that_never_listens_fails_with_its_last_lines_and_is_ended(
         await backend.apply(revision(source="import time; print('thinking', flush=True); time.sleep(600)"))
         seen = await house.seen(lambda seen: phase(seen, 1) == "failed")
         assert seen.revisions[0].reason == "ProbeFailed"
-        assert "did not answer on port 8080 within 1 s" in seen.revisions[0].message
+        assert "did not respond on port 8080 within 1 s" in seen.revisions[0].message
         assert "thinking" in seen.revisions[0].message
         assert not seen.replicas
 
@@ -21,7 +21,7 @@ async def test_an_app_that_listens_on_another_port_than_it_declares_is_told_so(h
         await backend.apply(revision(source=source))
         seen = await house.seen(lambda seen: "18231" in seen.revisions[0].message)
         assert seen.revisions[0].message == (
-            "it listens on port 18231 and declares 8080; have both be the same: AppEnvironment(port=18231, ...)"
+            "it listens on port 18231 but declares 8080; make them match: AppEnvironment(port=18231, ...)"
         )
 
 
@@ -32,7 +32,7 @@ async def test_with_a_path_an_app_is_ready_when_it_answers_there(house: House) -
     async with house.open() as backend:
         await backend.apply(revision(source=source, readiness_path="/healthz"))
         seen = await house.seen(lambda seen: "503" in seen.revisions[0].message)
-        assert seen.revisions[0].message == "/healthz answers with 503"
+        assert seen.revisions[0].message == "/healthz returned status 503"
         assert house.plane.ports(HELLO) == ()
         (house.root / "loaded").touch()
         await house.ready()

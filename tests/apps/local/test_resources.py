@@ -65,7 +65,7 @@ async def test_an_app_waits_for_memory_that_tasks_hold_and_says_so(house: House)
         await task(house, "big", cpus=0, memory=2 * GIB)
         await backend.apply(revision(memory=GIB))
         seen = await house.seen(lambda seen: phase(seen, 1) == "pending" and seen.revisions[0].message)
-        assert seen.revisions[0].message == "waits for 1 GiB of memory: 2 GiB of 2 GiB in use by run/big"
+        assert seen.revisions[0].message == "waiting for 1 GiB of memory: 2 GiB of 2 GiB in use by run/big"
         await house.machine.kill("big", why="test", grace=0)
         await house.ready()
 
@@ -84,7 +84,7 @@ async def test_an_app_that_takes_more_memory_than_it_asked_for_fails_with_that_r
         await backend.apply(revision(source=source, memory=100 << 20))
         seen = await house.seen(lambda seen: phase(seen, 1) == "failed")
         assert seen.revisions[0].reason == "OutOfMemory"
-        assert "more memory than its limit of 100 MiB" in seen.revisions[0].message
+        assert "exceeded its memory limit of 100 MiB" in seen.revisions[0].message
 
 
 async def test_secrets_reach_the_app_and_lie_nowhere_a17_14(house: House) -> None:

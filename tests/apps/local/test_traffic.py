@@ -45,7 +45,7 @@ async def test_the_next_server_takes_up_all_revisions_that_share_the_requests(ho
         await backend.apply(second)
         seen = await house.ready(2)
         see = "wingbeat apps traffic shop/development/hello"
-        assert seen.revisions[-1].message == f"no requests go to revision 2; see: {see}"
+        assert seen.revisions[-1].message == f"no traffic is routed to revision 2; see: {see}"
     async with house.open() as backend:
         await until(lambda: HELLO in house.plane.routes)
         again = await backend.observe(HELLO)

@@ -96,7 +96,7 @@ def test_the_launcher_runs_the_task_and_workers_run_their_own_command(version: i
 
 @pytest.mark.parametrize("kind", [PYTORCH, MPI, TENSORFLOW], ids=lambda kind: kind.kind)
 def test_training_without_workers_fails_at_once(kind: Kind):
-    with pytest.raises(PermanentPluginError, match="asks for no workers"):
+    with pytest.raises(PermanentPluginError, match="requests no workers"):
         build(kind, task(kind, version=1))
 
 

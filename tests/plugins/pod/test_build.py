@@ -191,8 +191,8 @@ def bad_quantity() -> Any:
     ("task", "word"),
     [
         (tasks_pb2.TaskTemplate(type="spark"), "neither a container nor a pod"),
-        (pod_task({"containers": [{"name": "a"}]}), "no container 'primary'"),
-        (pod_task({"containers": [{"name": "a"}]}, primary=""), "which container"),
+        (pod_task({"containers": [{"name": "a"}]}), "primary container 'primary' is not in the task's pod"),
+        (pod_task({"containers": [{"name": "a"}]}, primary=""), "specify a primary container"),
         (shared_memory("", "/dev/shm"), "mount name"),
         (shared_memory("shm", "/dev/shm", "much"), "'much' is not a quantity"),
         (bad_quantity(), "'lots' is not a quantity"),
@@ -326,7 +326,7 @@ def test_a_pod_template_is_a_base_and_none_of_its_containers_run_r20_5() -> None
 def test_secrets_are_marked_for_the_webhook_or_refused_where_there_is_none() -> None:
     task = template()
     task.security_context.secrets.add(key="token")
-    with pytest.raises(PermanentPluginError, match="nothing in this cluster puts secrets into pods"):
+    with pytest.raises(PermanentPluginError, match="the secrets webhook is not enabled in this cluster"):
         build(task)
     metadata = build(task, PodSettings(secrets_webhook=True))["metadata"]
     assert metadata["labels"]["inject-flyte-secrets"] == "true"
@@ -364,7 +364,7 @@ async def test_secrets_are_named_in_the_pod_and_told_to_nobody_who_reads_it_r20_
 def test_a_webhook_reads_from_the_marks_what_a_pod_asks_for() -> None:
     asked = [Secret(key="a", env_var="A"), Secret(group="g", key="b", mount_requirement="FILE")]
     assert annotated_secrets({"other": "x", **secret_annotations(asked)}) == asked
-    with pytest.raises(ValueError, match="names no secret"):
+    with pytest.raises(ValueError, match="is not a valid secret"):
         annotated_secrets({"flyte.secrets/s0": "!"})
 
 

@@ -187,13 +187,13 @@ def test_a_pod_that_somebody_deletes_is_a_system_failure_unless_it_has_finished_
 
 def test_an_error_has_the_exit_code_and_the_last_lines_of_the_log() -> None:
     verdict = judge(failed(ended(3, message="one\nlast words\n")))
-    assert "exit code 3" in verdict.error.message
+    assert "exited with code 3" in verdict.error.message
     assert verdict.error.message.endswith("last words")
 
 
 def test_an_out_of_memory_error_says_how_much_there_was() -> None:
     container = {**ended(137, "OOMKilled"), "resources": {"limits": {"memory": "250Mi"}}}
-    assert "its limit of 250 MiB;" in judge(failed(container)).error.message
+    assert "its memory limit of 250 MiB;" in judge(failed(container)).error.message
 
 
 def test_a_grace_period_counts_from_when_the_pod_got_its_node_r21_8() -> None:

@@ -81,7 +81,7 @@ class KnativeBackend:
                 ) from error
             raise BackendUnavailable(f"apps cannot be served: {error}; see: wingbeat manifests --help") from error
         except Unreachable as error:
-            raise BackendUnavailable(f"apps cannot be served now: {error}") from error
+            raise BackendUnavailable(f"apps are temporarily unavailable: {error}") from error
         if not self._tasks:
             caches = (self._services, self._revisions.cache, self._pods.cache)
             self._tasks = [asyncio.create_task(cache.run(), name="a watch of apps") for cache in caches]
@@ -91,7 +91,9 @@ class KnativeBackend:
                 for each in synced:
                     await each.wait()
         except TimeoutError:
-            raise BackendUnavailable("apps cannot be served now: the cluster does not tell what is there") from None
+            raise BackendUnavailable(
+                "apps are temporarily unavailable: the watch cache has not synced with the cluster"
+            ) from None
 
     async def close(self, *, keep: bool) -> None:
         """Apps are the cluster's: they go on in any case."""
@@ -136,7 +138,9 @@ class KnativeBackend:
             await self._client.request("POST", SERVICES.path(self._namespace), body=wanted)
             return
         if objects.owner(old["metadata"].get("annotations") or {}) != revision.app:
-            self._refuse(revision, f"the cluster has a Service {name!r} already, which is not of this app; delete it")
+            self._refuse(
+                revision, f"Service {name!r} already exists in the cluster and does not belong to this app; delete it"
+            )
             return
         body = objects.replaced(old, wanted)
         if body is not None:
@@ -195,7 +199,7 @@ class KnativeBackend:
                         return
                     await changes.next()
         except TimeoutError:
-            log.warning("requests still go to a stopped app", app=str(app), revision=revision)
+            log.warning("traffic is still routed to a stopped app", app=str(app), revision=revision)
         finally:
             self._listeners.discard(changes)
 
@@ -352,9 +356,9 @@ def _refusal(revision: Revision, error: ApiError) -> str:
     if match := _TIMEOUT.search(text):
         return (
             f"the request timeout of the app {revision.app.name!r} is {match[1]} s; this cluster allows up to "
-            f"{match[2]} s: lower it, or have the operator raise max-revision-timeout-seconds in Knative's ConfigMap "
-            "config-defaults. Then deploy it again: flyte deploy ..."
+            f"{match[2]} s: lower it, or ask the cluster administrator to raise max-revision-timeout-seconds in "
+            "Knative's ConfigMap config-defaults. Then deploy it again: flyte deploy ..."
         )
     return (
-        f"the cluster refuses the app {revision.app.name!r}: {text}. Mend that, then deploy it again: flyte deploy ..."
+        f"the cluster rejected the app {revision.app.name!r}: {text}. Fix that, then deploy it again: flyte deploy ..."
     )

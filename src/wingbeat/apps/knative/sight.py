@@ -69,7 +69,7 @@ def _newest(service: Object, revision: Object, replicas: tuple[Replica, ...]) ->
         reason, said = _REASONS.get(own.reason, own.reason), _said(own)
         if code := own.reason.removeprefix("ExitCode") if own.reason.startswith("ExitCode") else "":
             printed = said.removeprefix("Container failed with:").strip()
-            reason, said = "CrashLoop", f"it ended with exit code {code}" + (f":\n{printed}" if printed else "")
+            reason, said = "CrashLoop", f"it exited with code {code}" + (f":\n{printed}" if printed else "")
         return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason=reason, message=said)
     # Knative waits for minutes before it gives up; what its pods say is known at once.
     trouble = next((each.reason for each in replicas if each.revision == number and each.reason), "")
@@ -106,7 +106,7 @@ def _state(pod: Pod) -> tuple[ReplicaState, str]:
     if pod.metadata.deletion_timestamp is not None:
         return ReplicaState.DRAINING, ""
     if status.phase == "Succeeded":
-        return ReplicaState.STOPPED, "its containers have ended"
+        return ReplicaState.STOPPED, "its containers have terminated"
     if status.phase == "Failed":
         ended = next((each.state.terminated for each in own if each.state.terminated), None)
         return ReplicaState.FAILED, status.reason or (ended.reason if ended else "")

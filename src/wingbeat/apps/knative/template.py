@@ -47,14 +47,14 @@ class Templates:
         app = revision.app
         if revision.hosts:
             raise Unsupported(
-                f"the app {app.name!r} asks for the host name {revision.hosts[0]!r}; on a cluster apps have only their "
-                "own names yet: leave out domain=..., and map the name with a DomainMapping of Knative"
+                f"the app {app.name!r} requests the host name {revision.hosts[0]!r}, but custom domains are not "
+                "supported on a cluster: remove domain=..., and map the name with a Knative DomainMapping"
             )
         if revision.timeouts.websocket or (revision.sticky and revision.scale.maximum > 1):
             what = "WEBSOCKET_TIMEOUT" if revision.timeouts.websocket else "STICKY"
             raise Unsupported(
-                f"the app {app.name!r} has the variable WINGBEAT_{what}, which Knative has nothing for: leave it out "
-                "on a cluster"
+                f"the app {app.name!r} sets the environment variable WINGBEAT_{what}, which has no Knative "
+                "equivalent: remove it on a cluster"
             )
         _check_port(revision)
         labels, annotations = _secrets(app, spec.security_context.secrets, self._settings)
@@ -139,8 +139,7 @@ def _variables(revision: Revision, given: list[Json]) -> list[Json]:
     for name in (*revision.env, *(entry.get("name") for entry in filled)):
         if name in RESERVED_VARIABLES:
             raise InvalidRequest(
-                f"the app {revision.app.name!r} sets the variable {name}, which Knative sets itself; "
-                "give it another name"
+                f"the app {revision.app.name!r} sets the environment variable {name}, which Knative reserves; rename it"
             )
     return [*filled, *({"name": name, "value": value} for name, value in revision.env.items())]
 
@@ -161,8 +160,8 @@ def _check_port(revision: Revision) -> None:
     if revision.port in RESERVED_PORTS:
         taken = ", ".join(map(str, sorted(RESERVED_PORTS)))
         raise InvalidRequest(
-            f"the app {revision.app.name!r} listens on port {revision.port}, which Knative needs itself; take another "
-            f"one than {taken}"
+            f"the app {revision.app.name!r} listens on port {revision.port}, which Knative reserves; use a port other "
+            f"than {taken}"
         )
 
 
@@ -182,8 +181,8 @@ def _scaling(app: AppId, config: Any) -> dict[str, str]:
         period = config.scaledown_period.seconds + config.scaledown_period.nanos / 1e9
         if not SHORTEST_WINDOW <= period <= LONGEST_WINDOW:
             raise InvalidRequest(
-                f"the app {app.name!r} would be scaled down after {period:g} s; Knative can do that after "
-                f"{SHORTEST_WINDOW} s to {LONGEST_WINDOW // 3600} h: Scaling(scaledown_after=60, ...)"
+                f"the app {app.name!r} has a scale-down delay of {period:g} s; Knative supports {SHORTEST_WINDOW} s "
+                f"to {LONGEST_WINDOW // 3600} h: Scaling(scaledown_after=60, ...)"
             )
         result[f"{AUTOSCALING}/window"] = duration(math.ceil(period))
     return result
@@ -201,7 +200,7 @@ def _secrets(app: AppId, secrets: Any, settings: TemplateSettings) -> tuple[dict
     if not secrets:
         return {}, {}
     if not settings.secrets_webhook:
-        raise InvalidRequest(f"the app {app.name!r} asks for the secret {secrets[0].key!r}, and {NO_WEBHOOK}")
+        raise InvalidRequest(f"the app {app.name!r} requests the secret {secrets[0].key!r}, but {NO_WEBHOOK}")
     labels = {
         "organization": "flyte",
         "project": app.project,

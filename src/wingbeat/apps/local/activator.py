@@ -96,7 +96,7 @@ class Activator:
         self._patience = patience
         for key in self._held.keys() - patience.keys():
             if (successor := successors.get(key)) is None:
-                self.refuse(key, "There is no such app any more.")
+                self.refuse(key, "This app no longer exists.")
                 continue
             questions = self._held.pop(key)
             for question in questions:
@@ -131,11 +131,11 @@ class Activator:
             self._forward(question, way)
             return
         if self._patience is not None and key not in self._patience:
-            question.answer(_refusal("There is no such app any more."))
+            question.answer(_refusal("This app no longer exists."))
             return
         held = self._held.setdefault(key, {})
         if len(held) >= self._max_held:
-            question.answer(_refusal("Too many requests wait for this app to start."))
+            question.answer(_refusal("Too many requests are waiting for this app to start."))
             return
         held[question] = None
         patience = EARLY_SECONDS if self._patience is None else self._patience[key]

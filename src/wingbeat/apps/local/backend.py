@@ -61,7 +61,7 @@ class LocalBackend:
         known = {f"{APP_TOKEN}{instance.name}" for _, state in states for instance in state.instances}
         for token in await self._machine.tokens():
             if token.startswith(APP_TOKEN) and token not in known:
-                await self._machine.kill(token, why="nothing knows of it any more")
+                await self._machine.kill(token, why="orphaned replica")
                 await self._machine.forget(token)
         if states:
             # What a request will wait for is warm before it comes.

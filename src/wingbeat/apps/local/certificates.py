@@ -35,7 +35,7 @@ def read_given(certificate: Path, key: Path | None = None) -> tuple[str, str]:
         return certificate.read_text(), key.read_text()
     except (ssl.SSLError, ValueError) as error:
         reason = getattr(error, "reason", None) or str(error)
-        raise CertificateError(f"{certificate} and {key} are no certificate and its key: {reason}") from None
+        raise CertificateError(f"{certificate} and {key} are not a valid certificate and key pair: {reason}") from None
     except OSError as error:
         raise CertificateError(f"{error.filename or certificate} cannot be read: {error.strerror}") from None
 

@@ -25,26 +25,26 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
 
 def explain(status: ProcessStatus, revision: Revision, *, was_ready: bool) -> Ending:
     """What happened to a process that ended by itself."""
-    when = "" if was_ready else f" before it answered on port {revision.port}"
+    when = "" if was_ready else f" before it responded on port {revision.port}"
     if status.out_of_memory:
         return Ending(
             reason="OutOfMemory",
-            message=f"it used more memory than its limit of {size(revision.memory)}{when}; give it more: "
+            message=f"it exceeded its memory limit of {size(revision.memory)}{when}; raise the limit: "
             "resources=flyte.Resources(memory=...)",
         )
     if status.disk_full:
-        return Ending(reason="DiskFull", message=f"the disk was full when it ended{when}")
+        return Ending(reason="DiskFull", message=f"the disk was full when it exited{when}")
     if status.state is not ProcessState.EXITED:
-        return Ending(reason="Lost", message=f"its process is gone{when}, and nobody saw how it ended")
+        return Ending(reason="Lost", message=f"its process disappeared{when}; the exit status is unknown")
     if status.signal is not None:
         name = signals.Signals(status.signal).name if status.signal in set(signals.Signals) else str(status.signal)
-        return Ending(reason="Crashed", message=f"its process was ended by {name}{when}")
+        return Ending(reason="Crashed", message=f"its process was killed by {name}{when}")
     if status.exit_code == 0:
         return Ending(
             reason="Exited",
-            message=f"its command came to its end{when} (exit code 0); an app has to go on serving",
+            message=f"its command exited{when} (exit code 0); an app must keep running",
         )
-    return Ending(reason="Crashed", message=f"its process ended with exit code {status.exit_code}{when}")
+    return Ending(reason="Crashed", message=f"its process exited with code {status.exit_code}{when}")
 
 
 def with_tail(ending: Ending, tail: Sequence[str]) -> Ending:

@@ -158,6 +158,6 @@ class Launcher:
                 variables[secret.variable] = value.decode()
             except UnicodeDecodeError:
                 raise LaunchError(
-                    "SecretNotText", f"the secret {secret.key!r} is not text, so it cannot be a variable"
+                    "SecretNotText", f"the secret {secret.key!r} is not text, so it cannot be an environment variable"
                 ) from None
         return variables, files

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import http.client
 
-SILENT = "it does not listen yet"
+SILENT = "it is not listening yet"
 PROBE_SECONDS = 2.0
 """A probe that takes longer has failed."""
 
@@ -30,8 +30,8 @@ async def answers(port: int, path: str) -> str:
     try:
         status = await asyncio.to_thread(_get, port, path)
     except (OSError, http.client.HTTPException) as error:
-        return f"{path} does not answer: {error or type(error).__name__}"
-    return "" if 200 <= status < 400 else f"{path} answers with {status}"
+        return f"{path} is not responding: {error or type(error).__name__}"
+    return "" if 200 <= status < 400 else f"{path} returned status {status}"
 
 
 def _get(port: int, path: str) -> int:

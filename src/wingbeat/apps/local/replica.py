@@ -113,11 +113,11 @@ class Replica:
             if self.leaving:
                 await self._say_goodbye()
         except Exception as error:
-            self.ending = Ending(reason="InternalError", message=f"it could not be looked after: {error!r}")
+            self.ending = Ending(reason="InternalError", message=f"its supervision failed: {error!r}")
             raise
         finally:
             if not self._cancelled():
-                await self._machine.kill(token_of(self.name), why="its replica has ended", grace=self._settings.grace)
+                await self._machine.kill(token_of(self.name), why="its replica has stopped", grace=self._settings.grace)
                 await self._launcher.release(self.name)
                 self.ended.set()
                 self._on_change()
@@ -131,7 +131,9 @@ class Replica:
         """Have its process started; False when that will not be."""
         while not self.leaving:
             if self.instance.port == self.revision.port and not ports.is_free(self.instance.port):
-                self._is(ReplicaState.PENDING, f"it waits for port {self.instance.port}, which another program has")
+                self._is(
+                    ReplicaState.PENDING, f"waiting for port {self.instance.port}, which is in use by another program"
+                )
                 await self._wait(LAUNCH_AGAIN)
                 continue
             try:
@@ -168,9 +170,9 @@ class Replica:
                 missed = missed + 1 if why_not else 0
                 looked = time.monotonic()
                 if missed >= LOOKS:
-                    message = f"it did not listen on port {self.revision.port} any more, and was ended"
+                    message = f"it stopped listening on port {self.revision.port} and was terminated"
                     if why_not != probes.SILENT:
-                        message = f"it was ended: {why_not}"
+                        message = f"it was terminated: {why_not}"
                     self.ending = await self._with_tail(Ending(reason="NotListening", message=message))
                     return
             else:
@@ -196,7 +198,7 @@ class Replica:
         age = (dt.datetime.now(dt.UTC) - (status.started_at or dt.datetime.now(dt.UTC))).total_seconds()
         if age > self._settings.start_seconds:
             message = (
-                f"it did not answer on port {self.revision.port} within {self._settings.start_seconds:g} s: {why_not}"
+                f"it did not respond on port {self.revision.port} within {self._settings.start_seconds:g} s: {why_not}"
             )
             self.ending = await self._with_tail(Ending(reason="ProbeFailed", message=message, final=True))
             return False
@@ -212,20 +214,22 @@ class Replica:
             return ""
         where = ", ".join(map(str, found))
         return (
-            f"it listens on port {where} and declares {self.revision.port}; have both be the same: "
+            f"it listens on port {where} but declares {self.revision.port}; make them match: "
             f"AppEnvironment(port={found[0]}, ...)"
         )
 
     async def _say_goodbye(self) -> None:
         if self.instance.ready:
-            self._is(ReplicaState.DRAINING, "it finishes what it has under way")
+            self._is(ReplicaState.DRAINING, "draining in-flight requests")
             begun = time.monotonic()
             while time.monotonic() - begun < self._drain:
                 status = await self._machine.observe(token_of(self.name))
                 if status.state in _GONE or not await asyncio.to_thread(ports.connections, self.instance.port):
                     break
                 await self._wait(DRAIN_LOOK)
-        await self._machine.kill(token_of(self.name), why=self._why or "it was let go", grace=self._settings.grace)
+        await self._machine.kill(
+            token_of(self.name), why=self._why or "the replica is no longer needed", grace=self._settings.grace
+        )
 
     # - helpers -
 

@@ -93,10 +93,13 @@ def _but(revision: Revision, sight: Sight) -> str:
     """What people should know of a revision that is ready."""
     others = parts(revision.number, sight.state.wanted)
     if revision.number in sight.fixed and (revision.scale.maximum > 1 or others):
-        why = f"it has one replica at most: {sight.no_redirects}"
+        why = f"limited to one replica: {sight.no_redirects}"
         if is_function(revision):
-            return f"{why}, and what listens in its function is not Python's own"
-        return f"{why}. Have its command say the port, as in args='... --port {revision.port}'"
+            return f"{why}, and its server function does not listen through Python's socket module"
+        return f"{why}. Pass the port in its command, as in args='... --port {revision.port}'"
     if sum(others.values()) == 100:
-        return f"no requests go to revision {revision.number}; see: wingbeat apps traffic {revision.app.for_wingbeat}"
+        return (
+            f"no traffic is routed to revision {revision.number}; see: wingbeat apps traffic "
+            f"{revision.app.for_wingbeat}"
+        )
     return ""

@@ -139,7 +139,7 @@ class Supervisor:
 
     async def end(self) -> None:
         """End all replicas, since the server stops; the next one has the app as it is now."""
-        await self._end_replicas("the server stops")
+        await self._end_replicas("the server is shutting down")
         self.state.instances = []
         await self._save()
 
@@ -252,14 +252,14 @@ class Supervisor:
             if state.stopped:
                 replica.leave(min(drain, STOP_DRAIN), "the app was stopped")
             elif self._is_outdated(replica):
-                replica.leave(drain, "it knows old addresses of the server")
+                replica.leave(drain, "the server's addresses changed")
             elif state.serving and replica.revision.number not in (
                 state.serving.number,
                 *parts(0, wanted),
             ):
                 replica.leave(drain, f"revision {state.serving.number} has taken over")
             else:
-                replica.leave(drain, "the load needs fewer replicas")
+                replica.leave(drain, "scaling down")
         self._tell()
         pause = SAMPLE_SECONDS if self._replicas else 3600.0
         return min(pause, max(0.01, self._troubles.next_try(now) or pause))
@@ -324,7 +324,7 @@ class Supervisor:
     def _refuse(self) -> None:
         """Nobody shall wait for an app that does not start."""
         app = self.state.app
-        why = f"it does not start; see why: flyte get app {app.for_flyte}"
+        why = f"it failed to start; see why: flyte get app {app.for_flyte}"
         self._house.data_plane.refuse(app, stopped_text(app).strip() if self.state.stopped else why)
 
     async def _weigh(self) -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from wingbeat.apps.backend import AppId
 
-NOBODY = "There is no app at this address. `wingbeat apps` lists those that there are.\n"
-KEY_NEEDED = "This app asks for a key. Send the header `Authorization: Bearer <key>`.\n"
+NOBODY = "There is no app at this address. List apps with `wingbeat apps`.\n"
+KEY_NEEDED = "This app requires an API key. Send the header `Authorization: Bearer <key>`.\n"
 KEY_PAGE = Path(__file__).with_name("key.html").read_text()
 """For browsers: asks for the key, and has it kept in a cookie."""
 KEY_COOKIE = "wingbeat-app-key"
@@ -19,6 +19,6 @@ def stopped_text(app: AppId) -> str:
 
 def port_taken(port: int) -> str:
     return (
-        f"Apps cannot be served on port {port}: another program has it. Start the server with another one: "
+        f"Apps cannot be served on port {port}: it is in use by another program. Start the server with another port: "
         "wingbeat up --apps-port PORT"
     )

@@ -53,8 +53,8 @@ class ArtifactApi(ArtifactService):  # type: ignore[misc]
         artifact, new = await self._db.write(lambda c: versions.put(c, name, version, spec, self._user))
         if not new and artifact.spec != spec:
             raise Exists(
-                f"there is an artifact {name[3]}@{version} in {name[1]}/{name[2]} already; publish yours as another "
-                f"version, or look at that one: flyte get artifact {name[3]} {version}"
+                f"artifact {name[3]}@{version} already exists in {name[1]}/{name[2]}; publish another version, or "
+                f"inspect it: flyte get artifact {name[3]} {version}"
             )
         return CreateArtifactResponse(artifact=_for_clients(artifact))
 
@@ -69,7 +69,7 @@ class ArtifactApi(ArtifactService):  # type: ignore[misc]
         limit, offset = listing.page(request.request)
         parts, params = _scope(request)
         if request.latest_per_partition and not request.name:
-            raise InvalidRequest("the newest versions of each partition are those of one artifact; name it")
+            raise InvalidRequest("listing the latest version of each partition requires an artifact name")
         found = await self._read(
             lambda c: versions.select(
                 c,
@@ -114,8 +114,9 @@ class ArtifactApi(ArtifactService):  # type: ignore[misc]
         holds = await self._db.write(lambda c: versions.declare(c, name, wanted))
         if not specs.same_keys(holds, wanted):
             raise Taken(
-                f"the partition keys of artifact {name[3]} in {name[1]}/{name[2]} are: {specs.describe_schema(holds)}; "
-                "they stay so, declare others under another name"
+                f"the partition keys of artifact {name[3]} in {name[1]}/{name[2]} are: "
+                f"{specs.describe_schema(holds)}; they cannot be changed, so use another artifact name for different "
+                "keys"
             )
         return DeclareArtifactResponse(partition_schema=holds)
 
@@ -191,4 +192,4 @@ def _missing(name: Name, version: str = specs.LATEST) -> Missing:
     _, project, domain, short = name
     what = short if version == specs.LATEST else f"{short}@{version}"
     more = "" if version == specs.LATEST else f" {short}"
-    return Missing(f"there is no artifact {what} in {project}/{domain}; see what there is: flyte get artifact{more}")
+    return Missing(f"artifact {what} not found in {project}/{domain}; list artifacts with: flyte get artifact{more}")

@@ -94,7 +94,7 @@ class Publisher:
         try:
             await self._publish(record)
         except Exception:
-            log.exception("the artifacts of %s could not be registered; they are tried again", record.id)
+            log.exception("the artifacts of %s could not be registered; retrying", record.id)
             return False
         return True
 
@@ -206,7 +206,7 @@ def register(c: Connection, record: ActionRecord, outputs: Any, user: str) -> li
         if artifact.HasField("partition_schema_mismatch"):
             remarks.append((artifact.partition_schema_mismatch.message, True))
         elif not new and artifact.spec != spec:
-            remarks.append((f"there was an artifact {produced.name}@{version} already; it stays as it is", False))
+            remarks.append((f"artifact {produced.name}@{version} already exists and was not changed", False))
     return remarks
 
 

@@ -42,7 +42,7 @@ def artifact_name(message: Any) -> Name:
     if not _NAME.fullmatch(message.name) or len(message.name) > MAX_LENGTH:
         raise InvalidRequest(
             f"the artifact name {message.name[:60]!r} is not valid: use letters, digits, '.', '_' and '-', at most "
-            f"{MAX_LENGTH} in all"
+            f"{MAX_LENGTH} characters"
         )
     return normalize_org(message.org), message.project, message.domain, message.name
 
@@ -51,8 +51,8 @@ def check_version(name: str, version: str) -> None:
     """Raises InvalidRequest."""
     if not version or version == LATEST or len(version) > MAX_LENGTH:
         raise InvalidRequest(
-            f"{version[:60]!r} cannot be a version of artifact {name}: it has 1 to {MAX_LENGTH} characters, and "
-            f"{LATEST!r} stands for the newest one"
+            f"{version[:60]!r} is not a valid version of artifact {name}: use 1 to {MAX_LENGTH} characters; "
+            f"{LATEST!r} is reserved for the newest version"
         )
 
 
@@ -72,7 +72,7 @@ def normalize(spec: Any, name: Name, version: str) -> None:
     frames_for_tasks([spec.value])
     spec.value.artifact_id.CopyFrom(version_id(name, version))
     if spec.source.HasField("task_action"):
-        _inherit(spec.source.task_action.action.run, name, f"the run that made artifact {name[3]}")
+        _inherit(spec.source.task_action.action.run, name, f"the run that produced artifact {name[3]}")
     _normalize_parents(spec, name, version)
     _normalize_partitions(spec, name[3])
 
@@ -84,13 +84,14 @@ def _inherit(scope: Any, name: Name, what: str) -> None:
     scope.domain = scope.domain or name[2]
     if (scope.org, scope.project, scope.domain) != name[:3]:
         raise InvalidRequest(
-            f"{what} is of {scope.project}/{scope.domain}, and the artifact of {name[1]}/{name[2]}; publish it there"
+            f"{what} is in {scope.project}/{scope.domain}, but the artifact is in {name[1]}/{name[2]}; publish it in "
+            "the same project and domain"
         )
 
 
 def _normalize_parents(spec: Any, name: Name, version: str) -> None:
     if len(spec.parent_artifacts) > MAX_PARENTS:
-        raise InvalidRequest(f"the artifact {name[3]} has more than {MAX_PARENTS} parents; name the nearest ones")
+        raise InvalidRequest(f"the artifact {name[3]} has more than {MAX_PARENTS} parents; list only the closest ones")
     seen = {(name[3], version)}
     for parent in spec.parent_artifacts:
         parent.key.name = parent.key.name or name[3]
@@ -98,8 +99,8 @@ def _normalize_parents(spec: Any, name: Name, version: str) -> None:
         this = (parent.key.name, parent.version)
         if not parent.version or this in seen:
             raise InvalidRequest(
-                f"{'@'.join(this)} cannot be a parent of {name[3]}@{version}: a parent is another version, and is "
-                "named once"
+                f"{'@'.join(this)} cannot be a parent of {name[3]}@{version}: each parent must be a different version "
+                "and be listed only once"
             )
         seen.add(this)
 
@@ -110,7 +111,7 @@ def _normalize_parents(spec: Any, name: Name, version: str) -> None:
 def _normalize_partitions(spec: Any, name: str) -> None:
     for key, value in spec.partitions.value.items():
         if not key or value.WhichOneof("value") != "static_value":
-            raise InvalidRequest(f"the partition {key!r} of artifact {name} has no text for a value; {CLIENT}")
+            raise InvalidRequest(f"the partition {key!r} of artifact {name} has no string value; {CLIENT}")
     if not spec.HasField("time_partition"):
         return
     part = spec.time_partition
@@ -119,7 +120,7 @@ def _normalize_partitions(spec: Any, name: str) -> None:
     part.granularity = part.granularity or Granularity.DAY
     part.key = part.key or ("hour" if part.granularity == Granularity.HOUR else "date")
     if part.key in spec.partitions.value:
-        raise InvalidRequest(f"the artifact {name} has two partitions {part.key!r}; give one another name")
+        raise InvalidRequest(f"the artifact {name} has two partitions {part.key!r}; rename one")
     time = _floor(wire.from_timestamp(part.value.time_value), part.granularity)
     part.value.time_value.CopyFrom(wire.timestamp(time))
 
@@ -139,7 +140,7 @@ def _floor(time: dt.datetime, granularity: int) -> dt.datetime:
         return time - dt.timedelta(days=time.weekday())
     if granularity == Granularity.MONTH:
         return time.replace(day=1)
-    raise InvalidRequest(f"there is no granularity {granularity} of time partitions; {CLIENT}")
+    raise InvalidRequest(f"unknown time partition granularity {granularity}; {CLIENT}")
 
 
 def schema_of(spec: Any) -> Any:
@@ -161,8 +162,8 @@ def normalize_schema(schema: Any, name: str) -> None:
         keys.append(time.key)
     if "" in keys or len(set(keys)) < len(keys) or len(keys) > MAX_KEYS:
         raise InvalidRequest(
-            f"the partition keys of artifact {name} cannot be {', '.join(map(repr, keys))}: each has a name of its "
-            f"own, and there are at most {MAX_KEYS}"
+            f"the partition keys of artifact {name} cannot be {', '.join(map(repr, keys))}: each needs a unique name, "
+            f"and at most {MAX_KEYS} are allowed"
         )
 
 
@@ -188,8 +189,8 @@ def mismatch(name: str, expected: Any, actual: Any) -> Any | None:
         expected=expected,
         actual=actual,
         message=f"the partition keys of artifact {name} are: {describe_schema(expected)}; this version has: "
-        f"{describe_schema(actual)}. It is kept, but not found by its partition: publish it with those keys, or under "
-        "another name",
+        f"{describe_schema(actual)}. It is stored, but cannot be looked up by partition: publish it with "
+        "those keys, or under another name",
     )
 
 

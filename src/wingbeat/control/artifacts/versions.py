@@ -160,7 +160,7 @@ def where(filters: Any) -> tuple[list[str], list[Any]]:
     for message in filters:
         if message.field.startswith((METADATA, PARTITION)):
             if message.function not in (Filter.EQUAL, Filter.VALUE_IN) or not message.values:
-                raise InvalidRequest(f"{message.field} is filtered with EQUAL or VALUE_IN, and values")
+                raise InvalidRequest(f"a filter on {message.field} requires EQUAL or VALUE_IN and at least one value")
             parts.append(f"{_FIELD} AND f.value IN ({', '.join('?' * len(message.values))}))")
             params.extend([message.field, *message.values])
         else:

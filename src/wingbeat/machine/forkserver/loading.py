@@ -48,7 +48,7 @@ class LoadWatcher:
     def start(self, program: str) -> None:
         module, names = importlib.import_module(LOADERS[program][0]), LOADERS[program][1]
         if not all(hasattr(module, name) for name in names):
-            self.finish({"cold": "this version of the SDK loads tasks in another way"})
+            self.finish({"cold": "this version of the SDK loads tasks differently"})
             return
         for name in names:
             self.patch(module, name, self._load)

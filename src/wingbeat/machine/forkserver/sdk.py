@@ -83,7 +83,7 @@ class Sdk:
         except Unforkable:
             raise
         except Exception as error:
-            raise Unforkable(f"its internals are others than expected: {type(error).__name__}: {error}") from error
+            raise Unforkable(f"its internals have changed: {type(error).__name__}: {error}") from error
         self.entrypoints = sys.modules.get("flyte._internal.runtime.entrypoints")
         self.reports_ready = callable(getattr(self.entrypoints, "load_and_run_task", None))
         self.lean = skip_unused_tls()
@@ -102,7 +102,7 @@ class Sdk:
         while (count := host.thread_count(os.getpid())) != 1:
             if threading.active_count() > 1 or time.monotonic() > give_up:
                 names = ", ".join(thread.name for thread in threading.enumerate())
-                raise Unforkable(f"{count} threads are running ({names}), and only one may when forking")
+                raise Unforkable(f"{count} threads are running ({names}), and forking requires exactly one")
             time.sleep(0.001)
 
     def revive(self) -> None:

@@ -180,7 +180,7 @@ class Zygote:
             self.alone_since = now
         elif self.pids and not self.ending_at and self.is_alone():
             for child in self.pids.values():
-                child.log.note("no server came back, so it was ended")
+                child.log.note("terminated because no server reconnected")
             self.end()
         if self.ending_at and now > self.ending_at:
             self.signal_all(signal.SIGKILL)
@@ -283,7 +283,7 @@ class Zygote:
             number = request.get("id")
             handler = getattr(self, "do_" + str(request.get("op")), None)
             if handler is None:
-                raise ValueError("this zygote knows no request {!r}".format(request.get("op")))
+                raise ValueError("unknown zygote request {!r}".format(request.get("op")))
             return {"id": number, "ok": True, **handler(request)}
         except Exception as error:
             return {"id": number, "ok": False, "error": f"{type(error).__name__}: {error}"}
@@ -552,9 +552,9 @@ class Zygote:
         with contextlib.suppress(OSError):
             write_json(os.path.join(child.folder, "exit.json"), child.exit)
         if number is not None:
-            child.log.note(f"ended by signal {number} ({signal_name(number)})")
+            child.log.note(f"killed by signal {number} ({signal_name(number)})")
         elif code:
-            child.log.note(f"ended with exit code {code}")
+            child.log.note(f"exited with code {code}")
         # From here on, the end of the output closes the log.
         child.exited = True
         if child.output < 0:

@@ -82,7 +82,7 @@ class Connectors:
             answer = await self._metadata[address].list_connectors(ListConnectorsRequest(), timeout_ms=5_000)
         except ConnectError as error:
             if address not in self._away:
-                log.warning("connector server does not answer", address=address, error=error.message)
+                log.warning("connector server is not responding", address=address, error=error.message)
             self._away.add(address)
             return
         served = {

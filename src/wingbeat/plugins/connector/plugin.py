@@ -134,7 +134,7 @@ class ConnectorPlugin:
         """What has `begun`, here or in another plugin, goes on."""
         phase = PluginPhase.UNDEFINED if begun else PluginPhase.WAITING_FOR_RESOURCES
         if silent := self._connectors.silent:
-            reason = f"waits for the connector server {silent[0]}, which does not answer"
+            reason = f"waiting for the connector server {silent[0]}, which is not responding"
             return Transition(phase=phase, reason=reason, check_after=2.0)
         if template.type in self._connectors.task_types:
             raise PermanentPluginError(
@@ -152,7 +152,8 @@ class ConnectorPlugin:
         if not self._quotas.allocate(kind, token, self._most):
             return Transition(
                 phase=PluginPhase.WAITING_FOR_RESOURCES,
-                reason=f"waits for its turn: {self._quotas.in_use(kind)} of {self._most} {kind} jobs are under way",
+                reason=f"waiting for a concurrency slot: {self._quotas.in_use(kind)} of {self._most} {kind} jobs are "
+                "running",
                 state={"v": self.state_version},
             )
         try:
@@ -243,7 +244,9 @@ class ConnectorPlugin:
             except ConnectError as error:
                 look.failures += error.code not in AWAY
                 if look.failures > MOST_FAILED_LOOKS:
-                    message = f"{connector.name} could not say how the job is, {look.failures} times: {_said(error)}"
+                    message = (
+                        f"{connector.name} failed {look.failures} times to report the job's status: {_said(error)}"
+                    )
                     info = ErrorInfo(message=message, code="ConnectorFailed", kind=ErrorKind.SYSTEM)
                     return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=info)
                 return _away(connector, error, PluginPhase.RUNNING)
@@ -253,12 +256,12 @@ class ConnectorPlugin:
             return Transition(phase=PluginPhase.QUEUED, reason="created", check_after=wait)
         if resource.phase in _PHASES:
             phase = _PHASES[resource.phase]
-            return Transition(phase=phase, reason=resource.message or "under way", check_after=wait)
+            return Transition(phase=phase, reason=resource.message or "in progress", check_after=wait)
         try:
             return await self._ended(context, connector, meta, resource)
         except (StorageUnavailable, OSError) as error:
             # No reason to do the job again.
-            reason = f"the job has ended, which cannot be written down now: {error}"
+            reason = f"the job has finished, but its result cannot be stored yet: {error}"
             return Transition(phase=PluginPhase.RUNNING, reason=reason, check_after=5.0)
 
     async def _ended(
@@ -282,7 +285,7 @@ class ConnectorPlugin:
             try:  # a function task in an outside cluster writes them itself
                 await self._storage.head(context.paths.outputs)
             except ObjectMissing:
-                return _failure(f"the job of {connector.name} has ended well, but without {', '.join(wanted)}")
+                return _failure(f"the job of {connector.name} succeeded, but did not produce {', '.join(wanted)}")
         return Transition(phase=PluginPhase.SUCCESS, output_uri=context.paths.prefix)
 
     async def _keep_logs(self, context: TaskExecutionContext, connector: Connector, meta: bytes) -> bool:
@@ -316,7 +319,7 @@ class ConnectorPlugin:
         await self._connectors.refresh()
         connector = self._find(context)
         if connector is None:
-            raise ConnectorAway(f"no connector server that answers serves {context.template.type}: its job goes on")
+            raise ConnectorAway(f"no reachable connector server handles {context.template.type}: its job keeps running")
         request = DeleteTaskRequest(
             resource_meta=job,
             task_category=_category(context),

@@ -69,9 +69,9 @@ async def works(engine: str) -> str:
     except TimeoutError:
         process.kill()
         await process.wait()
-        return f"{trial[0]} does not answer"
+        return f"{trial[0]} is not responding"
     reason = said.decode(errors="replace").strip().rpartition("\n")[2]
-    return "" if process.returncode == 0 else f"{trial[0]} does not work ({reason or 'it gives no reason'})"
+    return "" if process.returncode == 0 else f"{trial[0]} does not work ({reason or 'no reason given'})"
 
 
 async def choose(choice: Choice) -> str:
@@ -88,8 +88,8 @@ async def choose(choice: Choice) -> str:
     missing = [engine for engine in wanted if shutil.which(TRIALS[engine][0]) is None]
     advice = f"Install one: {INSTALL[missing[-1]]}" if missing else "Fix that"
     raise NoEngine(
-        f"{'; '.join(problems)}. {advice}. Or have such commands run on this computer "
-        "without any protection: wingbeat up --containers host"
+        f"{'; '.join(problems)}. {advice}. Or run such commands directly on this machine, without isolation: wingbeat "
+        "up --containers host"
     )
 
 

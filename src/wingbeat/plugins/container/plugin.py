@@ -57,7 +57,7 @@ class ContainerSpecs(Specs):
                     self._engine = await choose(self._choice)
                 except NoEngine as error:
                     raise PermanentPluginError(
-                        "NoContainerEngine", f"nothing on this computer may run the container of {context.id}: {error}"
+                        "NoContainerEngine", f"no container runtime is available for {context.id}: {error}"
                     ) from error
         return self._engine
 

@@ -31,7 +31,7 @@ ERROR_FILE = "_ERROR"
 ERROR_BYTES = 1 << 20
 INLINE_BYTES = 10 << 20
 """The largest output that is a value; larger ones belong into files."""
-TOO_LARGE = f"it has more than {INLINE_BYTES >> 20} MiB; make it a flyte.io.File"
+TOO_LARGE = f"it is larger than {INLINE_BYTES >> 20} MiB; make it a flyte.io.File"
 LISTENS, LAID_OUT = "listens", "laid-out"
 """Files by which the two beside a container know of each other."""
 ENGINE_FAILED = 125
@@ -53,7 +53,7 @@ def below(folder: str, name: str) -> str:
     """The path of an input, whose name may come from data. Raises Failure if it leads out of the folder."""
     path = os.path.normpath(os.path.join(folder, name))
     if not path.startswith(os.path.join(os.path.normpath(folder), "")):
-        raise Failure("InputDownloadFailed", f"an input has the name {name[:100]!r}, which cannot be that of a file")
+        raise Failure("InputDownloadFailed", f"the input name {name[:100]!r} is not a valid file name")
     return path
 
 
@@ -96,7 +96,7 @@ async def lay_out(literal: Any, path: str, named: bool) -> Any:
         case "none_type":
             value = None
         case other:
-            raise Failure("InputDownloadFailed", f"an input is a {other}, which cannot be laid out as a file")
+            raise Failure("InputDownloadFailed", f"an input is a {other}, which cannot be written to a file")
     with open(path, "w") as file:
         file.write(value if isinstance(value, str) else json.dumps(value, default=str))
     return value
@@ -124,7 +124,7 @@ async def lay_out_inputs(request: dict[str, Any], folder: str) -> None:
     except Failure:
         raise
     except Exception as error:
-        raise Failure("InputDownloadFailed", f"its inputs cannot be laid out: {error}") from error
+        raise Failure("InputDownloadFailed", f"its inputs cannot be written to files: {error}") from error
     shown = json.dumps(values, default=str, indent=1).replace(folder, request["input_path"])
     with open(os.path.join(folder, "inputs.pb"), "wb") as file:
         file.write(given.SerializeToString())
@@ -158,7 +158,7 @@ def check_own(path: str, folder: str) -> None:
             continue
         seen.add(real)
         if not real.startswith(root):
-            raise ValueError(f"{os.path.basename(path)} is a link that leads out of the folder of the outputs")
+            raise ValueError(f"{os.path.basename(path)} is a symlink that points outside the output folder")
         if os.path.isdir(real):
             todo.extend(os.path.join(real, name) for name in os.listdir(real))
         elif not os.path.isfile(real):
@@ -178,7 +178,7 @@ async def take(kind: Any, path: str, target: str) -> Any:
         raise ValueError("the command did not write it")
     folder = kind.blob.dimensionality == 1 if which == "blob" else which in ("collection_type", "map_value_type")
     if os.path.isdir(path) != folder:
-        raise ValueError(f"it has to be a {'folder' if folder else 'file'}")
+        raise ValueError(f"it must be a {'folder' if folder else 'file'}")
     if which == "blob":
         if folder and target.startswith("/"):
             shutil.copytree(path, target, dirs_exist_ok=True)
@@ -300,7 +300,9 @@ async def take_outputs(request: dict[str, Any], folder: str) -> None:
         except Exception as error:
             raise Failure("OutputUploadFailed", f"output {variable.key!r} cannot be stored: {error}") from error
     if problems:
-        raise Failure("OutputMissing", "the command has ended well, but not with its outputs: " + "; ".join(problems))
+        raise Failure(
+            "OutputMissing", "the command succeeded, but its outputs are missing or invalid: " + "; ".join(problems)
+        )
     await storage.put_stream(outputs.SerializeToString(), to_path=request["outputs"] + "/outputs.pb")
 
 
@@ -322,7 +324,7 @@ def check_said(outputs: str) -> None:
             with open(said, errors="replace") as file:
                 text = file.read(ERROR_BYTES).strip()
         except (OSError, ValueError) as error:
-            text = f"the command gave a reason that cannot be read: {error}"
+            text = f"the command's error file cannot be read: {error}"
         raise Failure("ContainerError", text or "the command gave no reason")
 
 
@@ -364,13 +366,16 @@ async def run(request: dict[str, Any]) -> int:
         if request["data"]:
             await lay_out_inputs(request, inputs)
         if request["engine"] not in ("podman", "docker"):
-            print(f"wingbeat: runs on this computer, the image {request['image']} is not used", file=sys.stderr)
+            print(
+                f"wingbeat: running directly on this machine; the image {request['image']} is not used", file=sys.stderr
+            )
         code = execute(request, inputs, outputs)
         check_said(outputs)
         if code == ENGINE_FAILED and request["engine"] in ("podman", "docker"):
             raise Failure(
                 "ContainerNotStarted",
-                f"{request['engine']} could not start a container of the image {request['image']}; its log says why",
+                f"{request['engine']} could not start a container from the image {request['image']}; see the task's "
+                "log",
             )
         if code == 0:
             await take_outputs(request, outputs)

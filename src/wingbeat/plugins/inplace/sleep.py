@@ -32,7 +32,7 @@ class SleepPlugin:
             return await succeed(self._storage, context, {})
         return Transition(
             phase=PluginPhase.RUNNING,
-            reason=f"sleeps until {until:%H:%M:%S} UTC",
+            reason=f"sleeping until {until:%H:%M:%S} UTC",
             state=state,
             check_after=(until - context.now).total_seconds(),
         )
@@ -47,8 +47,7 @@ class SleepPlugin:
         if len(durations) != 1 or len(inputs) != 1:
             raise PermanentPluginError(
                 "BadTaskSpecification",
-                f"a task that sleeps has one input, a datetime.timedelta; {context.id} has: "
-                f"{', '.join(inputs) or 'none'}",
+                f"a sleep task takes one input, a datetime.timedelta; {context.id} has: {', '.join(inputs) or 'none'}",
             )
         return dt.timedelta(seconds=durations[0].seconds, microseconds=durations[0].nanos / 1000)
 

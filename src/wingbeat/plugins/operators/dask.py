@@ -91,7 +91,7 @@ def _workers(job: Job, asked: dask_pb2.DaskWorkerGroup) -> Json:
 def judge(status: Json) -> Verdict:
     match status.get("jobStatus") or "":
         case "":
-            return queued("waits for the Dask operator")
+            return queued("waiting for the Dask operator")
         case "JobCreated" | "ClusterCreated":
             return starting("the Dask cluster is being created")
         case "Successful":
@@ -103,7 +103,7 @@ def judge(status: Json) -> Verdict:
 
 def page(status: Json) -> str:
     name = status.get("clusterName")
-    return f"Dask's dashboard, within the cluster: http://{name}-scheduler:{_PORTS['dashboard']}/status" if name else ""
+    return f"Dask dashboard (in-cluster): http://{name}-scheduler:{_PORTS['dashboard']}/status" if name else ""
 
 
 DASK = Kind(

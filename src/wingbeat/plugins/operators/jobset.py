@@ -36,10 +36,10 @@ def build(job: Job) -> Json:
         ("nproc_per_node", asked.nproc_per_node, 2**31 - 1),
     ):
         if not 1 <= value <= most:
-            raise bad(f"{name} of the clustered task is {value}; it has to be between 1 and {most}")
+            raise bad(f"{name} of the clustered task is {value}; it must be between 1 and {most}")
     restarts = asked.failure_policy.max_restarts
     if restarts < 0:
-        raise bad(f"max_restarts of the clustered task is {restarts}; it cannot be below 0")
+        raise bad(f"max_restarts of the clustered task is {restarts}; it cannot be negative")
     pod = job.pod(Role(container="task"))
     own = main_container(pod, "task")
     environment = _environment(asked)
@@ -104,13 +104,13 @@ def judge(status: Json) -> Verdict:
     if "Completed" in holding:
         return succeeded()
     if (end := holding.get("Failed")) is not None:
-        return failed_by(end, "the job set")
+        return failed_by(end, "the JobSet")
     if "Suspended" in holding:
-        return queued("the job set is suspended")
+        return queued("the JobSet is suspended")
     workers = next((each for each in status.get("replicatedJobsStatus") or [] if each.get("name") == WORKERS), None)
     if workers is None:
-        return queued("waits for JobSet")
-    return running("all workers run") if workers.get("ready") else starting("the workers are being started")
+        return queued("waiting for the JobSet controller")
+    return running("all workers are running") if workers.get("ready") else starting("the workers are starting")
 
 
 JOBSET = Kind(

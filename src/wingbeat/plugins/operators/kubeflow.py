@@ -139,7 +139,7 @@ def _replicas(job: Job, container: str, group: Any, *, count: int = 0, helper: b
 
 def _checked(job: Job, roles: dict[str, Json]) -> dict[str, Json]:
     if "Worker" not in roles or roles["Worker"]["replicas"] < 1:
-        raise bad(f"the {job.template.type} task asks for no workers; it needs one at least")
+        raise bad(f"the {job.template.type} task requests no workers; at least one is required")
     return roles
 
 
@@ -168,7 +168,7 @@ def judge(status: Json) -> Verdict:
         return queued("the job is suspended")
     if "Running" in holding or "Restarting" in holding:
         return running("the job is running")
-    return queued("the job's pods are being created" if holding else "waits for the training operator")
+    return queued("the job's pods are being created" if holding else "waiting for the training operator")
 
 
 def _kind(task_type: str, kind: str, plural: str, build: Any) -> Kind:
@@ -176,7 +176,7 @@ def _kind(task_type: str, kind: str, plural: str, build: Any) -> Kind:
         task_type=task_type,
         kind=kind,
         resource=Resource("kubeflow.org", "v1", plural),
-        operator="the training operator of Kubeflow (version 1)",
+        operator="the Kubeflow training operator (version 1)",
         guide="https://www.kubeflow.org/docs/components/trainer/legacy-v1/installation/",
         # Of pods and their services: `<name>-evaluator-<number>`.
         longest_name=47,

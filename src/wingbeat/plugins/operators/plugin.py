@@ -176,7 +176,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         try:
             await self.shared.ensure(need)
         except BeingDeleted:
-            reason = f"waits for the end of an older {kind} {name}"
+            reason = f"waiting for the previous {kind} {name} to terminate"
             raise NotYet(Transition(phase=PluginPhase.QUEUED, reason=reason, check_after=2.0)) from None
         except ApiError as error:
             raise NotYet(self._refused(error, name)) from error
@@ -189,7 +189,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
     def _judge(self, context: TaskExecutionContext, found: JobObject) -> Verdict:
         verdict = self._kind.judge(found.status)
         if found.metadata.deletion_timestamp is not None and not verdict.ended:
-            message = f"{self.kind} {found.metadata.name} was deleted, and not by this engine"
+            message = f"{self.kind} {found.metadata.name} was deleted externally"
             return failed(message, code="UnexpectedObjectDeletion", kind=ErrorKind.SYSTEM)
         restarting = verdict.phase is PluginPhase.INITIALIZING and _LOG_SOURCE in (context.state or {})
         verdict = with_pods(verdict, self._pods(found), self._settings, context.now)
@@ -214,7 +214,7 @@ def missing(kind: Kind) -> PermanentPluginError:
     """Nobody in the cluster knows such jobs."""
     return PermanentPluginError(
         "OperatorMissing",
-        f"tasks of type {kind.task_type!r} need {kind.operator}, which this cluster does not have: kubectl get crd "
-        f"{kind.resource.plural}.{kind.resource.group} finds nothing. Have it installed, see {kind.guide}, "
-        "and start the task again: flyte run ...",
+        f"tasks of type {kind.task_type!r} need {kind.operator}, which is not installed in this cluster: kubectl get "
+        f"crd {kind.resource.plural}.{kind.resource.group} finds nothing. Install it (see {kind.guide}) and run the "
+        "task again: flyte run ...",
     )

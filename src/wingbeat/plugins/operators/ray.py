@@ -135,7 +135,7 @@ def cluster(pod: Callable[[Role], Json], asked: ray_pb2.RayCluster) -> Json:
 
 def _workers(pod: Callable[[Role], Json], group: ray_pb2.WorkerGroupSpec) -> Json:
     if not group.group_name:
-        raise bad("a group of Ray workers has no name")
+        raise bad("a Ray worker group has no name")
     return {
         "groupName": group.group_name,
         "replicas": group.replicas,
@@ -207,7 +207,7 @@ def judge(status: Json) -> Verdict:
     told = ": ".join(filter(None, (status.get("reason"), status.get("message"))))
     match state:
         case "" | "Waiting":
-            return queued("waits for KubeRay")
+            return queued("waiting for KubeRay")
         case "Suspending" | "Suspended":
             return queued(f"the Ray job is {state.lower()}")
         case "Initializing" | "Retrying":
@@ -217,7 +217,7 @@ def judge(status: Json) -> Verdict:
         case "Complete" | "Failed" | "ValidationFailed":
             ours = status.get("reason") == _TIMED_OUT
             return failed(
-                f"the Ray job has failed: {told or status.get('jobStatus') or 'KubeRay does not say why'}",
+                f"the Ray job has failed: {told or status.get('jobStatus') or 'KubeRay reported no reason'}",
                 kind=ErrorKind.SYSTEM if ours else ErrorKind.USER,
             )
     return running(f"running on Ray cluster {status.get('rayClusterName', '')}".rstrip())
@@ -225,7 +225,7 @@ def judge(status: Json) -> Verdict:
 
 def page(status: Json) -> str:
     address = status.get("dashboardURL")
-    return f"Ray's dashboard, within the cluster: http://{address.removeprefix('http://')}" if address else ""
+    return f"Ray dashboard (in-cluster): http://{address.removeprefix('http://')}" if address else ""
 
 
 RAY = Kind(

@@ -65,7 +65,7 @@ class SharedObjects:
                 if not await self._look():
                     await self._some.wait()
             except (ApiError, Unreachable) as error:
-                log.warning("%s that nobody uses cannot be looked for: %s", self._resource.plural, error)
+                log.warning("cannot list unused %s: %s", self._resource.plural, error)
             await asyncio.sleep(self.look_every)
 
     async def _look(self) -> bool:
@@ -86,7 +86,7 @@ class SharedObjects:
             if in_use is None or name in in_use:
                 self._used[name] = now
             elif now - self._used.setdefault(name, now) > idle:
-                log.info("%s %s is deleted, since nobody uses it", each["kind"], name)
+                log.info("deleting unused %s %s", each["kind"], name)
                 await self._delete(name, about["uid"])
         return bool(found["items"])
 

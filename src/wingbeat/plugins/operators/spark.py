@@ -38,7 +38,7 @@ _SUBMISSIONS = 14
 def build(job: Job) -> Json:
     asked = custom(job.template, spark_pb2.SparkJob())
     if not (asked.mainApplicationFile or asked.mainClass):
-        raise bad("the Spark task says neither a main file nor a main class")
+        raise bad("the Spark task specifies neither a main file nor a main class")
     conf = _configuration(asked, job.name)
     driver = job.pod(
         Role(container=DRIVER, interruptible=False, pod=asked.driverPod if asked.HasField("driverPod") else None)
@@ -122,33 +122,33 @@ def judge(status: Json) -> Verdict:
     state, told = application.get("state") or "", application.get("errorMessage") or ""
     match state:
         case "":
-            return queued("waits for the Spark operator")
+            return queued("waiting for the Spark operator")
         case "SUSPENDING" | "SUSPENDED":
             return queued(f"the Spark application is {state.lower()}")
         case "SUBMITTED" | "RESUMING" | "PENDING_SUBMISSION" | "PENDING_RERUN" | "INVALIDATING":
-            return starting("the Spark application is being started")
+            return starting("the Spark application is starting")
         case "SUBMISSION_FAILED":
-            return starting(f"the Spark application could not be handed over, which is tried again: {told}")
+            return starting(f"the Spark application could not be submitted, retrying: {told}")
         case "COMPLETED":
             return succeeded()
         case "FAILED":
-            return failed(f"the Spark application has failed: {told or 'its operator does not say why'}")
+            return failed(f"the Spark application has failed: {told or 'its operator reported no reason'}")
     return running("the Spark application is running")
 
 
 def page(status: Json) -> str:
     driver = status.get("driverInfo") or {}
     if outside := driver.get("webUIIngressAddress"):
-        return f"Spark's page: {outside if '://' in outside else f'http://{outside}'}"
+        return f"Spark UI: {outside if '://' in outside else f'http://{outside}'}"
     inside = driver.get("webUIAddress")
-    return f"Spark's page, within the cluster: http://{inside}" if inside else ""
+    return f"Spark UI (in-cluster): http://{inside}" if inside else ""
 
 
 SPARK = Kind(
     task_type="spark",
     kind="SparkApplication",
     resource=Resource("sparkoperator.k8s.io", "v1beta2", "sparkapplications"),
-    operator="the Spark operator of Kubeflow (2.1 or later)",
+    operator="the Kubeflow Spark operator (2.1 or later)",
     guide="https://www.kubeflow.org/docs/components/spark-operator/getting-started/",
     longest_name=47,
     build=build,

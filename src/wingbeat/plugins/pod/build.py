@@ -213,7 +213,7 @@ def _annotations(
     if secrets and not settings.secrets_webhook:
         raise PermanentPluginError(
             "SecretsUnsupported",
-            f"the task asks for the secret {secrets[0].key!r}, and {NO_WEBHOOK}",
+            f"the task requests the secret {secrets[0].key!r}, but {NO_WEBHOOK}",
         )
     annotations = {
         **settings.default_annotations,
@@ -232,11 +232,13 @@ def _share_memory(spec: Json, asked: Any, primary_name: str) -> None:
     if not name or not path:
         raise PermanentPluginError(BAD_SPECIFICATION, "the task's shared memory needs a mount name and a mount path")
     if any(volume.get("name") == name for volume in spec.get("volumes") or []):
-        raise PermanentPluginError(BAD_SPECIFICATION, f"the pod has a volume {name!r} besides the shared memory")
+        raise PermanentPluginError(
+            BAD_SPECIFICATION, f"the pod's volume {name!r} conflicts with the shared memory volume"
+        )
     container = next(each for each in spec["containers"] if each["name"] == primary_name)
     mounts = container.get("volumeMounts") or []
     if any(mount.get("mountPath") == path for mount in mounts):
-        raise PermanentPluginError(BAD_SPECIFICATION, f"something else than the shared memory is mounted at {path}")
+        raise PermanentPluginError(BAD_SPECIFICATION, f"another volume is mounted at the shared memory path {path}")
     memory: Json = {"medium": "Memory"}
     if asked.size_limit:
         amount("shared memory", asked.size_limit)

@@ -68,7 +68,7 @@ def classify(pod: Pod, primary: str, settings: PodSettings, now: dt.datetime) ->
                 logs=True,
             )
     if status.phase == "Unknown":
-        return Verdict(phase=PluginPhase.RUNNING, reason="the node of the pod does not answer")
+        return Verdict(phase=PluginPhase.RUNNING, reason="the pod's node is unreachable")
     return _pending(pod, settings, now)
 
 
@@ -89,7 +89,7 @@ def _finished(pod: Pod, container: ContainerStatus | None) -> Verdict:
         first = before.state.terminated
         if before.name != UPLOADER and first is not None and first.exit_code and not status.reason:
             return _broken(INTERRUPTED, before.name, first)
-    message = status.message or "the pod failed and does not say why"
+    message = status.message or "the pod failed without reporting a reason"
     kind = ErrorKind.USER if status.reason else ErrorKind.SYSTEM
     return _retryable(kind, status.reason or INTERRUPTED, message)
 
@@ -105,21 +105,19 @@ def _container_ended(pod: Pod, container: ContainerStatus, ended: Terminated) ->
     if ended.reason == OOM_KILLED:
         limit = container.resources.limits.get("memory", "")
         limit = f" of {parse_quantity(limit) / 2**20:.0f} MiB" if limit else ""
-        message = f"the task used more memory than its limit{limit}; ask for more with flyte.Resources{last}"
+        message = f"the task exceeded its memory limit{limit}; request more with flyte.Resources{last}"
         return _retryable(ErrorKind.USER, OOM_KILLED, message, at=at)
     if ended.reason in _UNSEEN:
-        message = f"the container of pod {pod.metadata.name} ended with its node, and nobody saw how{last}"
+        message = f"the container of pod {pod.metadata.name} was lost with its node; the exit status is unknown{last}"
         return _retryable(ErrorKind.SYSTEM, INTERRUPTED, message, at=at)
     if ended.exit_code in KILLED_CODES:
-        message = (
-            f"the container of pod {pod.metadata.name} was killed from outside (exit code {ended.exit_code}){last}"
-        )
+        message = f"the container of pod {pod.metadata.name} was killed externally (exit code {ended.exit_code}){last}"
         return _retryable(ErrorKind.SYSTEM, INTERRUPTED, message, at=at)
     signal = ended.signal or ended.exit_code - _SIGNALLED
     if signal in CRASHES:
         name = signals.Signals(signal).name
         return _retryable(ErrorKind.USER, name, f"the task crashed with {name}{last}", at=at)
-    message = f"the task's container ended with exit code {ended.exit_code}{last}"
+    message = f"the task's container exited with code {ended.exit_code}{last}"
     code = f"ExitCode{ended.exit_code}" if ended.reason in ("", "Error", "Completed") else ended.reason
     return _retryable(ErrorKind.USER, code, message, at=at)
 
@@ -127,7 +125,7 @@ def _container_ended(pod: Pod, container: ContainerStatus, ended: Terminated) ->
 def _broken(code: str, name: str, ended: Terminated) -> Verdict:
     """A container that is there for the task's has failed."""
     last = f"{LOG_TAIL}{ended.message.strip()}" if ended.message.strip() else ""
-    message = f"the container {name} ended with exit code {ended.exit_code}{last}"
+    message = f"the container {name} exited with code {ended.exit_code}{last}"
     return _retryable(ErrorKind.SYSTEM, code, message, at=ended.finished_at)
 
 
@@ -136,15 +134,17 @@ def disruption(pod: Pod) -> tuple[str, str] | None:
     status = pod.status
     target = status.condition("DisruptionTarget")
     if target is not None and target.status == "True":
-        return INTERRUPTED, f"the cluster ended pod {pod.metadata.name}: {target.message or target.reason}"
+        return INTERRUPTED, f"the cluster terminated pod {pod.metadata.name}: {target.message or target.reason}"
     if status.reason in _BY_THE_CLUSTER:
-        return INTERRUPTED, f"the cluster ended pod {pod.metadata.name}: {status.reason}: {status.message}".rstrip(": ")
+        return INTERRUPTED, f"the cluster terminated pod {pod.metadata.name}: {status.reason}: {status.message}".rstrip(
+            ": "
+        )
     return None
 
 
 def _who_deleted(pod: Pod) -> str:
     disrupted = disruption(pod)
-    return disrupted[1] if disrupted else f"pod {pod.metadata.name} was deleted, and not by this engine"
+    return disrupted[1] if disrupted else f"pod {pod.metadata.name} was deleted externally"
 
 
 def _retryable(kind: ErrorKind, code: str, message: str, *, at: dt.datetime | None = None) -> Verdict:
@@ -174,7 +174,7 @@ def _waiting(pod: Pod, settings: PodSettings, now: dt.datetime) -> Verdict:
     status = pod.status
     scheduled = status.condition("PodScheduled")
     if scheduled is not None and scheduled.status == "False":
-        reason = f"no node for the pod yet: {scheduled.message or scheduled.reason}"
+        reason = f"the pod is not scheduled yet: {scheduled.message or scheduled.reason}"
         return Verdict(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason)
     since = _since(pod, scheduled)
     for container in (*status.init_container_statuses, *status.container_statuses):
@@ -182,7 +182,7 @@ def _waiting(pod: Pod, settings: PodSettings, now: dt.datetime) -> Verdict:
         if waiting is not None and not container.ready and waiting.reason not in _STARTING:
             return _not_starting(container.name, waiting, since, settings, now)
     if scheduled is None:
-        return Verdict(phase=PluginPhase.QUEUED, reason=f"pod {pod.metadata.name} is created")
+        return Verdict(phase=PluginPhase.QUEUED, reason=f"pod {pod.metadata.name} was created")
     return Verdict(phase=PluginPhase.INITIALIZING, reason=STARTING)
 
 

@@ -156,7 +156,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             state = self._state(found)
         elif found is None or found.metadata.uid != state.get("uid"):
             # It may have ended before: some operators delete what has ended, and so do people.
-            message = f"{self.kind} {name} is gone, and it was not deleted by this engine"
+            message = f"{self.kind} {name} no longer exists; it was deleted externally"
             error = ErrorInfo(message=message, code="ResourceDeletedExternally", kind=ErrorKind.SYSTEM)
             lost = Verdict(phase=PluginPhase.RETRYABLE_FAILURE, error=error, ended=True)
             return await self._transition(context, None, lost, None)
@@ -168,7 +168,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         if before is not None:
             # Two that write the same outputs at once must not be.
             return Transition(
-                phase=PluginPhase.QUEUED, reason=f"waits for the end of pod {before}", check_after=LOOK_AGAIN
+                phase=PluginPhase.QUEUED, reason=f"waiting for pod {before} to terminate", check_after=LOOK_AGAIN
             )
         if context.generation:
             for uri in (context.paths.error, context.paths.outputs, context.paths.report):
@@ -188,10 +188,10 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
                 raise
             return Transition(
                 phase=PluginPhase.WAITING_FOR_RESOURCES,
-                reason=f"a webhook of the cluster has to see the {self.kind}, and does not answer: {error}",
+                reason=f"an admission webhook for the {self.kind} is not responding: {error}",
                 check_after=WEBHOOK_WAIT,
             )
-        reason = f"{self.kind} {made.metadata.name} is created"
+        reason = f"{self.kind} {made.metadata.name} was created"
         return Transition(phase=PluginPhase.QUEUED, reason=reason, state=self._state(made), can_wait=True)
 
     async def _pod_template(self, name: str) -> Json | None:
@@ -208,7 +208,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
                 return None
             raise PermanentPluginError(
                 "BadTaskSpecification",
-                f"the task names the pod template {name!r}, which does not exist in namespace {self._namespace}: "
+                f"the task uses the pod template {name!r}, which does not exist in namespace {self._namespace}: "
                 f"kubectl get podtemplates -n {self._namespace}",
             ) from error
         template: Json = found.get("template") or {}
@@ -220,12 +220,12 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         if found.metadata.deletion_timestamp is not None:
             return Transition(
                 phase=PluginPhase.QUEUED,
-                reason=f"waits for the end of an older {self.kind} {name}",
+                reason=f"waiting for the previous {self.kind} {name} to terminate",
                 check_after=LOOK_AGAIN,
             )
         if found.action_uid == context.action.metadata.uid:
-            return system_failure("NameTaken", f"{self.kind} {name} is of another attempt of this action")
-        message = f"{self.kind} {name} is there already and belongs to something else; delete it"
+            return system_failure("NameTaken", f"{self.kind} {name} belongs to another attempt of this action")
+        message = f"{self.kind} {name} already exists and has another owner; delete it"
         return system_failure("NameTaken", message)
 
     def _state(self, found: T) -> dict[str, Any]:
@@ -310,7 +310,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             return Outcome()
         if verdict.error is not None:
             return Outcome(error=verdict.error, retryable=True)
-        message = "the task's container ended with exit code 0 but wrote no outputs (did it call exit itself?)"
+        message = "the task's container exited with code 0 but wrote no outputs (did it call exit itself?)"
         return Outcome(error=ErrorInfo(message=message, code="OutputsMissing", kind=ErrorKind.USER), retryable=True)
 
     async def _is_there(self, uri: str) -> bool:
@@ -404,22 +404,24 @@ def primary_of(pod: Pod) -> str:
 def refused(error: ApiError, kind: str, name: str) -> Transition:
     """What it means that the API server did not take an object."""
     if error.status == 409:
-        return Transition(phase=PluginPhase.QUEUED, reason=f"{kind} {name} is there already", again=True)
+        return Transition(phase=PluginPhase.QUEUED, reason=f"{kind} {name} already exists", again=True)
     if error.status == 403 and any(words in error.message for words in _QUOTA):
         return Transition(
             phase=PluginPhase.WAITING_FOR_RESOURCES,
-            reason=f"the namespace's quota does not allow it yet: {error.message}",
+            reason=f"waiting for the namespace's resource quota: {error.message}",
             check_after=QUOTA_WAIT,
         )
     if error.status == 403 and "cannot create resource" in error.message:
-        return system_failure("NotAllowed", f"this engine may not create a {kind}: {error.message}")
+        return system_failure(
+            "NotAllowed", f"the service account lacks the RBAC permission to create a {kind}: {error.message}"
+        )
     if error.status == 403:
         return Transition(
             phase=PluginPhase.RETRYABLE_FAILURE,
             error=ErrorInfo(message=error.message, code="RuntimeFailure", kind=ErrorKind.USER),
         )
     if error.status in _NEVER:
-        raise PermanentPluginError(_NEVER[error.status], f"the cluster refuses the task's {kind}: {error.message}")
+        raise PermanentPluginError(_NEVER[error.status], f"the cluster rejected the task's {kind}: {error.message}")
     raise error
 
 

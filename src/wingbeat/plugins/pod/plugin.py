@@ -146,8 +146,9 @@ class PodPlugin(KubernetesPlugin[Pod]):
         if template.type not in TASK_TYPES and not (template.container.image or template.HasField("k8s_pod")):
             raise PermanentPluginError(
                 "PluginNotFound",
-                f"nothing in this cluster runs tasks of type {template.type!r}, and this one has no image for a pod: "
-                "have the operator start the engine with --connectors URL, the address of a connector server that does",
+                f"no plugin in this cluster handles task type {template.type!r}, and the task has no image to run in "
+                "a pod: ask the administrator to start Wingbeat with --connectors URL, the address of a connector "
+                "server for this type",
             )
         body = build_pod(
             context,

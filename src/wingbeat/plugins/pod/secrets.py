@@ -20,8 +20,8 @@ LABEL_SECRETS = "inject-flyte-secrets"
 ANNOTATION_SECRET = "flyte.secrets/s"
 VOLUME = "wingbeat-secrets"
 NO_WEBHOOK = (
-    "nothing in this cluster puts secrets into pods: have the operator start the engine with --webhook-port, as "
-    "`wingbeat manifests` does"
+    "the secrets webhook is not enabled in this cluster: ask the administrator to start Wingbeat with --webhook-port, "
+    "as `wingbeat manifests` does"
 )
 
 
@@ -41,7 +41,7 @@ def annotated_secrets(annotations: Mapping[str, str]) -> list[Any]:
             try:
                 found.append(text_format.Parse(from_flyte_base32(text), security_pb2.Secret()))
             except (text_format.ParseError, ValueError) as error:
-                raise ValueError(f"the pod's annotation {name} names no secret: {error}") from None
+                raise ValueError(f"the pod's annotation {name} is not a valid secret reference: {error}") from None
     return found
 
 

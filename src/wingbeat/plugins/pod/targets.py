@@ -56,11 +56,11 @@ def target(template: Any, container_name: str) -> Target:
 def _checked(found: Target) -> Target:
     names = [container.get("name") for container in found.spec.get("containers") or []]
     if not found.primary:
-        raise PermanentPluginError(BAD_SPECIFICATION, "the task's pod does not say which container is the primary one")
+        raise PermanentPluginError(BAD_SPECIFICATION, "the task's pod does not specify a primary container")
     if found.primary not in names:
         raise PermanentPluginError(
             BAD_SPECIFICATION,
-            f"the task's pod has no container {found.primary!r}, which should be its primary one; it has "
+            f"the primary container {found.primary!r} is not in the task's pod; its containers: "
             f"{', '.join(map(str, names)) or 'none'}",
         )
     return found

@@ -57,7 +57,9 @@ class PodWarnings:
                 try:
                     self._last = await self._read()
                 except (ApiError, Gone, Unreachable) as error:
-                    log.warning("events cannot be read, so nobody is told why pods do not start: %s", error)
+                    log.warning(
+                        "cannot read Events, so the causes of pod start-up failures are not reported: %s", error
+                    )
                 self._next_look = asyncio.get_running_loop().time() + self.every
         event = self._last.get(uid)
         return f"{event.reason}: {event.message}" if event is not None else ""

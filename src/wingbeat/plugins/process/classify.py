@@ -40,7 +40,7 @@ def read_error_document(data: bytes) -> Outcome:
     except DecodeError as error:
         return _system("ErrorFileBadFormat", f"the task's error file cannot be decoded: {error}")
     if not document.HasField("error"):
-        return _system("ErrorFileBadFormat", "the task's error file holds no error")
+        return _system("ErrorFileBadFormat", "the task's error file contains no error")
     container = document.error
     recoverable = container.kind == execution_pb2.ContainerError.RECOVERABLE
     kind = {
@@ -62,34 +62,34 @@ def classify_exit(status: ProcessStatus, *, memory_limit: int, tail: list[str]) 
     shown = f"{LOG_TAIL}{last}" if last else ""
     if status.out_of_memory and not memory_limit:
         message = (
-            "this computer ran out of memory, and its kernel ended the task; say how much the task needs, and it will "
-            f'wait for that: flyte.Resources(memory="4Gi"){shown}'
+            "this machine ran out of memory, and the kernel's OOM killer terminated the task; set a memory request, so "
+            f'that the task is queued until that much is free: flyte.Resources(memory="4Gi"){shown}'
         )
         return _user("OOMKilled", message)
     if status.out_of_memory:
         limit = f"{memory_limit / 2**20:.0f} MiB"
-        message = f"the task used more memory than its limit of {limit}; ask for more with flyte.Resources{shown}"
+        message = f"the task exceeded its memory limit of {limit}; request more with flyte.Resources{shown}"
         return _user("OOMKilled", message)
     if status.killed == SHUTDOWN:
-        return _system("ServerStopped", "the server was stopped while this attempt ran; it starts again")
+        return _system("ServerStopped", "the server was stopped during this attempt; restarting it")
     if status.disk_full:
         return disk_full()
     if status.state is ProcessState.LOST:
-        how = status.reason or "nobody saw how it ended"
+        how = status.reason or "its exit status is unknown"
         return _system("ProcessLost", f"the task's process was lost: {how}{shown}")
     if status.signal is not None:
         name = signals.Signals(status.signal).name if status.signal in set(signals.Signals) else str(status.signal)
         if status.signal in CRASHES:
             return _user(name, f"the task crashed with {name}{shown}")
-        return _system("ProcessKilled", f"the task's process was ended by {name} from outside{shown}")
+        return _system("ProcessKilled", f"the task's process was killed externally by {name}{shown}")
     if status.exit_code == 0:
         return _user(
             "OutputsMissing",
-            f"the task's process ended with exit code 0 but wrote no outputs (did it call exit itself?){shown}",
+            f"the task's process exited with code 0 but wrote no outputs (did it call exit itself?){shown}",
         )
     if any(_LATE_START in line for line in tail):
         return _system("StartTimeout", f"the task's process was too slow to start on a busy machine{shown}")
-    return _user(f"ExitCode{status.exit_code}", f"the task's process ended with exit code {status.exit_code}{shown}")
+    return _user(f"ExitCode{status.exit_code}", f"the task's process exited with code {status.exit_code}{shown}")
 
 
 def broke_with_supervisor(status: ProcessStatus, outcome: Outcome) -> bool:
@@ -100,7 +100,7 @@ def broke_with_supervisor(status: ProcessStatus, outcome: Outcome) -> bool:
 
 def disk_full() -> Outcome:
     return _system(
-        "DiskFull", "the disk was full when the task ended without outputs; it starts again once there is room"
+        "DiskFull", "the disk was full when the task exited without outputs; it restarts when space is available"
     )
 
 

@@ -34,5 +34,5 @@ def parse_quantity(text: str) -> float:
         raise ValueError(f"{text!r} is not a quantity such as 2, 500m or 1Gi")
     value = float(match.group(1)) * _SUFFIX[match.group(2) or ""]
     if value >= LIMIT:
-        raise ValueError(f"{text!r} is more than anything has")
+        raise ValueError(f"the quantity {text!r} is too large")
     return value

@@ -121,13 +121,13 @@ class ReusablePlugin:
         if left is not None:
             return ended(context, left, status)
         if status.killed == "abort":
-            return _taken_along("it shared a process with an action that had to be ended, and not alone could be")
+            return _taken_along("its shared process was killed to terminate another action")
         if status.exit_code == CONTROLLER_LOST:
             return _taken_along("its process lost the connection to the server")
         if not status.killed and end.company > 1:
             self.replicas.suspects.add(context.id)
             return _taken_along(
-                f"the process that it shared with {end.company - 1} more crashed; it starts again alone"
+                f"the process that it shared with {end.company - 1} more crashed; restarting it in its own process"
             )
         self.replicas.suspects.discard(context.id)
         return await self._results.transition(context, status)

@@ -195,9 +195,9 @@ class Pool:
         """Why an action waits, in words."""
         there, places = len(self.replicas), self.policy.concurrency
         taken = sum(len(replica.runs) for replica in self.replicas.values())
-        each = f" with {places} places each" if places > 1 else ""
+        each = f" with {places} slots each" if places > 1 else ""
         processes = f"{there} process" + ("es" if there != 1 else "")
         return (
-            f"waits for a place in the reusable environment {self.policy.name}: "
-            f"{taken} of {there * places} taken ({processes}{each})"
+            f"waiting for a slot in the reusable environment {self.policy.name}: {taken} of {there * places} in use "
+            f"({processes}{each})"
         )

@@ -164,7 +164,7 @@ class Replicas(WarmProcesses[End]):
             if not replica.ready:
                 status = await self._machine.observe(token)
                 if status.state is ProcessState.WAITING:
-                    return f"a process of the reusable environment {pool.policy.name} {status.reason}"
+                    return f"a process of the reusable environment {pool.policy.name}: {status.reason}"
                 return f"a process of the reusable environment {pool.policy.name} is starting"
         return pool.reason()
 

@@ -76,7 +76,7 @@ class SharedPodPlugin(PodPlugin):
             if before := self.workers.still_in(uid):
                 # Two that write the same outputs at once must not be.
                 return Transition(
-                    phase=PluginPhase.QUEUED, reason=f"waits for the end of pod {before}", check_after=LOOK_AGAIN
+                    phase=PluginPhase.QUEUED, reason=f"waiting for pod {before} to terminate", check_after=LOOK_AGAIN
                 )
             token = launch_token(context)
             if context.generation:
@@ -125,7 +125,7 @@ class SharedPodPlugin(PodPlugin):
             return await self._transition(context, found, _verdict(run, last), None)
         return Transition(
             phase=PluginPhase.RUNNING,
-            reason=f"running in the shared pod {pod}" if run else f"the shared pod {pod} does not answer now",
+            reason=f"running in the shared pod {pod}" if run else f"the shared pod {pod} is not responding",
             occurred_at=run.start if run else None,
             logs_available=True,
             pod=self.pod_record(self.workers.pods.get(pod)),
@@ -137,14 +137,14 @@ class SharedPodPlugin(PodPlugin):
         error = end.verdict.error
         if error is not None and not end.verdict.ended:
             return Transition(phase=end.verdict.phase, error=error)  # it never began
-        name = end.pod.metadata.name if end.pod is not None else "that it was in"
+        name = end.pod.metadata.name if end.pod is not None else "of this action"
         if end.ours:
-            error = _taken_along(f"the pod {name} had to be ended for another action, which could not be ended alone")
+            error = _taken_along(f"the pod {name} was killed to terminate another action that shared it")
         elif error is None or error.code == f"ExitCode{CONTROLLER_LOST}":
-            error = _taken_along(f"the pod {name} ended before the action did")
+            error = _taken_along(f"the pod {name} terminated before the action finished")
         elif error.kind == ErrorKind.USER and end.company > 1:
             self.workers.suspects.add(context.id)
-            error = _taken_along(f"the pod {name}, which it shared with others, crashed; it starts again alone")
+            error = _taken_along(f"the shared pod {name} crashed; restarting the action in its own pod")
         else:
             self.workers.suspects.discard(context.id)
             error = msgspec.structs.replace(error, message=without_marks(error.message))
@@ -198,7 +198,7 @@ def _verdict(run: Run, last: list[str]) -> Verdict:
     """For where the action has left no file."""
     error = None
     if run.code:
-        message = f"the task ended with exit code {run.code}" + (LOG_TAIL + "\n".join(last) if last else "")
+        message = f"the task exited with code {run.code}" + (LOG_TAIL + "\n".join(last) if last else "")
         error = ErrorInfo(message=message, code=f"ExitCode{run.code}", kind=ErrorKind.USER)
     phase = PluginPhase.RETRYABLE_FAILURE if error else PluginPhase.SUCCESS
     return Verdict(phase=phase, error=error, ended=True, occurred_at=run.end, logs=True)

@@ -156,7 +156,7 @@ class PodWorkers(WarmProcesses[End]):
                 # If it was made all the same, the watch tells of it.
                 await self._drop(pool, name)
                 raise
-            log.info("pod made", environment=pool.policy.name, pod=name, pods=len(pool.replicas))
+            log.info("pod created", environment=pool.policy.name, pod=name, pods=len(pool.replicas))
         return None
 
     def reason(self, pool: Pool, now: dt.datetime) -> Transition:
@@ -166,7 +166,7 @@ class PodWorkers(WarmProcesses[End]):
                 continue
             pod = self.pods.get(name)
             if pod is None:
-                return _waits(f"pod {name} is created")
+                return _waits(f"pod {name} was created")
             if pod.metadata.deletion_timestamp is not None:
                 continue
             verdict = classify(pod, primary_of(pod), self._cluster.settings, now)
@@ -196,7 +196,7 @@ class PodWorkers(WarmProcesses[End]):
         try:
             await self._delete(pod)
         except (ApiError, Unreachable) as error:
-            log.warning("a pod cannot be deleted now", pod=pod.metadata.name, error=str(error))
+            log.warning("could not delete a pod", pod=pod.metadata.name, error=str(error))
             self._deleted.discard(pod.metadata.name)
 
     async def cancel(self, token: str, name: str, grace: float) -> None:
@@ -286,7 +286,7 @@ class PodWorkers(WarmProcesses[End]):
             await self._end_side_cars(pod)
         if not connection.greeted and not ours and not gone:
             if why := _unable(pod):
-                self._give_up(pod.metadata.labels[LABEL_POOL], pool, f"its image cannot run several: {why}")
+                self._give_up(pod.metadata.labels[LABEL_POOL], pool, f"its image does not support reuse: {why}")
             elif end.verdict.error is not None and end.verdict.error.kind == ErrorKind.USER:
                 self._fail(pool, end)
         self._after_end(pool, left)
@@ -294,15 +294,15 @@ class PodWorkers(WarmProcesses[End]):
     def how(self, pod: Pod | None, *, gone: bool = False, ours: bool = False) -> End:
         """How a pod ended; nobody knows any more how many were in it."""
         if pod is None or (gone and not pod.finished):
-            name = pod.metadata.name if pod is not None else "that it was in"
-            error = system_failure("ResourceDeletedExternally", f"the pod {name} is gone").error
+            name = pod.metadata.name if pod is not None else "of this action"
+            error = system_failure("ResourceDeletedExternally", f"the pod {name} no longer exists").error
             verdict = Verdict(phase=PluginPhase.RETRYABLE_FAILURE, error=error, ended=True)
         else:
             verdict = classify(pod, primary_of(pod), self._cluster.settings, dt.datetime.now(dt.UTC))
         return End(verdict=verdict, pod=pod, company=2, ours=ours)
 
     def _give_up(self, key: str, pool: Pool, why: str) -> None:
-        log.warning("each action gets a pod of its own", environment=pool.policy.name, why=why)
+        log.warning("falling back to one pod per action", environment=pool.policy.name, why=why)
         self.unable[key] = why
         for token in pool.waiting:
             self._tell(token)
@@ -327,7 +327,9 @@ class PodWorkers(WarmProcesses[End]):
                 and running is not None
                 and _older(running.started_at, UNREACHABLE_SECONDS, now)
             ):
-                why = f"this engine cannot reach port {PORT} of {pod.status.pod_ip}, where pod {name} should answer"
+                why = (
+                    f"this engine cannot reach port {PORT} of {pod.status.pod_ip}, where pod {name} should be listening"
+                )
                 self._give_up(pod.metadata.labels[LABEL_POOL], self._of(name), why)
                 self._spawn(self._remove(pod))
 
@@ -352,7 +354,7 @@ class PodWorkers(WarmProcesses[End]):
     async def _dial(self, name: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         pod = self.pods.get(name)
         if pod is None or not pod.status.pod_ip:
-            raise ConnectionError(f"pod {name} has no address yet")
+            raise ConnectionError(f"pod {name} has no IP address yet")
         try:
             key = await self._show(name)
         except (ApiError, Unreachable) as error:

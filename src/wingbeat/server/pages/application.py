@@ -113,15 +113,15 @@ class Pages:
         except Problem as problem:
             await self._problem(problem, request.for_people).send(send, head=head)
         except DatabaseUnavailable as error:
-            away = Problem(503, "The database cannot be used now", f"{error}. Load the page again to retry.")
+            away = Problem(503, "The database is unavailable", f"{error}. Reload the page to retry.")
             await self._problem(away, request.for_people).send(send, head=head)
 
     async def _refuse(self, request: Request, scope: Scope, send: Send) -> None:
         if request.headers.get(b"content-type", b"").startswith(b"application/"):
             # A client that calls a service which is not here; it reads errors in its own protocol.
-            message = f"there is nothing at {scope['path'][:200]}"
+            message = f"path not found: {scope['path'][:200]}"
             return await respond_error(scope, send, 404, Code.NOT_FOUND, message)
-        text = f"pages are only read (GET); {request.method[:20]} is not offered here\n".encode()
+        text = f"pages are read-only (GET); method {request.method[:20]} is not allowed\n".encode()
         answer = Answer(text, "text/plain; charset=utf-8", status=405, more=((b"allow", b"GET, HEAD"),))
         return await answer.send(send)
 
@@ -146,7 +146,7 @@ class Pages:
                 return Answer(asset.body, asset.content_type, cache="public, max-age=86400")
             case ("v2", "domain", domain, "project", project, *rest):
                 return await self._project(request, domain, project, rest)
-        raise Problem(404, "There is no such page", "Links that the flyte command prints lead to pages below /v2.")
+        raise Problem(404, "Page not found", "Links printed by the flyte CLI point to pages under /v2.")
 
     async def _project(self, request: Request, domain: str, project: str, rest: list[str]) -> Answer | Stream:
         site = self._site
@@ -172,7 +172,7 @@ class Pages:
             case [kind, *name] if kind in lists.THINGS:
                 return page_answer(lists.thing_page(site, kind, domain, project, name))
         there = f"Project {project} has pages for runs, tasks, apps, artifacts and triggers."
-        raise Problem(404, "There is no such page", there)
+        raise Problem(404, "Page not found", there)
 
     async def _run(self, request: Request, run: RunId, part: list[str]) -> Answer | Stream:
         site = self._site
@@ -200,7 +200,7 @@ class Pages:
                     # Shown inside of the page's frame, which whole pages refuse to be in.
                     answer = self._problem(problem, False)
                     return Answer(answer.body, answer.content_type, REPORT_POLICY, problem.status)
-        raise Problem(404, "There is no such page", f"Run {run.run} has no page of this name.")
+        raise Problem(404, "Page not found", f"Run {run.run} has no page of this name.")
 
     def _stream(self, events: AsyncGenerator[streams.Event, None]) -> Stream:
         async def serve(receive: Receive, send: Send) -> None:
@@ -227,7 +227,7 @@ class Pages:
         attempts = await self._site.records.attempts(record.id)
         uri = next((a.report_uri for a in attempts if a.attempt == number), "")
         if not uri:
-            raise Problem(404, "There is no report", f"Attempt {number} of action {record.id.action} made none.")
+            raise Problem(404, "Report not found", f"Attempt {number} of action {record.id.action} produced no report.")
         return await self._file(uri, "text/html; charset=utf-8", "report")
 
     async def _file(self, uri: str, content_type: str, what: str) -> Answer:
@@ -235,11 +235,11 @@ class Pages:
         try:
             body = await self._site.storage.get(uri, limit=MAX_REPORT)
         except ObjectMissing:
-            raise Problem(404, f"There is no {what}", f"The file {uri} is not there (any more).") from None
+            raise Problem(404, f"No {what} found", f"The file {uri} does not exist or was deleted.") from None
         except OutsideStorage as error:
             raise Problem(404, f"The {what} is not shown", str(error)) from None
         except StorageUnavailable as error:
-            raise Problem(503, "The storage cannot be read now", str(error)) from None
+            raise Problem(503, "The storage is unavailable", str(error)) from None
         except ValueError as error:
             raise Problem(404, f"The {what} is too large to be shown", str(error)) from None
         return Answer(body, content_type, REPORT_POLICY)

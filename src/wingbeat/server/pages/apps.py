@@ -113,7 +113,7 @@ async def app_page(site: Site, apps: Apps, app: AppId) -> Html:
         lines, revisions = await apps.tail(app, SHOWN_LINES), await apps.revisions(app)
     except Missing:
         raise Problem(
-            404, f"There is no app {app.name}", f"Project {app.project}, domain {app.domain} has no app of this name."
+            404, f"App {app.name} not found", f"Project {app.project}, domain {app.domain} has no app of this name."
         ) from None
     now = site.now()
     return document(
@@ -129,7 +129,7 @@ async def app_page(site: Site, apps: Apps, app: AppId) -> Html:
         fact_list(_facts(view, now)),
         tag("h2", "Revisions"),
         tag("ul", [_revision(revision, view, now) for revision in revisions[:SHOWN_REVISIONS]]),
-        tag("h2", "What it printed last"),
+        tag("h2", "Recent logs"),
         tag("pre", _log(lines), class_="log") if lines else tag("p", "Nothing yet.", class_="gap"),
         poll=POLL_SECONDS,
     )
@@ -145,25 +145,25 @@ def _message(view: AppView) -> Html | None:
 
 
 def _facts(view: AppView, now: dt.datetime) -> list[tuple[str, Child]]:
-    guard = "a key is asked for" if view.asks_for_key else ""
+    guard = "API key required" if view.asks_for_key else ""
     if view.wants_auth and not view.asks_for_key:
         guard = "anyone who can reach its address: this server does not enforce requires_auth"
     return [
         ("Address", outside_link(view.browser_url)),
-        ("For programs", tag("code", view.url) if view.url != view.browser_url else None),
-        ("For apps and tasks", tag("code", view.internal_url)),
-        ("Who may use it", guard or "everybody who reaches it"),
-        ("Revision", f"{view.revision}" + (f", {view.serving} serves" if 0 < view.serving < view.revision else "")),
+        ("API address", tag("code", view.url) if view.url != view.browser_url else None),
+        ("Internal address", tag("code", view.internal_url)),
+        ("Access", guard or "anyone who can reach it"),
+        ("Revision", f"{view.revision}" + (f", serving {view.serving}" if 0 < view.serving < view.revision else "")),
         ("Replicas", str(view.replicas)),
         ("Requests", f"{view.requests:,}"),
         ("Last wake", words.moment(view.last_wake, now, whole=True)),
         ("Deployed by", view.created_by),
-        ("Its log", tag("code", f"wingbeat apps logs {view.app.for_wingbeat} --follow")),
+        ("Logs", tag("code", f"wingbeat apps logs {view.app.for_wingbeat} --follow")),
     ]
 
 
 def _revision(revision: RevisionRecord, view: AppView, now: dt.datetime) -> Html:
-    serves = tag("strong", " (serves)") if revision.number == view.serving else None
+    serves = tag("strong", " (serving)") if revision.number == view.serving else None
     return tag("li", f"{revision.number}: {revision.reason}, ", words.moment(revision.created_at, now), serves)
 
 

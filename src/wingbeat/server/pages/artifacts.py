@@ -53,7 +53,7 @@ async def names_page(site: Site, domain: str, project: str) -> Html:
         _crumbs(domain, project),
         tag("h1", "Artifacts"),
         tag("ul", rows, class_="tree runs") if rows else none,
-        tag("p", "There are more: ", tag("code", "flyte get artifact --search WORD")) if found.token else None,
+        tag("p", "To find more: ", tag("code", "flyte get artifact --search WORD")) if found.token else None,
         poll=POLL_SECONDS,
     )
 
@@ -65,7 +65,7 @@ async def versions_page(site: Site, request: Request, domain: str, project: str,
     of_name = await site.artifacts.list_artifact_names(ListArtifactNamesRequest(request=this, project_id=place), None)
     if not of_name.groups:
         raise Problem(
-            404, f"There is no artifact {name}", f"Project {project}, domain {domain} has no artifact of this name."
+            404, f"Artifact {name} not found", f"Project {project}, domain {domain} has no artifact of this name."
         )
     asked = ListArtifactsRequest(
         request=ListRequest(limit=PAGE_VERSIONS, token=str(start)), project_id=place, name=name
@@ -76,7 +76,7 @@ async def versions_page(site: Site, request: Request, domain: str, project: str,
     facts: list[tuple[str, Child]] = [
         ("Project", f"{project} / {domain}"),
         ("Partition keys", specs.describe_schema(group.partition_schema)),
-        ("Read it", tag("code", f"flyte get artifact {name}")),
+        ("Command", tag("code", f"flyte get artifact {name}")),
     ]
     return document(
         site,
@@ -97,9 +97,9 @@ async def card(site: Site, domain: str, project: str, name: str, version: str) -
     try:
         found = await site.artifacts.get_artifact(GetArtifactRequest(name=wanted, version=version), None)
     except (InvalidRequest, Missing) as error:
-        raise Problem(404, "There is no such artifact", str(error)) from None
+        raise Problem(404, "Artifact not found", str(error)) from None
     if not found.artifact.spec.info.card.uri:
-        raise Problem(404, "There is no card", f"The version {version} of artifact {name} has none.")
+        raise Problem(404, "Card not found", f"Version {version} of artifact {name} has no card.")
     return found.artifact.spec.info.card
 
 

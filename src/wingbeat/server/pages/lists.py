@@ -20,10 +20,11 @@ from wingbeat.server.pages.tree import error_row
 PAGE_RUNS = 50
 
 THINGS = {
-    "apps": ("App", "Apps are services that keep running. This server serves none.", "flyte get app"),
+    "apps": ("App", "Apps are long-running services. This server does not serve apps.", "flyte get app"),
     "triggers": (
         "Trigger",
-        "A trigger starts runs of a deployed task, by schedule or with new artifacts. They are among all the others.",
+        "A trigger starts runs of a deployed task on a schedule or for new artifacts. Its runs are listed with all "
+        "other runs.",
         "flyte get trigger",
     ),
 }
@@ -54,8 +55,8 @@ async def home_page(site: Site, request: Request, data_folder: str, first_comman
 
 def _none(total: int, command: str) -> Html:
     if total:
-        return tag("p", "There are no runs this far back.", class_="gap")
-    return tag("p", "No runs yet. This starts one: ", tag("code", command), class_="gap")
+        return tag("p", "No older runs.", class_="gap")
+    return tag("p", "No runs yet. Start one: ", tag("code", command), class_="gap")
 
 
 async def _runs(site: Site, question: RecordQuery) -> tuple[list[ActionRecord], int]:
@@ -67,7 +68,7 @@ async def runs_page(site: Site, request: Request, domain: str, project: str) -> 
     wanted = request.query.get("show", "")
     phase = words.PHASE_BY_WORD.get(wanted)
     if wanted and phase is None:
-        raise Problem(404, "There is no such list", f"Runs can be listed by: {', '.join(words.PHASE_BY_WORD)}.")
+        raise Problem(404, "Unknown filter", f"Runs can be filtered by: {', '.join(words.PHASE_BY_WORD)}.")
     everything = RecordQuery(org=site.org, project=project, domain=domain, parent="")
     filters = () if phase is None else (Filter("phase", FilterFunction.EQUAL, (int(phase),)),)
     question = RecordQuery(
@@ -80,7 +81,7 @@ async def runs_page(site: Site, request: Request, domain: str, project: str) -> 
         join(" ", tag("a", words.counts({each: number}), href=here + query(show=words.phase_class(each))))
         for each, number in words.in_order(numbers)
     ]
-    text = "There are none now." if wanted or total else f"No runs in project {project}, domain {domain} yet."
+    text = "No matches." if wanted or total else f"No runs in project {project}, domain {domain} yet."
     return document(
         site,
         f"Runs of {project}",
@@ -103,12 +104,12 @@ async def task_page(site: Site, request: Request, domain: str, project: str, nam
         ("Project", f"{project} / {domain}"),
         ("Version", task.version),
         ("Environment", found[0].environment if found else ""),
-        ("What is deployed", tag("code", f"flyte get task {name}")),
+        ("Definition", tag("code", f"flyte get task {name}")),
     ]
     none = tag(
         "p",
-        f"No run was started with this task in project {project}, domain {domain} yet. Tasks that other tasks call "
-        "are in the pages of those runs.",
+        f"No run was started with this task in project {project}, domain {domain} yet. Calls from other tasks appear "
+        "on the pages of their runs.",
         class_="gap",
     )
     return document(
@@ -134,7 +135,7 @@ def thing_page(site: Site, kind: str, domain: str, project: str, name: Sequence[
         [(f"{project} / {domain}", runs_path(domain, project)), (kind, project_path(domain, project, kind))],
         tag("h1", what if title else f"{what}s", " ", tag("bdi", title)),
         tag("p", text),
-        tag("p", "What is stored of it: ", tag("code", command)) if command else None,
+        tag("p", "Show its definition: ", tag("code", command)) if command else None,
         tag("p", tag("a", "See the runs of this project", href=runs_path(domain, project))),
     )
 
@@ -163,7 +164,7 @@ def _table(
                 ),
                 words.moment(record.created_at, now),
                 tag("span", words.record_duration(record, now), class_="took"),
-                tag("p", "Waits: ", record.wait_reason, class_="why") if record.wait_reason else None,
+                tag("p", "Waiting: ", record.wait_reason, class_="why") if record.wait_reason else None,
                 _why(record),
                 class_="row",
             ),

@@ -92,7 +92,7 @@ def kind_of(literal: Any) -> str:
     if which == "map":
         return f"map of {len(literal.map.literals)}"
     if which == "offloaded_metadata":
-        return "stored apart"
+        return "offloaded"
     if which != "scalar":
         return "nothing"
     return _scalar_kind(literal.scalar)
@@ -121,7 +121,7 @@ class _Reader:
 
     def literal(self, literal: Any, depth: int) -> Any:
         if depth > MAX_DEPTH:
-            return "… (deeper levels are left out)"
+            return "… (deeper levels omitted)"
         which = literal.WhichOneof("value")
         if which == "collection":
             items = literal.collection.literals
@@ -169,11 +169,11 @@ class _Reader:
         try:
             return self.plain(msgspec.msgpack.decode(data), depth)
         except (msgspec.DecodeError, RecursionError, ValueError) as error:
-            return f"{_bytes_words(data)} that are no valid msgpack: {error}"
+            return f"{_bytes_words(data)} of invalid msgpack: {error}"
 
     def struct(self, message: Any, depth: int) -> Any:
         if depth > MAX_DEPTH:
-            return "… (deeper levels are left out)"
+            return "… (deeper levels omitted)"
         fields = message.fields
         return self.members(
             ((key, fields[key]) for key in sorted(fields)), len(fields), lambda v: self.struct_value(v, depth + 1)
@@ -191,7 +191,7 @@ class _Reader:
     def plain(self, value: Any, depth: int) -> Any:
         """A Python value, as JSON can say it."""
         if depth > MAX_DEPTH:
-            return "… (deeper levels are left out)"
+            return "… (deeper levels omitted)"
         if value is None or isinstance(value, bool):
             return value
         if isinstance(value, int):

@@ -115,7 +115,7 @@ async def log_events(site: Site, id: ActionId, attempt: int) -> AsyncGenerator[E
                 yield Event("problem", {"text": f"The log cannot be read: {error}"})
                 return
             if lines:
-                note = f"({left_out:,} lines came too fast to be shown; the raw log has them)\n" if left_out else ""
+                note = f"({left_out:,} lines arrived too fast to be shown; the raw log has them)\n" if left_out else ""
                 yield Event("lines", {"html": str(logs.render(lines)), "note": "" if first else note, "first": first})
                 first = False
             elif tail.over:

@@ -70,7 +70,7 @@ def _heading(record: ActionRecord, now: dt.datetime) -> Html:
         ("Started", words.moment(record.started_at, now, whole=True)),
         ("Ended", words.moment(record.ended_at, now, whole=True)),
         ("Duration", words.record_duration(record, now)),
-        ("Waits", record.wait_reason),
+        ("Waiting", record.wait_reason),
         ("Abort", _abort(record)),
     ]
     return join(
@@ -98,7 +98,7 @@ def _abort(record: ActionRecord) -> Child:
         return None
     done = record.phase is ActionPhase.ABORTED
     by = f" by {record.aborted_by}" if record.aborted_by else ""
-    return f"{'stopped' if done else 'asked to stop'}{by}: {record.abort_reason or 'no reason given'}"
+    return f"{'stopped' if done else 'abort requested'}{by}: {record.abort_reason or 'no reason given'}"
 
 
 async def _condition(site: Site, record: ActionRecord) -> Child:
@@ -111,7 +111,7 @@ async def _condition(site: Site, record: ActionRecord) -> Child:
     except (RecordNotFound, DatabaseUnavailable):
         pass
     except Exception:
-        return tag("p", "What this condition asks for cannot be decoded.", class_="gap")
+        return tag("p", "This condition's specification cannot be decoded.", class_="gap")
     answer: Child = None
     if record.value:
         try:
@@ -130,21 +130,21 @@ async def _condition(site: Site, record: ActionRecord) -> Child:
 def _how_to_answer(site: Site, record: ActionRecord) -> Html:
     command = tag("code", "flyte signal condition --help")
     if site.answer_path is None:
-        return tag("p", "Waits for an answer: see ", command, ".")
+        return tag("p", "Waiting for a signal: see ", command, ".")
     return tag(
-        "p", "Waits for an answer: ", tag("a", "give it", href=site.answer_path(record.id)), ", or see ", command, "."
+        "p", "Waiting for a signal: ", tag("a", "send it", href=site.answer_path(record.id)), ", or see ", command, "."
     )
 
 
 def _error(error: ErrorInfo, retried: bool = False) -> Html:
     """`retried`: there is a later attempt. That an error could be retried is not said where nothing came of it."""
-    who = {"USER": "raised by the task", "SYSTEM": "not the task's doing"}.get(error.kind, "")
-    notes = [who, "tried again" if retried else "not to be tried again" if error.recoverable is False else ""]
+    who = {"USER": "raised by the task", "SYSTEM": "system error"}.get(error.kind, "")
+    notes = [who, "retried" if retried else "not retryable" if error.recoverable is False else ""]
     message = error.message
     cut = len(message) - MAX_ERROR
     if cut > 0:
         # The end of a traceback says what happened.
-        message = f"({cut:,} characters left out)\n…{message[-MAX_ERROR:]}"
+        message = f"({cut:,} characters omitted)\n…{message[-MAX_ERROR:]}"
     return tag(
         "div",
         tag("p", tag("b", error.code or "Error"), " ", tag("span", " · ".join(n for n in notes if n), class_="note")),
@@ -198,7 +198,9 @@ def _attempt(
         )
         for span in attempt.transitions
     ]
-    head = tag("tr", tag("th", "Phase", scope="col"), tag("th", "Since", scope="col"), tag("th", "For", scope="col"))
+    head = tag(
+        "tr", tag("th", "Phase", scope="col"), tag("th", "Since", scope="col"), tag("th", "Duration", scope="col")
+    )
     reasons = [
         tag("li", words.moment(r.occurred_at, now), " ", r.message, class_="warning" if r.warning else None)
         for r in attempt.reasons
@@ -219,7 +221,7 @@ def _attempt(
         _error(attempt.error, retried=attempt.attempt < record.attempts) if attempt.error else None,
         links,
         tag("table", tag("thead", head), tag("tbody", rows)) if rows else None,
-        tag("ol", reasons, class_="reasons", aria_label="What happened") if reasons else None,
+        tag("ol", reasons, class_="reasons", aria_label="Events") if reasons else None,
         tag("p", tag("a", "Logs and report of this attempt", href=elsewhere, data_choose=record.id.action,
                      data_attempt=attempt.attempt)) if not opened and not only else None,
         class_="attempt",
@@ -249,7 +251,7 @@ async def _logs(
     stream = action_path(record.id, "logs", attempt=number) if live else None
     text = tag("pre", logs.render(lines), class_="log", tabindex="0", id=f"l{key}", data_stream=stream,
                aria_label="Log", data_keep=True)  # fmt: skip
-    empty = problem or ("" if lines else "Nothing was written yet." if live else "Nothing was written.")
+    empty = problem or ("" if lines else "No output yet." if live else "No output.")
     return tag(
         "section",
         tag("h3", "Log" if len(attempts) < 2 else f"Log of attempt {number}"),
@@ -268,7 +270,7 @@ def _report(record: ActionRecord, attempt: AttemptRecord | None) -> Html:
     frame = tag("iframe", src=address, sandbox="allow-scripts", title="Report of the action", loading="lazy",
                 referrerpolicy="no-referrer", data_keep=True,
                 id=f"f{part_key(record.id.action, str(attempt.attempt))}")  # fmt: skip
-    alone = tag("a", "Open it by itself", href=address, target="_blank", rel="noopener noreferrer")
+    alone = tag("a", "Open in a new tab", href=address, target="_blank", rel="noopener noreferrer")
     return tag("section", tag("h3", "Report"), tag("p", alone, class_="tools"), frame, class_="report")
 
 
@@ -323,15 +325,15 @@ async def _read(site: Site, uri: str) -> tuple[bytes | None, str]:
     try:
         return await _within(site.storage.get(uri, limit=MAX_LITERALS)), ""
     except ObjectMissing:
-        return None, f"There is no file {uri} (any more)."
+        return None, f"The file {uri} does not exist or was deleted."
     except OutsideStorage as error:
         return None, f"Not shown: {error}"
     except TimeoutError:
-        return None, f"The storage did not answer within {READ_SECONDS:g} s; load the page again to retry."
+        return None, f"The storage did not respond within {READ_SECONDS:g} s; reload the page to retry."
     except (StorageUnavailable, OSError) as error:
-        return None, f"The storage cannot be read now: {error}"
+        return None, f"The storage is unavailable: {error}"
     except ValueError:
-        return None, f"Larger than {words.size_words(MAX_LITERALS)}, too much to show here. It is in {uri}"
+        return None, f"Too large to show (over {words.size_words(MAX_LITERALS)}). Stored at {uri}"
 
 
 async def _within(work: Awaitable[bytes]) -> bytes:
@@ -344,6 +346,6 @@ def missing(record: ActionRecord, name: str) -> Html:
         "section",
         tag("h2", "No such action"),
         tag("p", "The run has no action ", tag("code", name), ". Choose one from the tree, or see ",
-            tag("a", "the run's first action", href=run_path(record.id.run_id)), "."),
+            tag("a", "the root action", href=run_path(record.id.run_id)), "."),
         class_="panel",
     )  # fmt: skip

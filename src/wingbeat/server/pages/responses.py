@@ -72,7 +72,7 @@ def read_request(scope: Scope) -> Request:
         unquote_to_bytes(part).decode("utf-8", "replace") for part in raw.split(b"?")[0].split(b"/") if part
     )
     if any(len(s) > MAX_NAME or any(c < " " or c == "\x7f" for c in s) for s in segments):
-        raise Problem(404, "There is no such page", "The address has a name in it that nothing can have.")
+        raise Problem(404, "Page not found", "The URL contains an invalid name.")
     text = bytes(scope.get("query_string", b""))[:MAX_QUERY].decode("latin-1")
     query = {k: v.replace("\0", "\ufffd") for k, v in parse_qsl(text, errors="replace", max_num_fields=50)}
     return Request(scope["method"], segments, query, dict(scope["headers"]))

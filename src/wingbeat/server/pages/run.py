@@ -29,10 +29,10 @@ async def root_record(site: Site, run: RunId) -> ActionRecord:
     if not found:
         raise Problem(
             404,
-            f"There is no run {run.run}",
+            f"Run {run.run} not found",
             join(
-                f"Project {run.project}, domain {run.domain} has no run of this name (any more). See ",
-                tag("a", "the runs that there are", href=runs_path(run.domain, run.project)),
+                f"Project {run.project}, domain {run.domain} has no run of this name; it may have been deleted. See ",
+                tag("a", "the list of runs", href=runs_path(run.domain, run.project)),
                 ", or ",
                 tag("code", "flyte get run"),
                 ".",
@@ -46,7 +46,7 @@ async def record_of(site: Site, id: ActionId) -> ActionRecord:
     try:
         return await site.records.get(id)
     except RecordNotFound:
-        raise Problem(404, f"There is no action {id.action}", f"Run {id.run} has no action of this name.") from None
+        raise Problem(404, f"Action {id.action} not found", f"Run {id.run} has no action of this name.") from None
 
 
 async def last_revision(site: Site, run: RunId) -> int:
@@ -121,8 +121,8 @@ def heading(root: ActionRecord, counts: Mapping[str, Mapping[ActionPhase, int]],
         ("Started", words.moment(root.started_at or root.created_at, now, whole=True)),
         ("Ended", words.moment(root.ended_at, now, whole=True)),
         ("Duration", words.duration(root.created_at, root.ended_at, now, running=not root.phase.terminal)),
-        ("Last heard of", words.moment(root.updated_at, now, whole=True) if silent else None),
-        ("Waits", root.wait_reason),
+        ("Last update", words.moment(root.updated_at, now, whole=True) if silent else None),
+        ("Waiting", root.wait_reason),
         ("Labels", [[" ", tag("span", f"{k}={v}", class_="label")] for k, v in sorted(root.labels.items())]),
     ]
     links = [
@@ -132,7 +132,7 @@ def heading(root: ActionRecord, counts: Mapping[str, Mapping[ActionPhase, int]],
     return join(
         tag("h1", words.phase_badge(root.phase), " ", tag("bdi", run.run)),
         fact_list(facts),
-        tag("p", "Is its program gone? This ends the run: ", tag("code", f"flyte abort run {run.run}"), class_="gap")
+        tag("p", "If its program has exited, abort the run: ", tag("code", f"flyte abort run {run.run}"), class_="gap")
         if silent
         else None,
         tag(
@@ -161,7 +161,7 @@ async def _flat(site: Site, request: Request, root: ActionRecord, wanted: str) -
     phase = words.PHASE_BY_WORD.get(wanted)
     if phase is None and wanted != ALL:
         known = ", ".join([ALL, *words.PHASE_BY_WORD])
-        raise Problem(404, "There is no such list", f"Actions can be listed by these states: {known}.")
+        raise Problem(404, "Unknown filter", f"Actions can be filtered by these phases: {known}.")
     filters = () if phase is None else (Filter("phase", FilterFunction.EQUAL, (int(phase),)),)
     start = request.number("from", 0)
     order = (Order("created_at", False),)
@@ -180,7 +180,7 @@ async def _flat(site: Site, request: Request, root: ActionRecord, wanted: str) -
     return join(
         tag("h2", title),
         tag("p", tag("a", "Show the tree", href=run_path(run)), class_="tools"),
-        tag("ul", rows, class_="tree") if rows else tag("p", "There are none now.", class_="gap"),
+        tag("ul", rows, class_="tree") if rows else tag("p", "No matches.", class_="gap"),
         pager(run_path(run), start, len(found), total, LIST_ROWS, show=wanted),
     )
 
@@ -194,11 +194,11 @@ def pager(address: str, start: int, shown: int, total: int, size: int, **paramet
     where = f"{start + 1:,} to {start + shown:,} of {total:,}" if shown else f"Past the end: there are {total:,}"
     return tag(
         "nav",
-        tag("a", "Newer" if not parameters.get("show") else "Before", href=before, rel="prev") if start else None,
+        tag("a", "Newer" if not parameters.get("show") else "Previous", href=before, rel="prev") if start else None,
         " ",
         tag("span", where),
         " ",
-        tag("a", "Older" if not parameters.get("show") else "After", href=after, rel="next")
+        tag("a", "Older" if not parameters.get("show") else "Next", href=after, rel="next")
         if start + shown < total
         else None,
         class_="pager",

@@ -119,7 +119,7 @@ def document(site: Site, title: str, crumbs: list[tuple[str, str]], *main: Child
     trail = tag(
         "nav",
         tag("ol", [tag("li", tag("a", text, href=address)) for text, address in [("Wingbeat", "/"), *crumbs]]),
-        aria_label="Where you are",
+        aria_label="Breadcrumb",
     )
     status = tag("p", id="live", role="status", hidden=True)
     body = tag(

@@ -224,7 +224,7 @@ def row(record: ActionRecord, now: dt.datetime, *, chosen: bool = False, with_pa
         f"attempt {record.attempts}" if record.attempts > 1 else "",
         words.cache_words(record.cache_status),
         f"reused from {record.recovered_from}" if record.recovered_from else "",
-        f"below {record.parent}" if with_parent and record.parent else "",
+        f"child of {record.parent}" if with_parent and record.parent else "",
         "stopping" if record.abort_reason and not record.phase.terminal else "",
     ]
     error = record.error
@@ -247,7 +247,7 @@ def row(record: ActionRecord, now: dt.datetime, *, chosen: bool = False, with_pa
         ),
         words.moment(record.started_at or record.created_at, now),
         tag("span", words.record_duration(record, now), class_="took"),
-        tag("p", "Waits: ", record.wait_reason, class_="why") if record.wait_reason else None,
+        tag("p", "Waiting: ", record.wait_reason, class_="why") if record.wait_reason else None,
         error_row(error) if error is not None else None,
         tag("p", "Aborted: ", words.short(record.abort_reason, ERROR_TEXT), class_="why")
         if record.abort_reason and record.phase is ActionPhase.ABORTED

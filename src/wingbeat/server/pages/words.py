@@ -26,13 +26,13 @@ _PHASES: dict[ActionPhase, tuple[str, str, str]] = {
 
 PHASE_BY_WORD = {word: phase for phase, (word, _, _) in _PHASES.items()}
 _CACHE = {
-    CacheStatus.MISS: "not in the cache",
-    CacheStatus.HIT: "from the cache",
-    CacheStatus.POPULATED: "put in the cache",
+    CacheStatus.MISS: "cache miss",
+    CacheStatus.HIT: "cache hit",
+    CacheStatus.POPULATED: "written to the cache",
     CacheStatus.LOOKUP_FAILURE: "cache could not be read",
     CacheStatus.PUT_FAILURE: "cache could not be written",
     CacheStatus.SKIPPED: "cache skipped",
-    CacheStatus.EVICTED: "dropped from the cache",
+    CacheStatus.EVICTED: "evicted from the cache",
 }
 _SOURCES = {1: "the web", 2: "the command line", 3: "a schedule", 4: "outside (tracked)", 5: "an artifact"}
 _TYPES = {ActionType.TRACE: "trace", ActionType.CONDITION: "condition"}

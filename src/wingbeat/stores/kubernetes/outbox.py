@@ -72,7 +72,7 @@ class Outbox:
                 if await self._receiver.take(events, wait_reason):
                     return
             except Unavailable as error:
-                log.warning("events are kept until their receiver is back: %s", error)
+                log.warning("buffering events until their receiver is available: %s", error)
             waiting = self._waiting.setdefault(id, _Waiting([], asyncio.get_running_loop().time()))
         waiting.events.extend(events)
         if len(waiting.events) > LIMIT:

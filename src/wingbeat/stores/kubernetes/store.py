@@ -108,7 +108,7 @@ class KubernetesStore:
             if found is not None and found.id == id:
                 return self._remember(found)
         self._known.pop(id, None)
-        raise NotFound(f"there is no action {id}")
+        raise NotFound(f"action {id} not found")
 
     async def _read(self, name: str) -> TaskAction | None:
         try:
@@ -139,7 +139,7 @@ class KubernetesStore:
     async def watch(self, resource_version: str, selector: Selector = EVERYTHING) -> AsyncIterator[WatchEvent]:
         """From "" or "0": begins with what there is, each as ADDED."""
         if not (resource_version or "0").isdigit():
-            raise Expired(f"{resource_version!r} is no resource version of this store: list again")
+            raise Expired(f"{resource_version!r} is not a resource version of this store: list again")
         self._watchers += 1
         try:
             since = resource_version
@@ -166,7 +166,7 @@ class KubernetesStore:
         would stay silent until then."""
         now = (await self.list(limit=1)).resource_version
         if int(version) > int(now):
-            raise Expired(f"version {version} is not of this cluster (it is at {now}): list again")
+            raise Expired(f"version {version} is not from this cluster (it is at {now}): list again")
 
     # -- writing -----------------------------------------------------------------------------------------------------
 
@@ -222,7 +222,7 @@ class KubernetesStore:
             return
         owner = await self._read(name) if name else None
         if owner is None or owner.metadata.uid != uid:
-            raise NotFound(f"action {id} cannot be created: its owner {name} is gone")
+            raise NotFound(f"action {id} cannot be created: its owner {name} no longer exists")
         if owner.deleting:
             raise Conflict(f"action {id} cannot be created: its owner {name} is being deleted")
         if owner.terminal:
@@ -322,11 +322,11 @@ class KubernetesStore:
             if resource_version and metadata.resource_version != resource_version:
                 raise Conflict(f"action {id} is at version {metadata.resource_version}, not {resource_version}")
             if uid and metadata.uid != uid:
-                raise Conflict(f"action {id} was deleted and made anew: its uid is {metadata.uid}, not {uid}")
+                raise Conflict(f"action {id} was deleted and recreated: its uid is {metadata.uid}, not {uid}")
             if action.deleting:
                 return None
             if self.outbox.undelivered(id):
-                raise Unavailable(f"action {id} cannot be deleted yet: its end has not been recorded")
+                raise Unavailable(f"action {id} cannot be deleted yet: its terminal phase has not been recorded")
             try:
                 await self._delete(action, annotations or {})
             except Conflict:

@@ -44,7 +44,7 @@ class Watcher:
             while True:
                 if self._pending:
                     if len(self._pending) > PENDING_LIMIT:
-                        raise Expired("too many changes wait for this watch: list again")
+                        raise Expired("this watch has fallen too far behind: list again")
                     yield self._pending.take()
                 elif self._failure is not None:
                     raise self._failure
@@ -76,7 +76,7 @@ class Watcher:
                             self._pending.add(event)
                     self._seen = change.version
         except Gone as error:
-            self._failure = Expired(f"the API server's change log no longer reaches back so far: {error}")
+            self._failure = Expired(f"the resource version is too old for the API server: {error}")
         except (ApiError, Unreachable) as error:
             self._failure = Unavailable(str(error))
         except (ValueError, msgspec.MsgspecError) as error:

@@ -87,7 +87,7 @@ class Objects:
         for owner in action.metadata.owner_references:
             found = self._owner(c, action, owner.uid)
             if found is None:
-                raise NotFound(f"action {id} cannot be created: its owner {owner.name} is gone")
+                raise NotFound(f"action {id} cannot be created: its owner {owner.name} no longer exists")
             deleting, terminal = found
             if deleting:
                 raise Conflict(f"action {id} cannot be created: its owner {owner.name} is being deleted")
@@ -220,7 +220,7 @@ class Objects:
     def _load(self, c: Connection, id: ActionId) -> Row:
         row = c.memo.get((TOPIC, id)) or self.rows.read(c, id)
         if row is None:
-            raise NotFound(f"there is no action {id}")
+            raise NotFound(f"action {id} not found")
         return row
 
     def _write_metadata(self, c: Connection, id: ActionId, row: Row, metadata: ObjectMeta) -> Row:
@@ -307,4 +307,4 @@ def _check(row: Row, *, uid: str = "", resource_version: str = "") -> None:
             f"action {row.object.id} is at version {metadata.resource_version}, not {resource_version}: read it again"
         )
     if uid and uid != metadata.uid:
-        raise Conflict(f"action {row.object.id} was deleted and made anew: its uid is {metadata.uid}, not {uid}")
+        raise Conflict(f"action {row.object.id} was deleted and recreated: its uid is {metadata.uid}, not {uid}")

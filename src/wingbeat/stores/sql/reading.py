@@ -73,9 +73,9 @@ def changes_since(c: Connection, rows: Rows, selector: Selector, since: int) -> 
     anew), and the revision of the snapshot. Raises Expired."""
     now = current_revision(c)
     if since > now:
-        raise Expired(f"revision {since} is not of this database (it is at {now}): list again")
+        raise Expired(f"revision {since} is not from this database (it is at {now}): list again")
     if 0 < since < floor(c):
-        raise Expired(f"the change log no longer reaches back to revision {since}: list again")
+        raise Expired(f"revision {since} is older than the change log: list again")
     events: list[tuple[int, WatchEvent]] = []
     condition, params = _condition(selector, labels=False)
     for columns in c.query(
@@ -162,4 +162,4 @@ def _decode_token(token: str) -> _Token:
     try:
         return _token_decoder.decode(base64.urlsafe_b64decode(token))
     except (binascii.Error, ValueError, msgspec.MsgspecError) as error:
-        raise Expired("the continue token is none that this store gave: start the listing again") from error
+        raise Expired("invalid continue token: start the listing again") from error

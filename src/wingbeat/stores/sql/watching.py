@@ -112,7 +112,7 @@ class Watches:
         try:
             since = int(resource_version or 0)
         except ValueError:
-            raise Expired(f"{resource_version!r} is no resource version of this store: list again") from None
+            raise Expired(f"{resource_version!r} is not a resource version of this store: list again") from None
         watcher = _Watcher(selector, since)
         self._watchers.add(watcher)
         try:
@@ -127,7 +127,7 @@ class Watches:
                     watcher.last = max(watcher.last, revision)
                 elif watcher.pending:
                     if len(watcher.pending) > PENDING_LIMIT:
-                        raise Expired("too many changes wait for this watch: list again")
+                        raise Expired("this watch has fallen too far behind: list again")
                     for event in watcher.pending.take_all():
                         watcher.last = int(event.resource_version)
                         yield event

@@ -25,7 +25,7 @@ class Admin:
                 finally:
                     writer.close()
         except (OSError, TimeoutError) as error:
-            raise AdminError(f"Envoy does not answer on {self._socket}: {error or 'in time'}") from error
+            raise AdminError(f"Envoy is not responding on {self._socket}: {error or 'timed out'}") from error
         status = head.split(b" ", 2)[1:2]
         if status != [b"200"]:
             raise AdminError(f"Envoy refused {path}: {body.decode(errors='replace')[:200]}")

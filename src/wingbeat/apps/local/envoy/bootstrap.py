@@ -128,7 +128,11 @@ def _hop() -> Json:
     again = {"headers_to_add": [{"header": {"key": AGAIN_HEADER, "value": AGAIN}}], "status_code": 503}
     nobody_asked = {
         "filter": {"status_code_filter": {"comparison": {"op": "EQ", "value": _number(502)}}},
-        "body": {"inline_string": "This app sleeps, and the server that would wake it does not run: wingbeat up\n"},
+        "body": {
+            "inline_string": (
+                "This app is scaled to zero, and the server that would start it is not running: wingbeat up\n"
+            )
+        },
     }
     refused = {"filter": {"status_code_filter": {"comparison": {"op": "EQ", "value": _number(REFUSED)}}}}
     # The replica has gone while the request was on its way.

@@ -122,9 +122,9 @@ class EnvoyProcess(OutlivingProcess):
                     count = found.get(f"{name}.update_rejected", "0")
                     if count != self._known_rejections.get(name, "0"):
                         self._known_rejections[name] = count
-                        raise DataPlaneError(f"Envoy refuses its configuration: {self.last_words()}")
+                        raise DataPlaneError(f"Envoy rejected its configuration: {self.last_words()}")
             if time.monotonic() > until:
-                raise DataPlaneError(f"Envoy did not take up its configuration: {self.last_words()}")
+                raise DataPlaneError(f"Envoy did not load its configuration: {self.last_words()}")
 
     async def _rejections(self) -> dict[str, str]:
         with contextlib.suppress(AdminError):

@@ -82,7 +82,7 @@ class Application:
             scope["scheme"] = scheme.decode()
         host, path = sent.get(b"host", b"").decode("latin-1"), scope["raw_path"].decode("latin-1")
         if not self._public and b"sec-fetch-site" in sent:
-            await exchange.say(403, "Pages of a browser are not served here.\n")
+            await exchange.say(403, "Browser requests are not allowed on this address.\n")
         query = b"?" + scope["query_string"] if scope["query_string"] else scope.get("query", b"")
         found = self._directory.find(host, path, public=self._public)
         if found is None:
@@ -121,7 +121,7 @@ class Application:
                     exchange, found, scope, question, target, self._headers(scope, headers, found, user)
                 )
         except TimeoutError:
-            await exchange.say(504, "The app did not answer in time.\n")
+            await exchange.say(504, "The app did not respond in time.\n")
         finally:
             traffic.count(-1)
 
@@ -201,12 +201,12 @@ class Application:
             except (Reset, OSError):
                 if upstream.reused and not upstream.responded and not has_body and scope["method"] in SAFE_METHODS:
                     continue  # The app may have closed the idle connection just as we took it.
-                await exchange.say(502, "The app ended the connection without an answer.\n")
+                await exchange.say(502, "The app closed the connection without a response.\n")
             finally:
                 self._pool.release(port, upstream)
                 await self._directory.leave(app, port)
             return
-        raise Refused("The app does not accept requests right now. `wingbeat apps logs` shows why.")
+        raise Refused("The app is not accepting requests right now. `wingbeat apps logs` shows why.")
 
     async def _connect(self, port: int, *, h2c: bool, reuse: bool) -> Http1 | Http2:
         try:

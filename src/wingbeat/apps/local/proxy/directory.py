@@ -176,7 +176,7 @@ class Directory:
             async with asyncio.timeout(patience), traffic.changed:
                 while True:
                     if app not in self._routes:
-                        raise Refused("There is no such app any more.")
+                        raise Refused("This app no longer exists.")
                     ports = self.ports(found, chance)
                     if route.sticky and ports:
                         # As long as the ports stay, `chance` comes to the same one.
@@ -190,7 +190,7 @@ class Directory:
                     if not waited:
                         room = QUEUE * limit if ports else self._max_held
                         if traffic.held >= room:
-                            raise Refused("Too many requests wait for this app.")
+                            raise Refused("Too many requests are waiting for this app.")
                         waited = True
                         traffic.held += 1
                         if not ports and traffic.held == 1:

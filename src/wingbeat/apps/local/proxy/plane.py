@@ -98,7 +98,7 @@ class ProxyDataPlane:
         for port in (self._ingress.port, self._ingress.internal_port):
             if "in use" in words and str(port) in words:
                 return port_taken(port)
-        return f"What leads requests to apps did not start: {words}"
+        return f"The app proxy did not start: {words}"
 
     async def _connect(self) -> None:
         while True:
@@ -116,7 +116,7 @@ class ProxyDataPlane:
             elif answer := self._answers.pop(number, None):
                 answer.set_result(result)
         for answer in self._answers.values():
-            answer.set_exception(DataPlaneError("What leads requests to apps has ended"))
+            answer.set_exception(DataPlaneError("The app proxy has exited"))
         self._answers.clear()
 
     async def _keep_alive(self) -> None:
@@ -160,7 +160,7 @@ class ProxyDataPlane:
 
     async def _tell(self, operation: str, *arguments: Any) -> Any:
         if self._writer is None:
-            raise DataPlaneError("What leads requests to apps does not run")
+            raise DataPlaneError("The app proxy is not running")
         self._number += 1
         number = self._number
         answer = self._answers[number] = asyncio.get_running_loop().create_future()

@@ -269,7 +269,7 @@ function followRun() {
     leaveRun();
   });
   runStream.addEventListener("error", () => {
-    say("Not connected: this page shows what was known last.");
+    say("Not connected: this page shows the last known state.");
     if (runStream?.readyState === EventSource.CLOSED) {
       leaveRun();
       setTimeout(followRun, 5000);
@@ -324,7 +324,7 @@ async function poll() {
     morphChildren(main, fresh);
     say("");
   } catch {
-    say("Not connected: this page shows what was known last.");
+    say("Not connected: this page shows the last known state.");
   }
 }
 
