@@ -1,7 +1,6 @@
-"""A small workflow to show a friend: count words over files side by side, join the counts, draw a report.
+"""Count the words of several files in parallel, merge the counts and publish a report. Requires pandas and pyarrow.
 
-It has a fan-out over files, a data frame, a report, and one step that fails on its first attempt and is retried.
-Every step is its own process; the counts travel as files, a data frame and plain values.
+Shows a fan-out, a retry, and passing files and a data frame between tasks.
 """
 
 import asyncio
@@ -12,6 +11,7 @@ import tempfile
 
 import flyte
 import flyte.report
+import pandas as pd
 from flyte.io import DataFrame, File
 
 env = flyte.TaskEnvironment(name="bookshelf")
@@ -26,7 +26,7 @@ TEXTS = {
 
 @env.task
 async def write_text(name: str, text: str) -> File:
-    """Write one text; the file is made in a temporary folder and kept as an output."""
+    """Write the text to a temporary file and upload it to storage."""
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder) / name
         path.write_text(text)
@@ -38,17 +38,15 @@ async def count_words(name: str, book: File) -> dict[str, int]:
     async with book.open("rb") as handle:
         text = bytes(await handle.read()).decode()
     counts = collections.Counter(re.findall(r"[a-z]+", text.lower()))
-    print(f"{name}: {sum(counts.values())} words, {len(counts)} of them different")
+    print(f"{name}: {sum(counts.values())} words, {len(counts)} distinct")
     return dict(counts)
 
 
 @env.task(retries=2)
 async def flaky_merge(names: list[str], counts: list[dict[str, int]]) -> DataFrame:
-    """Join the counts. The first attempt fails on purpose, the second succeeds."""
+    """Merge the counts into one data frame. The first attempt fails on purpose."""
     if flyte.ctx().attempt_number == 0:
-        raise RuntimeError("the first attempt always fails: this one shows a retry")
-
-    import pandas as pd  # here, so that only the steps that need it pay for the import
+        raise RuntimeError("deliberate failure to demonstrate a retry")
 
     rows = [(name, word, n) for name, words in zip(names, counts, strict=True) for word, n in words.items()]
     return DataFrame.from_df(pd.DataFrame(rows, columns=["text", "word", "count"]))
@@ -56,8 +54,6 @@ async def flaky_merge(names: list[str], counts: list[dict[str, int]]) -> DataFra
 
 @env.task(report=True)
 async def draw_report(table: DataFrame) -> str:
-    import pandas as pd
-
     frame = await table.open(pd.DataFrame).all()
     top = frame.groupby("word")["count"].sum().sort_values(ascending=False).head(8)
     bars = "".join(

@@ -1,4 +1,4 @@
-"""A web app: whoever asks is greeted, by a page and in JSON."""
+"""A FastAPI app with an HTML home page and a JSON greeting endpoint."""
 
 from fastapi import FastAPI
 from fastapi.responses import HTMLResponse
@@ -10,9 +10,7 @@ env = FastAPIAppEnvironment(name="greeter", app=app, requires_auth=False)
 
 @app.get("/", response_class=HTMLResponse)
 async def page() -> str:
-    return (
-        "<h1>Hello!</h1><p>Ask for somebody: <a href='greet/ada'>greet/ada</a>, or see <a href='docs'>the API</a>.</p>"
-    )
+    return "<h1>Hello!</h1><p>Try <a href='greet/ada'>greet/ada</a>, or see <a href='docs'>the API</a>.</p>"
 
 
 @app.get("/greet/{name}")

@@ -1,4 +1,4 @@
-"""A task that publishes an artifact, and one that starts by itself with each new version of it."""
+"""A task that publishes an artifact, and one that is triggered by each new version."""
 
 import datetime as dt
 import pathlib

@@ -1,4 +1,4 @@
-"""Has its tests run without an installation."""
+"""Lets the tests import the package without installing it."""
 
 import pathlib
 import sys

@@ -9,7 +9,7 @@ env = flyte.TaskEnvironment("letters", depends_on=[sensors])
 
 @sensors.task
 async def wait_for(path: str) -> str:
-    """Done by the plugin: this body never runs."""
+    """The plugin executes this task, so the body never runs."""
     raise NotImplementedError
 
 

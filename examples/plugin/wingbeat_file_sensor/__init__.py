@@ -1,1 +1,1 @@
-"""Tasks that wait for a file: `task.py` is for those who write workflows, `plugin.py` runs in the server."""
+"""A sensor that waits for a file. Workflows import `task.py`, and the server loads `plugin.py`."""

@@ -1,4 +1,4 @@
-"""The server's side: looks for the file now and then, and succeeds with its text."""
+"""The server plugin: polls for the file, and succeeds with its contents."""
 
 from pathlib import Path
 
@@ -22,7 +22,7 @@ class FileSensorPlugin:
         self._storage = services.storage
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
-        # What is in the state is found again after a restart of the server; nothing else is.
+        # Only the state survives a server restart.
         state = context.state or {"v": self.state_version, "path": await self._path(context), "looks": 0}
         path = Path(state["path"])
         if not path.is_file():
@@ -30,7 +30,7 @@ class FileSensorPlugin:
                 phase=PluginPhase.RUNNING,
                 reason=f"waiting for {path}",
                 state={**state, "looks": state["looks"] + 1},
-                check_after=LOOK_SECONDS,
+                check_after=dict(context.template.custom.items()).get("poll_seconds", LOOK_SECONDS),
             )
         outputs = Outputs()
         text = Literal()
@@ -43,8 +43,8 @@ class FileSensorPlugin:
         inputs = Inputs.FromString(await self._storage.get(context.input_uri))
         values = {named.name: named.value.scalar.primitive.string_value for named in inputs.literals}
         if not values.get("path", "").startswith("/"):
-            # No retry can mend it, so it ends the action at once.
-            raise PermanentPluginError("BadPath", f"{context.id} waits for {values.get('path')!r}: give a whole path")
+            # A retry would not help, so fail permanently.
+            raise PermanentPluginError("BadPath", f"{context.id}: {values.get('path')!r} must be an absolute path")
         return values["path"]
 
     async def abort(self, context: TaskExecutionContext) -> None:
