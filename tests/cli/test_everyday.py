@@ -72,8 +72,10 @@ def test_tasks_behave_as_in_a_pod(cli):
     assert "imported by each attempt: httptools, threadpoolctl (not known to be fork-safe)" in why
 
 
-def test_tasks_apps_and_commands_work_without_linux_interfaces(cli, tmp_path):
+def test_tasks_apps_and_commands_work_without_linux_interfaces(cli, tmp_path, request):
     python = python_without_linux(tmp_path / "venv")
+    stop = [python, "-m", "wingbeat.cli", "stop"]  # only this Python recognizes the server's start time
+    request.addfinalizer(lambda: subprocess.run(stop, env=cli.environment(), capture_output=True))
     check_tasks(cli, python)
 
     def wingbeat(*arguments):

@@ -61,6 +61,10 @@ class Keeper:
             self._begin(record.id)
 
     async def close(self, *, keep: bool) -> None:
+        # Cancelling the back end's start would leave its proxy running and holding the ports.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SETTLE_SECONDS), self._starting:
+                pass
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -89,7 +89,8 @@ class ProcessPlugin:
         transition = await self._seen(context, status)
         state = context.state or {}
         if status.started_at and status.imports != state.get("imports", ""):
-            said += (Reason(status.imports, status.started_at),) if status.imports else ()
+            at = (status.ended_at or context.now) if state.get("imports") else status.started_at
+            said += (Reason(status.imports, at),) if status.imports else ()
             transition = msgspec.structs.replace(transition, state={**state, "imports": status.imports})
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
 
