@@ -136,7 +136,7 @@ async def test_expired_tampered_and_misused_urls_are_refused_and_say_so(
         assert (answer.status_code, words in answer.text) == (403, True), (url, answer.text)
         assert "secret" not in answer.text
     answer = await client.put(good.replace("/download/", "/upload/"), content=b"x")
-    assert (answer.status_code, "for GET" in answer.text) == (403, True)
+    assert (answer.status_code, "allows GET" in answer.text) == (403, True)
     assert await storage.get(uri) == b"secret"
 
 

@@ -87,7 +87,7 @@ class Settings(BaseSettings):
         description="Python interpreter for tasks. It must have `flyte` installed.",
     )
     cpus: float | None = Field(None, gt=0, description="CPUs that running tasks may use. Default: all.")
-    memory: Size | None = Field(None, description="Memory that running tasks may use, e.g. 8GiB. Default: most of it.")
+    memory: Size | None = Field(None, description="Memory that running tasks may use, e.g. 8GiB. Default: all of it.")
     gpus: int | None = Field(None, ge=0, description="GPUs that running tasks may use. Default: all.")
     startups: int | None = Field(None, ge=1, description="Maximum number of task processes starting at once.")
     queues: Names = Field(
