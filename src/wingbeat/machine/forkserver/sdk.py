@@ -101,6 +101,8 @@ class Sdk:
         give_up = time.monotonic() + 5.0
         while (count := host.thread_count(os.getpid())) != 1:
             if threading.active_count() > 1 or time.monotonic() > give_up:
+                if threading.active_count() > 1:
+                    count = threading.active_count()  # The kernel's count may still include a joined thread.
                 names = ", ".join(thread.name for thread in threading.enumerate())
                 raise Unforkable(f"{count} threads are running ({names}), and forking requires exactly one")
             time.sleep(0.001)
