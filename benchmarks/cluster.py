@@ -21,7 +21,7 @@ from typing import Any
 from benchmarks.engine import Rig, action_of
 from benchmarks.processes import peak
 from benchmarks.table import Row
-from wingbeat.control.feed import Feed
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, Policy, settled, utc_now
 from wingbeat.engine.collector import completed_time
@@ -31,8 +31,8 @@ from wingbeat.plugins import PluginRegistry, Transition
 from wingbeat.resources import ActionId, Condition, PluginPhase, RunId, TaskActionStatus
 from wingbeat.resources.crd import definition
 from wingbeat.resources.taskaction import LABEL_COMPLETED_TIME, LABEL_TERMINATION_STATUS
-from wingbeat.server.app import configure_logging
-from wingbeat.server.cluster import GATHER_RUNS, GATHER_STARTS
+from wingbeat.server.kubernetes.cluster import GATHER_RUNS, GATHER_STARTS
+from wingbeat.server.local.app import configure_logging
 from wingbeat.server.wiring import context_builder
 from wingbeat.stores import Informer
 from wingbeat.stores.kubernetes import TASKACTIONS, KubernetesStore, RecordReceiver

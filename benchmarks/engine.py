@@ -15,7 +15,7 @@ from typing import Any
 from flyteidl2.core import tasks_pb2
 
 from benchmarks.table import Row, percentile
-from wingbeat.control.feed import Feed
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.execution import TaskExecutionContext
@@ -30,7 +30,7 @@ from wingbeat.resources.taskaction import (
     LABEL_PROJECT,
     LABEL_RUN,
 )
-from wingbeat.server.app import configure_logging, spare_cycle_collector
+from wingbeat.server.local.app import configure_logging, spare_cycle_collector
 from wingbeat.server.wiring import context_builder
 from wingbeat.stores import SqlStore
 

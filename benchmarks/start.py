@@ -66,7 +66,7 @@ async def fill(database: Path, count: int, *, ended: dt.datetime | None = None) 
 def imports() -> float:
     """Seconds that a fresh Python takes to import what the server is made of, and nothing more."""
     begin = time.monotonic()
-    subprocess.run([sys.executable, "-c", "import wingbeat.server.app, wingbeat.cli"], check=True)
+    subprocess.run([sys.executable, "-c", "import wingbeat.server.local.app, wingbeat.cli"], check=True)
     return time.monotonic() - begin
 
 

@@ -1,3 +1,9 @@
 """Wingbeat runs Flyte 2 work: engine, control plane and apps in one Python program."""
 
+import sys
+
+from wingbeat._aliases import Importer
+
 __version__ = "0.1.0"
+
+sys.meta_path.append(Importer())

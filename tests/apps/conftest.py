@@ -20,11 +20,11 @@ from wingbeat.apps import AppId
 from wingbeat.apps.service import AppServing
 from wingbeat.apps.settings import Addresses, AppSettings
 from wingbeat.control import ControlSettings, Vault
-from wingbeat.control.projects import Projects
+from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import open_database
 from wingbeat.execution import Contract
-from wingbeat.server.asgi import Application
-from wingbeat.server.http import HttpServer
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.http import HttpServer
 
 from .subprocesses import Subprocesses
 

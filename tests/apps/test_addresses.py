@@ -12,7 +12,7 @@ from flyteidl2.project.project_service_pb2 import Project
 
 from wingbeat.apps import AppId
 from wingbeat.apps.settings import Addresses
-from wingbeat.control.projects import _insert
+from wingbeat.control.tenancy.projects import _insert
 
 ACTIVE = Status.DeploymentStatus.DEPLOYMENT_STATUS_ACTIVE
 

@@ -4,7 +4,7 @@ import pytest
 
 from wingbeat.apps.keys import ALL, PREFIX, Keys
 from wingbeat.control import Vault
-from wingbeat.control.errors import Exists, Missing
+from wingbeat.control.rpc.errors import Exists, Missing
 
 
 async def test_a_key_opens_its_own_app_and_a_key_for_all_opens_every_one(serving):

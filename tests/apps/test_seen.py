@@ -10,13 +10,13 @@ from flyteidl2.app.app_definition_pb2 import IngressConfig, Status
 from tests.commands import run_command
 
 from wingbeat.apps.settings import Addresses
-from wingbeat.control.feed import Feed
-from wingbeat.control.logs import NoLogs
+from wingbeat.control.data.logs import NoLogs
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Records
-from wingbeat.server.app_verbs import app_verbs
-from wingbeat.server.asgi import Application
-from wingbeat.server.http import HttpServer
 from wingbeat.server.pages.application import run_pages
+from wingbeat.server.web.app_verbs import app_verbs
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.http import HttpServer
 from wingbeat.storage import FolderStorage
 
 S = Status.DeploymentStatus

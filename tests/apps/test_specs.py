@@ -20,7 +20,7 @@ from google.protobuf.struct_pb2 import Struct
 
 from wingbeat.apps import AppId, ScaleMetric, Timeouts
 from wingbeat.apps.specs import parse, revision
-from wingbeat.control.errors import InvalidRequest, Unsupported
+from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.execution import Contract
 
 APP = AppId("local", "shop", "development", "web")

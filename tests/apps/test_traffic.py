@@ -4,7 +4,7 @@ import pytest
 
 from wingbeat.apps import Share
 from wingbeat.apps.traffic import check
-from wingbeat.control.errors import InvalidRequest, Taken
+from wingbeat.control.rpc.errors import InvalidRequest, Taken
 
 
 async def revisions(serving, make, count=2):

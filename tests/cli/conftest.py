@@ -11,7 +11,7 @@ import pytest
 from tests.commands import run_command
 
 from wingbeat.apps.local.ports import free_port
-from wingbeat.server.folder import DataFolder
+from wingbeat.server.local.folder import DataFolder
 
 GOLDEN = Path(__file__).parent / "golden"
 

@@ -8,9 +8,9 @@ import pytest
 
 from wingbeat.apps import AppId
 from wingbeat.apps.local.dataplane import Ingress
-from wingbeat.server.apps import INTERNAL_PORT, PUBLIC_PORT, addresses, ingress
-from wingbeat.server.folder import DataFolder
-from wingbeat.server.settings import Settings
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.local.apps import INTERNAL_PORT, PUBLIC_PORT, addresses, ingress
+from wingbeat.server.local.folder import DataFolder
 
 
 def test_apps_may_answer_others_while_the_server_does_not(tmp_path):
@@ -50,7 +50,7 @@ def test_the_url_for_programs_leads_where_apps_answer(host, shown):
 def test_servers_that_start_together_choose_different_ports_before_either_listens(tmp_path):
     program = """
 import pathlib, sys
-from wingbeat.server.apps import DataFolder, Settings, ingress
+from wingbeat.server.local.apps import DataFolder, Settings, ingress
 data = pathlib.Path(sys.argv[1])
 found = ingress(Settings(data_dir=data), DataFolder(data))
 print(found.port, found.internal_port)

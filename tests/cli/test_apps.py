@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from wingbeat.server.folder import ServerInfo, process_start
+from wingbeat.server.local.folder import ServerInfo, process_start
 
 from .conftest import Cli, Result
 

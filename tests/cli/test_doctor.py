@@ -10,7 +10,7 @@ import pytest
 from wingbeat.cli import checks
 from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.disk import file_system_type
-from wingbeat.server.settings import Settings, load_settings
+from wingbeat.server.config.settings import Settings, load_settings
 
 from .conftest import Cli
 

@@ -12,7 +12,7 @@ import pytest
 
 from wingbeat.cli import disk
 from wingbeat.cli.errors import explained
-from wingbeat.server.settings import load_settings
+from wingbeat.server.config.settings import load_settings
 
 from .conftest import Cli, Result
 
@@ -59,7 +59,7 @@ def test_a_data_folder_of_somebody_else(cli: Cli, golden: Golden) -> None:
     # in another folder, so that everything it needs is loaded.
     program = f"""
 import contextlib, io, os, sys
-import wingbeat.database, wingbeat.server.app
+import wingbeat.database, wingbeat.server.local.app
 from wingbeat.cli import main
 def up(folder):
     sys.argv = ["wingbeat", "up", "--data-dir", folder]

@@ -15,7 +15,7 @@ import pytest
 from tests.commands import run_command
 
 from wingbeat.apps.local.ports import free_port
-from wingbeat.server.folder import process_start
+from wingbeat.server.local.folder import process_start
 
 pytestmark = pytest.mark.client
 PROGRAMS = Path(__file__).with_name("programs")

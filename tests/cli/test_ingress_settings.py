@@ -5,8 +5,8 @@ import math
 import pytest
 
 from wingbeat.machine import BudgetSettings
-from wingbeat.server.apps import ingress
-from wingbeat.server.settings import Settings, SettingsError, load_settings
+from wingbeat.server.config.settings import Settings, SettingsError, load_settings
+from wingbeat.server.local.apps import ingress
 
 from .conftest import Cli
 

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from wingbeat.cli.checks import Level, run_checks
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.init import init as init_command
-from wingbeat.server.settings import load_settings
+from wingbeat.server.config.settings import load_settings
 
 CONFIG = Path(".flyte/config.yaml")
 

@@ -16,7 +16,7 @@ import pytest
 
 from wingbeat import __version__
 from wingbeat.cli.running import readiness
-from wingbeat.server.folder import DataFolder, ServerInfo, process_start
+from wingbeat.server.local.folder import DataFolder, ServerInfo, process_start
 
 from .conftest import Cli, Result
 

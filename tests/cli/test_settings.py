@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from wingbeat.server.quantities import format_size, parse_seconds, parse_size
-from wingbeat.server.settings import Settings, SettingsError, load_settings
+from wingbeat.server.config.quantities import format_size, parse_seconds, parse_size
+from wingbeat.server.config.settings import Settings, SettingsError, load_settings
 
 from .conftest import Cli
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wingbeat.server.settings import Settings, SettingsError, load_settings
+from wingbeat.server.config.settings import Settings, SettingsError, load_settings
 
 NOT_SWITCHES = [name for name, field in Settings.model_fields.items() if field.annotation is not bool]
 

@@ -5,7 +5,7 @@ import datetime as dt
 import pytest
 
 from wingbeat.cli.story import tell
-from wingbeat.control import wire
+from wingbeat.control.rpc import wire
 from wingbeat.resources import (
     ActionId,
     ActionPhase,

@@ -42,9 +42,9 @@ from wingbeat.images.environments import Environments
 from wingbeat.images.resolve import Base, Here, Named
 from wingbeat.images.store import EnvironmentStore
 from wingbeat.resources import ActionEvent, ActionId, ActionPhase, ErrorInfo, RunId
-from wingbeat.server.answering import answering_pages
-from wingbeat.server.asgi import Application
-from wingbeat.server.http import HttpServer
+from wingbeat.server.pages.answering import answering_pages
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.http import HttpServer
 from wingbeat.storage import Signer, open_storage
 from wingbeat.stores.sql import SqlStore
 

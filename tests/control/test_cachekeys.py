@@ -11,8 +11,8 @@ from flyteidl2.dataproxy.dataproxy_service_pb2 import UploadInputsRequest
 from flyteidl2.task.common_pb2 import Inputs
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from wingbeat.control.cachekeys import inputs_hash, root_cache_key
-from wingbeat.control.inputs import KICKOFF_KEY
+from wingbeat.control.data.cachekeys import inputs_hash, root_cache_key
+from wingbeat.control.data.inputs import KICKOFF_KEY
 
 
 def template(make, *, ignored=(), **takes):

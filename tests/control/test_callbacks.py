@@ -10,7 +10,7 @@ from flyteidl2.core.types_pb2 import LiteralType, SimpleType
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from tests.control.receiver import Receiver
 
-from wingbeat.control.outgoing import WebhookFailed
+from wingbeat.control.notifications.outgoing import WebhookFailed
 from wingbeat.resources import ActionPhase
 
 

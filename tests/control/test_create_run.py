@@ -24,10 +24,10 @@ from flyteidl2.task.task_definition_pb2 import TaskIdentifier, TaskSpec
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest, GetRunDetailsRequest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from wingbeat.control import bundles
-from wingbeat.control.bundles import Bundles
-from wingbeat.control.errors import InvalidRequest
-from wingbeat.control.names import new_run_name
+from wingbeat.control.data import bundles
+from wingbeat.control.data.bundles import Bundles
+from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.control.rpc.names import new_run_name
 from wingbeat.resources.taskaction import (
     ANNOTATION_CACHE_OVERWRITE,
     ANNOTATION_CACHE_SCOPE,

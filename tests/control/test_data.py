@@ -21,7 +21,7 @@ from flyteidl2.task.common_pb2 import Outputs
 from flyteidl2.workflow.run_service_pb2 import GetActionDataURIsRequest
 
 from wingbeat.control import LogLine
-from wingbeat.control.logs import in_batches
+from wingbeat.control.data.logs import in_batches
 from wingbeat.resources import ActionPhase, CacheStatus, ErrorInfo
 
 AT = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)

@@ -4,7 +4,7 @@ import asyncio
 import datetime as dt
 import time
 
-from wingbeat.control.feed import Feed
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.resources import ActionPhase, ActionRecord, RunId
 
 RUN = RunId("local", "p", "d", "r1")

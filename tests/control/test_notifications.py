@@ -17,9 +17,9 @@ from flyte.notify import Email, NamedDelivery, NamedRule, Slack, Teams, Webhook
 from flyteidl2.task.run_pb2 import RunSpec
 from tests.control.receiver import Receiver
 
-from wingbeat.control.notices import Mail
-from wingbeat.control.notifier import TAKEN, TRIES, MailServer, Notifier
-from wingbeat.control.outgoing import WebhookFailed
+from wingbeat.control.notifications.notices import Mail
+from wingbeat.control.notifications.notifier import TAKEN, TRIES, MailServer, Notifier
+from wingbeat.control.notifications.outgoing import WebhookFailed
 from wingbeat.resources import ActionPhase
 
 WORKFLOW = "/workflows/1a2b/triggers/manual/paths/invoke?api-version=1"

@@ -47,8 +47,8 @@ from flyteidl2.trigger.trigger_service_pb2 import (
 )
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest, ListRunsRequest
 
-from wingbeat.control.errors import Missing
-from wingbeat.control.secrets import KeyUnusable, Vault
+from wingbeat.control.rpc.errors import Missing
+from wingbeat.control.tenancy.secrets import KeyUnusable, Vault
 from wingbeat.storage.keyfile import KeyDamaged
 
 PROJECT = ProjectIdentifier(name="default", domain="development")

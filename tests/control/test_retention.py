@@ -8,8 +8,8 @@ import pytest
 from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, DeleteArtifactRequest
 
 from wingbeat.control import Retention, RetentionPolicy
-from wingbeat.control.errors import Missing, NotNow
-from wingbeat.control.references import Folders
+from wingbeat.control.pruning.references import Folders
+from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.database import pending
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS

@@ -13,8 +13,8 @@ from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.trigger.trigger_service_pb2 import GetTriggerDetailsRequest, UpdateTriggersRequest
 from flyteidl2.workflow.run_service_pb2 import ListRunsRequest
 
-from wingbeat.control.scheduler import Scheduler
-from wingbeat.control.triggers import TriggerApi
+from wingbeat.control.deployments.scheduler import Scheduler
+from wingbeat.control.deployments.triggers import TriggerApi
 from wingbeat.database import DatabaseUnavailable
 
 NAME = TriggerName(project="default", domain="development", name="minutely", task_name="env.main")

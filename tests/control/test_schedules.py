@@ -10,8 +10,8 @@ import pathlib
 import pytest
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec
 
-from wingbeat.control.scheduler import due_times, run_name
-from wingbeat.control.schedules import BadSchedule, parse_cron, schedule_of
+from wingbeat.control.deployments.scheduler import due_times, run_name
+from wingbeat.control.deployments.schedules import BadSchedule, parse_cron, schedule_of
 
 ITEMS = json.loads((pathlib.Path(__file__).parents[1] / "vectors" / "cron.json").read_text())["items"]
 CLOCK_CHANGES = {

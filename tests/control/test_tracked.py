@@ -19,8 +19,8 @@ from flyteidl2.workflow.tracked_run_service_pb2 import (
 from google.rpc.code_pb2 import ABORTED, INVALID_ARGUMENT, OK
 from tests.control.test_retention import ALL, files, retention, runs
 
-from wingbeat.control.tracked import LEFT
-from wingbeat.control.wire import timestamp
+from wingbeat.control.rpc.wire import timestamp
+from wingbeat.control.workflow.tracked import LEFT
 from wingbeat.resources import ActionPhase, ActionType, CacheStatus
 
 P = ActionPhase

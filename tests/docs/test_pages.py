@@ -8,8 +8,8 @@ import re
 import pytest
 import reference_pages
 
-from wingbeat.server import manifests
-from wingbeat.server.example import HELLO
+from wingbeat.server.kubernetes import manifests
+from wingbeat.server.local.example import HELLO
 
 ROOT = pathlib.Path(__file__).parents[2]
 DOCS, SOURCE = ROOT / "docs", ROOT / "src" / "wingbeat"

@@ -14,12 +14,12 @@ from flyteidl2.cluster.service_connect import ClusterService, ClusterServiceASGI
 from flyteidl2.workflow.state_service_connect import StateService, StateServiceASGIApplication
 from flyteidl2.workflow.state_service_pb2 import ControlMessage, WatchRequest, WatchResponse
 
-from wingbeat.control.codec import mount
-from wingbeat.control.errors import ErrorInterceptor, Missing
-from wingbeat.server.asgi import Application
-from wingbeat.server.gate import Gate
-from wingbeat.server.health import health_pages
-from wingbeat.server.http import HttpServer
+from wingbeat.control.rpc.codec import mount
+from wingbeat.control.rpc.errors import ErrorInterceptor, Missing
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.gate import Gate
+from wingbeat.server.web.health import health_pages
+from wingbeat.server.web.http import HttpServer
 
 
 class Cluster(ClusterService):

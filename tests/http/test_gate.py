@@ -13,8 +13,8 @@ import pytest
 from flyteidl2.cluster.payload_pb2 import SelectClusterRequest
 from flyteidl2.cluster.service_pb2_grpc import ClusterServiceStub
 
-from wingbeat.server.gate import Gate, ListenRefused, ask_kernel, is_loopback, peer_uid, socket_owner
-from wingbeat.server.http import HttpServer
+from wingbeat.server.web.gate import Gate, ListenRefused, ask_kernel, is_loopback, peer_uid, socket_owner
+from wingbeat.server.web.http import HttpServer
 
 UNARY = "/flyteidl2.cluster.ClusterService/SelectCluster"
 

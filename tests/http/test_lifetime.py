@@ -15,7 +15,7 @@ from flyteidl2.workflow.state_service_connect import StateServiceClient
 from flyteidl2.workflow.state_service_pb2 import WatchRequest
 from flyteidl2.workflow.state_service_pb2_grpc import StateServiceStub
 
-from wingbeat.server.http import PortTaken
+from wingbeat.server.web.http import PortTaken
 
 FOREVER = WatchRequest(parent_action_id=ActionIdentifier(name="forever"))
 

@@ -22,7 +22,7 @@ from flyteidl2.workflow.state_service_connect import StateServiceClient
 from flyteidl2.workflow.state_service_pb2 import WatchRequest
 from flyteidl2.workflow.state_service_pb2_grpc import StateServiceStub
 
-from wingbeat.control.codec import BoundedGzip
+from wingbeat.control.rpc.codec import BoundedGzip
 
 PROTOCOLS = {
     "connect-proto": {},

@@ -90,7 +90,11 @@ def test_a_plain_install_runs_tasks_serves_an_app_and_stops(user, python, method
 @pytest.mark.parametrize("python", ["system"], indirect=True)
 def test_all_extras_install_together(user, python, source):
     installed = uv_tool_install(user, python, f"{source}[tasks,apps,postgresql,kubernetes,tracing]")
-    user.run(installed, "-c", "import wingbeat.database.postgresql, wingbeat.server.serving, wingbeat.server.tracing")
+    user.run(
+        installed,
+        "-c",
+        "import wingbeat.database.postgresql, wingbeat.server.kubernetes.serving, wingbeat.server.tracing",
+    )
     start(user)
     assert run_task(user, installed, "squares", "flow.py", "main", "--n", "3") == ["SUCCEEDED", 5]
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from wingbeat.kubernetes import Client
-from wingbeat.server.manifests import knative_settings
+from wingbeat.server.kubernetes.manifests import knative_settings
 
 from .flyte import Flyte
 from .knative import DOMAIN

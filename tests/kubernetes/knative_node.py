@@ -23,7 +23,7 @@ from kubernetes_node import Node
 from kubernetes_server import ApiServer
 
 from wingbeat.apps.local.envoy.plane import find_envoy
-from wingbeat.server.manifests import knative_settings
+from wingbeat.server.kubernetes.manifests import knative_settings
 
 GATEWAY = "kourier-system"
 DOMAIN = "apps.example.com"

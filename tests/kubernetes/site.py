@@ -12,8 +12,8 @@ from flyteidl2.core import security_pb2
 
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Unreachable
 from wingbeat.plugins.pod import secret_annotations
-from wingbeat.server.manifests import webhook_name
-from wingbeat.server.webhook import secrets_webhook
+from wingbeat.server.kubernetes.manifests import webhook_name
+from wingbeat.server.kubernetes.webhook import secrets_webhook
 
 
 class Site:

@@ -19,7 +19,7 @@ from tests.apps.local.local_support import HELLO, revision
 from wingbeat.apps import Revision
 from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.template import Templates, TemplateSettings
-from wingbeat.control.errors import InvalidRequest
+from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.kubernetes import Client
 
 from .knative import Knative

@@ -18,8 +18,8 @@ from tests.conformance.connector_server import connector_server
 from wingbeat.kubernetes import Client, ClusterSecrets, Scope
 from wingbeat.plugins.connector import Connectors
 from wingbeat.resources import ActionPhase, copy
-from wingbeat.server.cluster import ClusterEngine, ClusterSettings
-from wingbeat.server.joblogs import JobLogs
+from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings
+from wingbeat.server.kubernetes.joblogs import JobLogs
 
 from .nestboxes import FOR_EVER, create_key, hatch, inputs, template
 from .world import RUN, World, idle_world

@@ -21,7 +21,7 @@ from wingbeat.kubernetes import Client, ClusterSecrets, Election, Scope
 from wingbeat.resources import ActionPhase, CacheStatus, RunId
 from wingbeat.resources.crd import definition
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
-from wingbeat.server.manifests import manifests
+from wingbeat.server.kubernetes.manifests import manifests
 
 from .flyte import Flyte
 from .installing import install, on_loopback

@@ -10,7 +10,7 @@ import pytest
 from wingbeat.kubernetes import Client
 from wingbeat.plugins.pod import PodSettings
 from wingbeat.resources import ActionPhase, RunId
-from wingbeat.server.cluster_actions import DatabaseActions
+from wingbeat.server.kubernetes.cluster_actions import DatabaseActions
 
 from .world import RUN, World, idle_world
 

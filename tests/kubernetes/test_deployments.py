@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from wingbeat.kubernetes import Client
-from wingbeat.server.manifests import back_end, manifests
+from wingbeat.server.kubernetes.manifests import back_end, manifests
 
 from .flyte import Flyte
 from .installing import install, on_loopback

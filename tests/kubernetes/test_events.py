@@ -19,7 +19,7 @@ from wingbeat.engine import Policy
 from wingbeat.kubernetes import EVENTS, Client, EventRecorder, ObjectReference, load_credentials
 from wingbeat.kubernetes.recorder import PER_SECOND, WAITING
 from wingbeat.resources import ActionPhase
-from wingbeat.server.manifests import manifests
+from wingbeat.server.kubernetes.manifests import manifests
 
 from .installing import install
 from .world import RUN, World

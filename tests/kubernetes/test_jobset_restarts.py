@@ -13,8 +13,8 @@ from flyteidl2.plugins import clustered_pb2
 from wingbeat.kubernetes import Client, Resource, load_credentials
 from wingbeat.plugins.operators import JOBSET
 from wingbeat.resources import ActionPhase, PluginPhase
-from wingbeat.server.joblogs import JobLogs
-from wingbeat.server.podlogs import PODS, PodLogs
+from wingbeat.server.kubernetes.joblogs import JobLogs
+from wingbeat.server.kubernetes.podlogs import PODS, PodLogs
 
 from .jobs import Operator
 from .world import RUN, World

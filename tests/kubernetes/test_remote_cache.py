@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 from flyteidl2.task.common_pb2 import Inputs
 
-from wingbeat.control import remote_cache
-from wingbeat.control.remote_cache import RemoteCatalog
+from wingbeat.control.upstream import remote_cache
+from wingbeat.control.upstream.remote_cache import RemoteCatalog
 from wingbeat.engine import task_facts, utc_now
 from wingbeat.resources import CacheStatus, RunId, TaskAction
 from wingbeat.storage import Storage, open_storage

@@ -9,7 +9,7 @@ import pytest
 from connectrpc.code import Code
 from connectrpc.errors import ConnectError
 
-from wingbeat.control.reporting import EventsReceiver
+from wingbeat.control.upstream.reporting import EventsReceiver
 from wingbeat.resources import ActionEvent, ActionId, ActionPhase, ErrorInfo, Reason
 from wingbeat.stores import Unavailable
 

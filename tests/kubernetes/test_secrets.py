@@ -14,9 +14,9 @@ from flyteidl2.secret.payload_pb2 import (
     UpdateSecretRequest,
 )
 
-from wingbeat.control.cluster_secrets import ClusterKeeper
-from wingbeat.control.errors import Exists, InvalidRequest, Missing
-from wingbeat.control.secrets import SecretApi
+from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing
+from wingbeat.control.tenancy.cluster_secrets import ClusterKeeper
+from wingbeat.control.tenancy.secrets import SecretApi
 from wingbeat.kubernetes import Client, ClusterSecrets
 
 pytestmark = pytest.mark.kubernetes

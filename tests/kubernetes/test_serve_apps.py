@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from wingbeat.kubernetes import Client
-from wingbeat.server.manifests import KNATIVE, back_end
+from wingbeat.server.kubernetes.manifests import KNATIVE, back_end
 
 from .installing import install
 from .knative import DOMAIN, Knative

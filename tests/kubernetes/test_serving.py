@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from wingbeat.server.gate import ListenRefused
-from wingbeat.server.serving import ServeSettings, serve
+from wingbeat.server.kubernetes.serving import ServeSettings, serve
+from wingbeat.server.web.gate import ListenRefused
 
 
 async def test_it_listens_for_other_computers_only_when_told_so(tmp_path: Path) -> None:

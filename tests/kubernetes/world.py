@@ -22,8 +22,8 @@ from wingbeat.plugins.operators import KINDS, OperatorPlugin
 from wingbeat.plugins.pod import PodPlugin, PodSettings
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, OwnerReference, RunId, TaskAction, TaskActionSpec
 from wingbeat.resources.taskaction import ANNOTATION_RUN_LIMIT, FINALIZER
-from wingbeat.server.limits import Limits
-from wingbeat.server.manifests import back_end
+from wingbeat.server.kubernetes.limits import Limits
+from wingbeat.server.kubernetes.manifests import back_end
 from wingbeat.server.wiring import context_builder
 from wingbeat.storage import Storage, open_storage
 from wingbeat.stores.kubernetes import KubernetesStore, RecordReceiver

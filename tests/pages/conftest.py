@@ -11,12 +11,12 @@ import pytest
 
 from wingbeat.control import ControlSettings
 from wingbeat.control.artifacts import ArtifactApi, Publisher
-from wingbeat.control.feed import Feed
-from wingbeat.control.projects import Projects
+from wingbeat.control.tenancy.projects import Projects
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Database, Records, open_database
-from wingbeat.server.asgi import Application
-from wingbeat.server.http import HttpServer
 from wingbeat.server.pages.application import run_pages
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.http import HttpServer
 from wingbeat.storage import FolderStorage
 
 from .made import Maker, MemoryLogs

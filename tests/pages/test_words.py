@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from wingbeat.machine import ProcessState, ProcessStatus
-from wingbeat.plugins.process.classify import classify_exit
+from wingbeat.plugins.common.classify import classify_exit
 from wingbeat.resources import ActionPhase, CacheStatus, ErrorInfo
 from wingbeat.server.pages import words
 from wingbeat.server.pages.logs import MAX_LINE, clean

@@ -4,9 +4,9 @@ import pytest
 from flyteidl2.core import execution_pb2
 
 from wingbeat.machine import ProcessState, ProcessStatus
-from wingbeat.plugins.process.classify import broke_with_supervisor, classify_exit, read_error_document
-from wingbeat.plugins.process.quantities import parse_quantity
-from wingbeat.plugins.process.traceback import last_traceback
+from wingbeat.plugins.common.classify import broke_with_supervisor, classify_exit, read_error_document
+from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.plugins.common.traceback import last_traceback
 
 
 def document(*, recoverable=True, origin=execution_pb2.ExecutionError.USER, code="ValueError", message="boom") -> bytes:

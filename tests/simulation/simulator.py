@@ -27,8 +27,8 @@ from tests.simulation.faults import ALIVE, Faults, FaultyCatalog, FaultyStore, L
 from tests.simulation.world import EPOCH, Machine, PodPlugin, Process, ProcessPlugin, Violation, Witness
 
 from wingbeat.catalog import OutputCatalog
-from wingbeat.control.endings import Signals
-from wingbeat.control.errors import Missing, NotNow
+from wingbeat.control.rpc.errors import Missing, NotNow
+from wingbeat.control.workflow.endings import Signals
 from wingbeat.database import RecordChange, RecordQuery, Records
 from wingbeat.engine import Controller, Policy
 from wingbeat.engine.clock import Clock

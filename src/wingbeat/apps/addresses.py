@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.names import labels, path_of
-from wingbeat.control.errors import Taken
+from wingbeat.control.rpc.errors import Taken
 from wingbeat.database import Connection
 
 _OWNER = "org = ? AND project = ? AND domain = ? AND name = ?"

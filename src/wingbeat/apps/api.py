@@ -23,8 +23,8 @@ from wingbeat.apps.lifecycle import Deployment, Lifecycle
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.watches import Watches
-from wingbeat.control import listing
-from wingbeat.control.errors import InvalidRequest, Missing, Overtaken
+from wingbeat.control.rpc import listing
+from wingbeat.control.rpc.errors import InvalidRequest, Missing, Overtaken
 from wingbeat.database import Connection, Database
 from wingbeat.resources import normalize_org
 

@@ -22,7 +22,7 @@ from wingbeat.apps.conditions import OPEN, S, Told, extend, judge
 from wingbeat.apps.keys import Keys
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
-from wingbeat.control.errors import ControlError, NotNow
+from wingbeat.control.rpc.errors import ControlError, NotNow
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 from wingbeat.database.times import to_micros
 

@@ -16,8 +16,8 @@ from wingbeat.apps.addresses import key as columns
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.records import ONE
 from wingbeat.control import Vault
-from wingbeat.control.clock import now_micros
-from wingbeat.control.errors import Exists, InvalidRequest, Missing
+from wingbeat.control.rpc.clock import now_micros
+from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing
 from wingbeat.database import Connection, Database
 
 ALL = AppId("", "", "", "")

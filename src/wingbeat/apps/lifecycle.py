@@ -17,8 +17,8 @@ from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.records import AppRecord, RevisionRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.traffic import check
-from wingbeat.control.errors import ControlError, InvalidRequest, Missing, NotNow, Overtaken
-from wingbeat.control.projects import Projects
+from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, Overtaken
+from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import to_micros
 

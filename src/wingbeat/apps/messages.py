@@ -14,7 +14,7 @@ from wingbeat.apps.conditions import Condition
 from wingbeat.apps.names import path_of
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
-from wingbeat.control import wire
+from wingbeat.control.rpc import wire
 
 
 def identifier(app: AppId) -> Any:

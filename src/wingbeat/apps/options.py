@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.apps.backend import AppId
-from wingbeat.control.errors import InvalidRequest
+from wingbeat.control.rpc.errors import InvalidRequest
 
 PREFIX = "WINGBEAT_"
 MAX_CONCURRENCY = 1000

@@ -21,10 +21,10 @@ from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.tails import AppLogsApi
 from wingbeat.apps.watches import Watches
 from wingbeat.control import Vault
-from wingbeat.control.clock import now
-from wingbeat.control.codec import mount
-from wingbeat.control.errors import ErrorInterceptor
-from wingbeat.control.projects import Projects
+from wingbeat.control.rpc.clock import now
+from wingbeat.control.rpc.codec import mount
+from wingbeat.control.rpc.errors import ErrorInterceptor
+from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Database
 
 

@@ -20,10 +20,10 @@ from wingbeat.apps.backend import AppId, Revision, Scale, ScaleMetric, SecretVar
 from wingbeat.apps.names import is_label
 from wingbeat.apps.options import Options, options
 from wingbeat.apps.settings import ANY, AppSettings
-from wingbeat.control.errors import InvalidRequest, Unsupported
+from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.execution import ADDRESS_VARIABLES, app_environment, render
 from wingbeat.machine import impossible
-from wingbeat.plugins.process import parse_quantity
+from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.resources import normalize_org
 
 MAX_NAME = 30

@@ -18,9 +18,9 @@ from wingbeat.apps import messages, specs
 from wingbeat.apps.backend import AppBackend, AppId, ReplicaLogLine
 from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.lifecycle import Lifecycle
-from wingbeat.control import wire
-from wingbeat.control.errors import InvalidRequest, Missing
-from wingbeat.control.logs import in_batches
+from wingbeat.control.data.logs import in_batches
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.errors import InvalidRequest, Missing
 
 MAX_STREAMS = 100
 """Open at once, on this server."""

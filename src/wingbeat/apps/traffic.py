@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from wingbeat.apps.backend import Share
 from wingbeat.apps.names import MAX_LABEL, MAX_UNIQUE_LABEL, is_label
-from wingbeat.control.errors import InvalidRequest
+from wingbeat.control.rpc.errors import InvalidRequest
 
 MAX_TAG = MAX_LABEL - MAX_UNIQUE_LABEL - 1
 

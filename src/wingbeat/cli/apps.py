@@ -17,7 +17,7 @@ import rich_click as click
 from wingbeat.cli.errors import CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.running import wait_until
-from wingbeat.server.folder import DataFolder
+from wingbeat.server.local.folder import DataFolder
 
 PATIENCE = 60.0
 """Seconds for an answer."""

@@ -22,9 +22,9 @@ from wingbeat.cli.errors import command, existing
 from wingbeat.cli.interpreter import look_at, package_version
 from wingbeat.cli.running import data_dir_option, readiness, try_rpc
 from wingbeat.installation import app_proxy, extra_command, install_command
-from wingbeat.server.folder import AddressUnusable, DataFolder, port_is_free
-from wingbeat.server.quantities import format_size
-from wingbeat.server.settings import DEFAULT_PORT, Settings
+from wingbeat.server.config.quantities import format_size
+from wingbeat.server.config.settings import DEFAULT_PORT, Settings
+from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
 
 
 class Level(enum.StrEnum):

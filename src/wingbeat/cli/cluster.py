@@ -95,9 +95,9 @@ def on_cluster(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
         load_credentials(values["kubeconfig"], values["context"])
         if lease:
             values["identity"] = f"{os.environ.get('POD_NAME') or socket.gethostname()}_{os.getpid()}"
-        from wingbeat.server.app import configure_logging
-        from wingbeat.server.cluster import LeaseLost, NotInstalled
-        from wingbeat.server.gate import ListenRefused
+        from wingbeat.server.kubernetes.cluster import LeaseLost, NotInstalled
+        from wingbeat.server.local.app import configure_logging
+        from wingbeat.server.web.gate import ListenRefused
         from wingbeat.storage import StorageUnavailable
 
         configure_logging(values.pop("log_level"), values.pop("log_format"))
@@ -127,14 +127,14 @@ def checking(option: str) -> Iterator[None]:
 
 
 def connector_addresses(text: str) -> tuple[str, ...]:
-    from wingbeat.server.quantities import parse_addresses
+    from wingbeat.server.config.quantities import parse_addresses
 
     with checking("--connectors"):
         return parse_addresses(_parts(text))
 
 
 def _log_links(text: str) -> dict[str, str]:
-    from wingbeat.server.quantities import parse_links, split_links
+    from wingbeat.server.config.quantities import parse_links, split_links
 
     with checking("--log-links"):
         return parse_links(split_links(text))
@@ -146,7 +146,7 @@ def _parts(text: str) -> list[str]:
 
 def _queues(text: str) -> Any:
     from wingbeat.machine import Queue
-    from wingbeat.server.quantities import parse_queues
+    from wingbeat.server.config.quantities import parse_queues
 
     with checking("--queues"):
         return {name: Queue(*given) for name, given in parse_queues(_parts(text)).items()}

@@ -8,7 +8,7 @@ from typing import Any
 import rich_click as click
 
 from wingbeat.cli.options import output_option, setting_options, settings_of
-from wingbeat.server.quantities import describe_duration
+from wingbeat.server.config.quantities import describe_duration
 
 
 @click.command()

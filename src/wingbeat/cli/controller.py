@@ -19,7 +19,7 @@ from wingbeat.cli.cluster import cluster_options, on_cluster, option
 def controller(events: str, cache: str, cluster: str, **values: Any) -> None:
     """Reconcile the TaskActions of a Kubernetes cluster, replacing Flyte's executor."""
     with on_cluster(values) as fields:
-        from wingbeat.server.cluster import ClusterSettings, run_controller, run_until_told
+        from wingbeat.server.kubernetes.cluster import ClusterSettings, run_controller, run_until_told
 
         settings = ClusterSettings(**fields)
         addresses = {"events": events or settings.endpoint, "cache": cache or settings.endpoint}

@@ -8,8 +8,8 @@ from pathlib import Path
 import psutil
 
 from wingbeat.cli.errors import CliError, command, existing, other_folder
-from wingbeat.server.quantities import format_size
-from wingbeat.server.settings import Settings
+from wingbeat.server.config.quantities import format_size
+from wingbeat.server.config.settings import Settings
 
 NETWORK = frozenset(
     ["nfs", "nfs4", "cifs", "smb3", "smbfs", "afs", "9p", "fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"]

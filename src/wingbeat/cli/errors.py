@@ -10,7 +10,7 @@ from pathlib import Path
 
 import rich_click as click
 
-from wingbeat.server.programs import program
+from wingbeat.server.local.programs import program
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
@@ -73,8 +73,8 @@ def explained(data_dir: Path) -> Iterator[None]:
 def _explain(error: Exception, data_dir: Path) -> CliError | None:
     """The one table of what to do next for each kind of error."""
     from wingbeat.installation import upgrade_command
-    from wingbeat.server.folder import AddressUnusable, FolderError, FolderFull, FolderNotWritable, NewerFolder
-    from wingbeat.server.settings import SettingsError
+    from wingbeat.server.config.settings import SettingsError
+    from wingbeat.server.local.folder import AddressUnusable, FolderError, FolderFull, FolderNotWritable, NewerFolder
 
     elsewhere = command("wingbeat", "up", "--data-dir", other_folder(data_dir))
     doctor = command("wingbeat", "doctor", "--data-dir", data_dir)
@@ -87,7 +87,7 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
     if isinstance(error, (FolderNotWritable, FolderError)):
         return CliError(str(error), elsewhere)
 
-    from wingbeat.server.gate import ListenRefused
+    from wingbeat.server.web.gate import ListenRefused
 
     if isinstance(error, (ListenRefused, AddressUnusable)):
         setting = getattr(error, "setting", "host")

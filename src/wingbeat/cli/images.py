@@ -13,8 +13,8 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.images import EnvironmentInfo, EnvironmentStore
 from wingbeat.images.limits import size_text
-from wingbeat.server.quantities import parse_seconds, parse_size
-from wingbeat.server.settings import Settings
+from wingbeat.server.config.quantities import parse_seconds, parse_size
+from wingbeat.server.config.settings import Settings
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from pathlib import Path
 
-from wingbeat.server.folder import DataFolder, is_listening
+from wingbeat.server.local.folder import DataFolder, is_listening
 
 ATTEMPTS = "attempts"
 """Where the server keeps what it knows of launches, in the data folder."""

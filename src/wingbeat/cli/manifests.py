@@ -51,7 +51,7 @@ def manifests(
     import yaml  # type: ignore[import-untyped]
 
     from wingbeat.apps.settings import Addresses
-    from wingbeat.server import manifests as made
+    from wingbeat.server.kubernetes import manifests as made
 
     if apps_url:
         if not serve:

@@ -9,8 +9,8 @@ from typing import Any, Literal, get_args, get_origin
 import rich_click as click
 
 from wingbeat.cli.errors import explained
-from wingbeat.server.folder import DataFolder
-from wingbeat.server.settings import Settings, default_data_dir, find_data_dir, flag, load_settings
+from wingbeat.server.config.settings import Settings, default_data_dir, find_data_dir, flag, load_settings
+from wingbeat.server.local.folder import DataFolder
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 

@@ -11,7 +11,7 @@ from wingbeat.cli.apps import Server
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option, setting_options
 from wingbeat.resources import DEFAULT_ORG
-from wingbeat.server.quantities import format_size, parse_seconds
+from wingbeat.server.config.quantities import format_size, parse_seconds
 
 KINDS = ("runs", "data", "logs", "uploads")
 

@@ -11,8 +11,8 @@ import rich_click as click
 from wingbeat.cli.errors import CliError, command, explained
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import setting_options, settings_of
-from wingbeat.server.folder import DataFolder
-from wingbeat.server.settings import CONFIG_NAME
+from wingbeat.server.config.settings import CONFIG_NAME
+from wingbeat.server.local.folder import DataFolder
 from wingbeat.storage.readonly import set_tree_writable
 
 KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml"})

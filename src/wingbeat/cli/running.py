@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 import rich_click as click
 
 from wingbeat.cli.errors import command
-from wingbeat.server.folder import DataFolder, ServerInfo
-from wingbeat.server.settings import default_data_dir
+from wingbeat.server.config.settings import default_data_dir
+from wingbeat.server.local.folder import DataFolder, ServerInfo
 
 PAUSE = 0.05
 """Seconds between two looks."""

@@ -45,7 +45,7 @@ from wingbeat.cli.cluster import checking, cluster_options, on_cluster, option
 @option("--mail-from", default="", metavar="ADDRESS", help="Sender address of notification emails.")
 def serve(**values: Any) -> None:
     """Serve the flyte CLI and SDK, and run tasks as pods of a Kubernetes cluster."""
-    from wingbeat.server.quantities import parse_deliveries, parse_mail_server, split_links
+    from wingbeat.server.config.quantities import parse_deliveries, parse_mail_server, split_links
 
     with checking("--deliveries"):
         values["deliveries"] = parse_deliveries(split_links(values["deliveries"]))
@@ -53,9 +53,9 @@ def serve(**values: Any) -> None:
         parse_mail_server(values["mail_server"])
     with on_cluster(values) as fields:
         from wingbeat.apps.settings import Addresses
-        from wingbeat.server.cluster import run_until_told
-        from wingbeat.server.serving import ServeSettings
-        from wingbeat.server.serving import serve as run
+        from wingbeat.server.kubernetes.cluster import run_until_told
+        from wingbeat.server.kubernetes.serving import ServeSettings
+        from wingbeat.server.kubernetes.serving import serve as run
 
         with checking("--apps-url"):
             Addresses.below(fields["apps_url"])

@@ -13,7 +13,7 @@ from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import folder_of, setting_options
 from wingbeat.cli.running import wait_until
 from wingbeat.machine.processes import signal_process
-from wingbeat.server.folder import DataFolder, StopRequest
+from wingbeat.server.local.folder import DataFolder, StopRequest
 
 
 @click.command()

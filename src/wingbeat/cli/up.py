@@ -25,8 +25,8 @@ from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.installation import app_proxy, extra_command
 from wingbeat.resources import DEFAULT_ORG
-from wingbeat.server.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
-from wingbeat.server.settings import DEFAULT_PORT, Settings
+from wingbeat.server.config.settings import DEFAULT_PORT, Settings
+from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 
 READY_SECONDS = 60.0
 _LOG_SIZE = 10 << 20
@@ -99,7 +99,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         try:
             threading.Thread(target=_greet, args=(settings, folder, info), daemon=True).start()
             # Only now: this import takes a while, and the checks above need none of it.
-            from wingbeat.server.app import run_server
+            from wingbeat.server.local.app import run_server
 
             return int(run_server(settings, listener))
         finally:
@@ -115,7 +115,7 @@ def _greet(settings: Settings, folder: DataFolder, info: ServerInfo) -> None:
 
 
 def _check_host(settings: Settings) -> None:
-    from wingbeat.server.gate import Gate
+    from wingbeat.server.web.gate import Gate
 
     Gate(allow_remote=settings.allow_remote).check_host(settings.host)
 

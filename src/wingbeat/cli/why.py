@@ -12,8 +12,8 @@ import rich_click as click
 from wingbeat.cli.errors import CliError, command, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.story import Story, tell
-from wingbeat.server.folder import DataFolder
-from wingbeat.server.settings import default_data_dir
+from wingbeat.server.config.settings import default_data_dir
+from wingbeat.server.local.folder import DataFolder
 
 PAGE = 200
 

@@ -1,15 +1,18 @@
 """The Flyte services: what the SDK, the CLI and running tasks talk to."""
 
-from wingbeat.control.dataproxy import Links
-from wingbeat.control.errors import ControlError
-from wingbeat.control.images import Builder
-from wingbeat.control.loglinks import LogLinks
-from wingbeat.control.logs import LogLine, LogSource
-from wingbeat.control.retention import Policy as RetentionPolicy
-from wingbeat.control.retention import Pruned, Retention
-from wingbeat.control.secrets import KeyUnusable, SecretKeeper, Vault
+from wingbeat._aliases import forward_attributes
+from wingbeat.control.data.images import Builder
+from wingbeat.control.data.loglinks import LogLinks
+from wingbeat.control.data.logs import LogLine, LogSource
+from wingbeat.control.pruning.retention import Policy as RetentionPolicy
+from wingbeat.control.pruning.retention import Pruned, Retention
+from wingbeat.control.rpc.errors import ControlError
 from wingbeat.control.services import ControlPlane
 from wingbeat.control.settings import ControlSettings
+from wingbeat.control.tenancy.secrets import KeyUnusable, SecretKeeper, Vault
+from wingbeat.control.workflow.dataproxy import Links
+
+forward_attributes(__name__)
 
 __all__ = [
     "Builder",

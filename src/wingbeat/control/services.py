@@ -21,35 +21,35 @@ from flyteidl2.workflow.run_service_connect import RunServiceASGIApplication
 from flyteidl2.workflow.state_service_connect import StateServiceASGIApplication
 from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceASGIApplication
 
-from wingbeat.control.actions import ActionsApi, QueueApi, StateApi
 from wingbeat.control.artifacts import ArtifactApi, Publisher
-from wingbeat.control.callbacks import Callbacks, Webhooks
-from wingbeat.control.cluster import ClusterApi
-from wingbeat.control.codec import mount
-from wingbeat.control.dataproxy import DataProxyApi, Links
-from wingbeat.control.endings import Aborts, Signals
-from wingbeat.control.enqueue import Enqueuer
-from wingbeat.control.errors import ErrorInterceptor
-from wingbeat.control.feed import Feed
-from wingbeat.control.identity import IdentityApi, process_user
-from wingbeat.control.images import Builder, ImageApi, Images, NoImages
-from wingbeat.control.loglinks import LogLinks
-from wingbeat.control.logs import LogSource, NoLogs
-from wingbeat.control.notifier import MailServer, Notifier
-from wingbeat.control.projects import ProjectApi, Projects
-from wingbeat.control.recovery import Recovery
-from wingbeat.control.runs import RunApi
-from wingbeat.control.scheduler import Scheduler
-from wingbeat.control.secrets import SecretApi, SecretKeeper, Vault
+from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
+from wingbeat.control.data.loglinks import LogLinks
+from wingbeat.control.data.logs import LogSource, NoLogs
+from wingbeat.control.data.specs import Specs
+from wingbeat.control.deployments.scheduler import Scheduler
+from wingbeat.control.deployments.tasks import TaskApi
+from wingbeat.control.deployments.triggers import TriggerApi
+from wingbeat.control.notifications.notifier import MailServer, Notifier
+from wingbeat.control.rpc.cluster import ClusterApi
+from wingbeat.control.rpc.codec import mount
+from wingbeat.control.rpc.errors import ErrorInterceptor
+from wingbeat.control.rpc.identity import IdentityApi, process_user
 from wingbeat.control.settings import ControlSettings
-from wingbeat.control.specs import Specs
-from wingbeat.control.stored_settings import SettingsApi
-from wingbeat.control.submit import Submission
-from wingbeat.control.tasks import TaskApi
-from wingbeat.control.tracked import TrackedRunApi, TrackedRuns
-from wingbeat.control.triggers import TriggerApi
-from wingbeat.control.waiting import SetWaiting, Waiting
-from wingbeat.control.watches import Watches
+from wingbeat.control.tenancy.projects import ProjectApi, Projects
+from wingbeat.control.tenancy.secrets import SecretApi, SecretKeeper, Vault
+from wingbeat.control.tenancy.stored_settings import SettingsApi
+from wingbeat.control.workflow.actions import ActionsApi, QueueApi, StateApi
+from wingbeat.control.workflow.callbacks import Callbacks, Webhooks
+from wingbeat.control.workflow.dataproxy import DataProxyApi, Links
+from wingbeat.control.workflow.endings import Aborts, Signals
+from wingbeat.control.workflow.enqueue import Enqueuer
+from wingbeat.control.workflow.feed import Feed
+from wingbeat.control.workflow.recovery import Recovery
+from wingbeat.control.workflow.runs import RunApi
+from wingbeat.control.workflow.submit import Submission
+from wingbeat.control.workflow.tracked import TrackedRunApi, TrackedRuns
+from wingbeat.control.workflow.waiting import SetWaiting, Waiting
+from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Database, Records
 from wingbeat.resources import ActionId
 from wingbeat.storage import Storage

@@ -12,7 +12,8 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.machine import Machine
-from wingbeat.plugins.process import ProcessSettings, Secrets
+from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.protocol import Plugin
 from wingbeat.resources import ActionId
 from wingbeat.storage import Storage

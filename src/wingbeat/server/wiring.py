@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from wingbeat.control import LogLine, Vault
-from wingbeat.control.errors import Missing
+from wingbeat.control.rpc.errors import Missing
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.engine import EngineState, task_facts
 from wingbeat.execution import TaskExecutionContext, attempt_paths

@@ -23,7 +23,7 @@ from wingbeat.apps import AppId
 from wingbeat.apps.knative.objects import owner, replaced, service, stopped
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.specs import revision
-from wingbeat.control.errors import InvalidRequest, Unsupported
+from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.execution import Contract
 
 APP = AppId("local", "shop", "development", "web")

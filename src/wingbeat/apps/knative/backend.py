@@ -27,7 +27,7 @@ from wingbeat.apps.changes import Changes
 from wingbeat.apps.knative import logs, objects, sight
 from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.template import Json
-from wingbeat.control.errors import InvalidRequest, NotNow
+from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
 from wingbeat.kubernetes.cache import CachedObject
 from wingbeat.kubernetes.client import MERGE

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.apps.backend import AppId, Revision
-from wingbeat.control.errors import InvalidRequest, Unsupported
+from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.plugins.pod import LABEL_SECRETS, NO_WEBHOOK, from_template, plain, renamed, secret_annotations
 
 Json = dict[str, Any]

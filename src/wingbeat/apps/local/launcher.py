@@ -20,7 +20,8 @@ from wingbeat.apps.local.commands import at_port, checks_port
 from wingbeat.apps.local.state import Instance
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
 from wingbeat.plugins import PermanentPluginError
-from wingbeat.plugins.process import Pending, Places, secret_files
+from wingbeat.plugins.common.secrets import secret_files
+from wingbeat.plugins.process import Pending, Places
 from wingbeat.resources import ActionId
 from wingbeat.storage import task_variables
 

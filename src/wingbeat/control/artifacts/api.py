@@ -20,12 +20,12 @@ from flyteidl2.artifact.artifact_service_pb2 import (
     ListPartitionValuesResponse,
 )
 
-from wingbeat.control import listing, wire
 from wingbeat.control.artifacts import specs, versions
 from wingbeat.control.artifacts.publisher import Publisher
 from wingbeat.control.artifacts.specs import Name
-from wingbeat.control.errors import Exists, InvalidRequest, Missing, Taken
-from wingbeat.control.projects import Projects
+from wingbeat.control.rpc import listing, wire
+from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, Taken
+from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros
 from wingbeat.resources import normalize_org

@@ -9,7 +9,7 @@ import msgspec
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec, TriggerAutomationSpecType
 
 from wingbeat.control.artifacts.specs import Name
-from wingbeat.control.triggers import Key
+from wingbeat.control.deployments.triggers import Key
 from wingbeat.database import Connection
 
 TOPIC = "artifact-firings"

@@ -19,14 +19,15 @@ from flyteidl2.task.common_pb2 import Inputs
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 
-from wingbeat.control import blobs, wire
 from wingbeat.control.artifacts import firings, specs, versions
 from wingbeat.control.artifacts.firings import Firing
-from wingbeat.control.clock import now
-from wingbeat.control.errors import ControlError, InvalidRequest
+from wingbeat.control.data import blobs
+from wingbeat.control.deployments.scheduler import Runs, fire, run_name
+from wingbeat.control.deployments.triggers import find_trigger
 from wingbeat.control.rounds import LONGEST, Rounds
-from wingbeat.control.scheduler import Runs, fire, run_name
-from wingbeat.control.triggers import find_trigger
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.clock import now
+from wingbeat.control.rpc.errors import ControlError, InvalidRequest
 from wingbeat.database import (
     RECORDS_TOPIC,
     Connection,

@@ -10,8 +10,8 @@ from typing import Any
 from flyteidl2.artifact.artifact_pb2 import ArtifactPartitionSchema, PartitionSchemaMismatch
 from flyteidl2.core.artifact_id_pb2 import ArtifactKey, ArtifactVersionId, Granularity
 
-from wingbeat.control import wire
-from wingbeat.control.errors import CLIENT, InvalidRequest
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.database.times import to_micros
 from wingbeat.resources import normalize_org
 from wingbeat.storage import frames_for_tasks

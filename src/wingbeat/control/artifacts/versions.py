@@ -14,11 +14,11 @@ from flyteidl2.artifact.artifact_pb2 import (
 )
 from flyteidl2.common.list_pb2 import Filter
 
-from wingbeat.control import listing, wire
 from wingbeat.control.artifacts import firings, specs
 from wingbeat.control.artifacts.specs import Name
-from wingbeat.control.clock import now_micros
-from wingbeat.control.errors import InvalidRequest
+from wingbeat.control.rpc import listing, wire
+from wingbeat.control.rpc.clock import now_micros
+from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection
 from wingbeat.database.times import from_micros
 

@@ -33,8 +33,8 @@ from wingbeat.execution import ResourceManager, TaskExecutionContext, render
 from wingbeat.execution.flyte_state import CONNECTOR_META, read_web_state
 from wingbeat.execution.gob import BadGob
 from wingbeat.execution.variables import argument_variables
+from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.connector.client import AWAY, Connector, Connectors
-from wingbeat.plugins.process import Secrets
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.storage import ObjectMissing, Storage, StorageUnavailable

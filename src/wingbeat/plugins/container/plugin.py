@@ -16,6 +16,7 @@ import msgspec
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SCRIPT, LaunchSpec, Machine
 from wingbeat.machine.variables import FOR_CONTAINERS
+from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.container.engines import (
     INPUTS,
     OUTPUTS,
@@ -28,7 +29,7 @@ from wingbeat.plugins.container.engines import (
     words,
 )
 from wingbeat.plugins.container.requests import data_request, with_inputs
-from wingbeat.plugins.process import Place, ProcessPlugin, ProcessSettings, Secrets
+from wingbeat.plugins.process import Place, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.process.specs import Specs
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.storage import COPYING_SCRIPT, Storage

@@ -7,6 +7,7 @@ import math
 from flyteidl2.plugins import dask_pb2
 
 from wingbeat.kubernetes import Resource
+from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.operators.kinds import (
     Job,
     Json,
@@ -20,7 +21,6 @@ from wingbeat.plugins.operators.kinds import (
     succeeded,
 )
 from wingbeat.plugins.pod import Role, Verdict
-from wingbeat.plugins.process import parse_quantity
 
 RUNNER, SCHEDULER, WORKER = "job-runner", "scheduler", "worker"
 _PORTS = {"tcp-comm": 8786, "dashboard": 8787}

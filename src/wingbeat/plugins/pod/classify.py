@@ -12,9 +12,10 @@ import signal as signals
 
 import msgspec
 
+from wingbeat.plugins.common.classify import CRASHES
+from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.pods import UPLOADER, Condition, ContainerStatus, Pod, Terminated, Waiting
 from wingbeat.plugins.pod.settings import PodSettings
-from wingbeat.plugins.process import CRASHES, parse_quantity
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind, PluginPhase
 
 OOM_KILLED = "OOMKilled"

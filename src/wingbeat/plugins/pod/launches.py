@@ -16,6 +16,8 @@ import msgspec
 
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
+from wingbeat.plugins.common.classify import Outcome, read_error_document
+from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
 from wingbeat.plugins.container import NO_OUTPUTS, data_config
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION
 from wingbeat.plugins.pod.classify import Verdict
@@ -25,12 +27,6 @@ from wingbeat.plugins.pod.secrets import give_secrets
 from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
-from wingbeat.plugins.process import (
-    SEARCHED_LINES,
-    Outcome,
-    last_traceback,
-    read_error_document,
-)
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, PodRecord
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage

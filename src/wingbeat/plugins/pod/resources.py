@@ -7,8 +7,8 @@ from typing import Any
 
 from flyteidl2.core import tasks_pb2
 
+from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.settings import PodSettings
-from wingbeat.plugins.process import parse_quantity
 from wingbeat.plugins.protocol import PermanentPluginError
 
 BAD_SPECIFICATION = "BadTaskSpecification"

@@ -11,9 +11,9 @@ from google.protobuf import text_format
 
 from wingbeat.kubernetes import ClusterSecrets
 from wingbeat.machine import SECRETS_FOLDER
+from wingbeat.plugins.common.secrets import placement, usable
 from wingbeat.plugins.pod.names import flyte_base32, from_flyte_base32
 from wingbeat.plugins.pod.settings import Json
-from wingbeat.plugins.process import placement, usable
 
 LABEL_SECRETS = "inject-flyte-secrets"
 """On pods that a webhook gives their secrets to."""

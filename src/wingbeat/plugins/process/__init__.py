@@ -1,12 +1,15 @@
 """Tasks as processes on this machine."""
 
-from wingbeat.plugins.process.classify import CRASHES, Outcome, read_error_document
+from wingbeat._aliases import forward_attributes
+from wingbeat.plugins.common.classify import CRASHES, Outcome, read_error_document
+from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.plugins.common.secrets import Secrets, placement, secret_files, secrets_of, usable
+from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
 from wingbeat.plugins.process.places import OnePlace, Pending, Place, Places
 from wingbeat.plugins.process.plugin import ProcessPlugin
-from wingbeat.plugins.process.quantities import parse_quantity
-from wingbeat.plugins.process.secrets import Secrets, placement, secret_files, secrets_of, usable
 from wingbeat.plugins.process.specs import ProcessSettings
-from wingbeat.plugins.process.traceback import SEARCHED_LINES, last_traceback
+
+forward_attributes(__name__)
 
 __all__ = [
     "CRASHES",

@@ -10,7 +10,7 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import ProcessStatus
-from wingbeat.plugins.process.classify import (
+from wingbeat.plugins.common.classify import (
     NO_SPACE,
     SHUTDOWN,
     TAIL_LINES,
@@ -20,9 +20,9 @@ from wingbeat.plugins.process.classify import (
     disk_full,
     read_error_document,
 )
+from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
 from wingbeat.plugins.process.pods import pod_of
 from wingbeat.plugins.process.specs import memory_limit
-from wingbeat.plugins.process.traceback import SEARCHED_LINES, last_traceback
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -12,18 +11,18 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
+from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
+from wingbeat.plugins.common.tokens import launch_token as launch_token
 from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.places import Place, Places
 from wingbeat.plugins.process.pods import pod_of, with_container
-from wingbeat.plugins.process.quantities import parse_quantity
-from wingbeat.plugins.process.secrets import Secrets, placement, secret_sources, secrets_of
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
 from wingbeat.storage import task_variables
 
 DEFAULT_CPUS = 0.5
 """What a task that asks for nothing is charged: most tasks wait as much as they compute."""
-_UNSAFE = re.compile(r"[^A-Za-z0-9_.-]")
 _CPU, _GPU, _MEMORY = 1, 2, 3  # flyteidl2.core.Resources.ResourceName
 
 
@@ -121,14 +120,6 @@ def check_command(context: TaskExecutionContext) -> None:
         )
     if not [*template.container.command, *template.container.args]:
         raise PermanentPluginError("BadTaskSpecification", f"the task of action {context.id} has no command line")
-
-
-def launch_token(context: TaskExecutionContext) -> str:
-    """The name of one launch: the same for the same (identity, uid, attempt, generation), and no other's."""
-    id = context.id
-    uid = context.action.metadata.uid.replace("-", "")[:12]
-    name = f"{id.run[:32]}-{id.action[:32]}-{context.attempt}-{context.generation}-{uid}"
-    return _UNSAFE.sub("_", name)
 
 
 def memory_limit(container: Any) -> int:

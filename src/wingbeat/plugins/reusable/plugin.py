@@ -14,8 +14,9 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import Machine, ProcessState, ProcessStatus
-from wingbeat.plugins.process import ProcessSettings, Secrets
-from wingbeat.plugins.process.classify import Outcome
+from wingbeat.plugins.common.classify import Outcome
+from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
 from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import Specs, check_command, launch_token

@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.common.classify import TAIL_LINES
+from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
 from wingbeat.plugins.pod.launches import LOOK_AGAIN, STATE_VERSION
-from wingbeat.plugins.process.classify import TAIL_LINES
-from wingbeat.plugins.process.specs import launch_token
 from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool

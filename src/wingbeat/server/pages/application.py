@@ -10,10 +10,9 @@ from connectrpc.code import Code
 
 from wingbeat.apps import AppId
 from wingbeat.control import LogLinks, LogSource
-from wingbeat.control.feed import Feed
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import DatabaseUnavailable, Records
 from wingbeat.resources import ActionId, RunId
-from wingbeat.server.asgi import ASGIApp, Receive, Scope, Send, respond_error
 from wingbeat.server.pages import apps as app_pages
 from wingbeat.server.pages import artifacts as artifact_pages
 from wingbeat.server.pages import lists, live, logs, streams
@@ -33,6 +32,7 @@ from wingbeat.server.pages.responses import (
 )
 from wingbeat.server.pages.run import branch_part, chosen_action, panel_part, record_of, root_record, run_page
 from wingbeat.server.pages.site import Site, document
+from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send, respond_error
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 
 log = logging.getLogger(__name__)

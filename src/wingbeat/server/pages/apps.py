@@ -9,7 +9,7 @@ from typing import Protocol
 from wingbeat.apps import AppId, ReplicaLogLine
 from wingbeat.apps.overview import AppView
 from wingbeat.apps.records import RevisionRecord
-from wingbeat.control.errors import Missing
+from wingbeat.control.rpc.errors import Missing
 from wingbeat.server.pages import words
 from wingbeat.server.pages.logs import clean
 from wingbeat.server.pages.markup import Child, Html, join, outside_link, tag

@@ -10,10 +10,10 @@ from flyteidl2.artifact.artifact_service_pb2 import GetArtifactRequest, ListArti
 from flyteidl2.common.identifier_pb2 import ProjectIdentifier
 from flyteidl2.common.list_pb2 import Filter, ListRequest
 
-from wingbeat.control import wire
 from wingbeat.control.artifacts import specs
-from wingbeat.control.errors import InvalidRequest, Missing
-from wingbeat.control.listing import MAX_LIMIT
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.errors import InvalidRequest, Missing
+from wingbeat.control.rpc.listing import MAX_LIMIT
 from wingbeat.server.pages import literals, words
 from wingbeat.server.pages.markup import Child, Html, query, tag
 from wingbeat.server.pages.panel import fact_list

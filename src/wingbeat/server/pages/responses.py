@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 
 import msgspec
 
-from wingbeat.server.asgi import Scope, Send
 from wingbeat.server.pages.markup import Html
+from wingbeat.server.web.asgi import Scope, Send
 
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data: 'self'; "

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from wingbeat.control import LogLinks, LogSource
-from wingbeat.control.feed import Feed
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Records
 from wingbeat.resources import ActionId, RunId, TaskId
 from wingbeat.server.pages.markup import Child, Html, join, path, query, tag, visible

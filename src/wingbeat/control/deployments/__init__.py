@@ -1,0 +1,1 @@
+"""Deployed tasks, their triggers, and the scheduler."""

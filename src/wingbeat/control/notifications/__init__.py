@@ -1,0 +1,1 @@
+"""Email and webhook notifications about finished runs."""

@@ -1,0 +1,1 @@
+"""Retention of runs, data, logs and uploads."""

@@ -1,0 +1,360 @@
+"""Retention: what is old and of no use to anybody goes, by policies of its own for each kind.
+
+A run goes or stays as a whole, and so does an upload. What stays keeps what it refers to: its code, the files that
+its inputs name, the run that it took results from; so do deployed tasks, triggers, apps and the cache. References are
+found by the URIs in messages (`references`), so a file that is named in a pickle alone is not known to be used.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import re
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Protocol
+
+import msgspec
+import structlog
+from prometheus_client import Counter
+
+from wingbeat.control.pruning.references import Folders, reached
+from wingbeat.control.pruning.used import Named, Owner, folders_of, inputs_since, named
+from wingbeat.control.rpc.clock import now
+from wingbeat.control.rpc.errors import NotNow
+from wingbeat.control.rpc.names import missing_run
+from wingbeat.database import Database, pending, remove_run, remove_unused_blobs, removed, run_ends
+from wingbeat.engine import settled
+from wingbeat.resources import RunId
+from wingbeat.storage import ObjectInfo, ObjectMissing, Storage
+from wingbeat.stores import Selector, Store
+
+log = structlog.get_logger("wingbeat.retention")
+
+GONE = Counter(
+    "wingbeat_pruned_total", "Finished runs, run logs and uploads removed by retention or pruning.", ["what"]
+)
+FREED = Counter("wingbeat_pruned_bytes_total", "Bytes of storage and logs freed by retention or pruning.")
+
+CLIENTS_REMEMBER = 86400.0 + 3600
+"""Seconds for which a client may name a bundle that it sent, without sending it again: a day, and some to spare."""
+BEING_SENT = 3600.0
+"""Seconds for which inputs stay whatever is said: the run that they are for may be on its way."""
+EVERY = 6 * 3600.0
+READ_AT_ONCE = 64
+
+_INPUTS = re.compile(r"(.*/offloaded-inputs/[0-9a-f]{64})/")
+_MESSAGES = ("/inputs.pb", "/outputs.pb")
+
+
+class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Seconds for which things stay: what belongs to a run after its end, uploads after they were last sent. None: for
+    ever, or as long as the run."""
+
+    runs: float | None = None
+    data: float | None = None
+    """Inputs, outputs, reports and raw data; the run stays, with its story."""
+    logs: float | None = None
+    uploads: float | None = None
+    cache: float | None = None
+    """What the cache remembers for longer is forgotten, and keeps no run."""
+    recent_uploads: bool = False
+    """Also those that clients may still name without sending them again."""
+
+    @property
+    def empty(self) -> bool:
+        return self.runs is self.data is self.logs is self.uploads is self.cache is None
+
+
+class Share(msgspec.Struct):
+    count: int = 0
+    bytes: int = 0
+
+    def add(self, size: int) -> None:
+        self.count += 1
+        self.bytes += size
+
+
+class Pruned(msgspec.Struct, kw_only=True):
+    """What was removed, or would be."""
+
+    runs: Share = msgspec.field(default_factory=Share)
+    """With all of theirs."""
+    data: Share = msgspec.field(default_factory=Share)
+    """Runs that stay without their data."""
+    logs: Share = msgspec.field(default_factory=Share)
+    """Runs that stay without their logs."""
+    uploads: Share = msgspec.field(default_factory=Share)
+    kept_runs: int = 0
+    """Old enough, but others refer to their data."""
+    kept_uploads: int = 0
+    """Old enough, but in use, or a client may still name them."""
+
+    @property
+    def bytes(self) -> int:
+        return self.runs.bytes + self.data.bytes + self.logs.bytes + self.uploads.bytes
+
+
+class RunLogs(Protocol):
+    async def size(self, run: RunId) -> int:
+        """Bytes of all logs of the run."""
+
+    async def remove(self, run: RunId) -> None: ...
+
+
+class _Plan(msgspec.Struct, kw_only=True):
+    folders: Folders[Owner]
+    forgotten: set[RunId]
+    """Runs of which nothing stays."""
+    emptied: set[RunId]
+    """Runs that lose their data; the forgotten ones are among them."""
+    silenced: set[RunId]
+    """Runs that stay and lose their logs."""
+    uploads: set[str]
+    sizes: dict[Owner, int]
+    tops: dict[Owner, list[str]]
+    """The topmost folders of each, in the order in which they go."""
+    result: Pruned
+    read: dict[str, set[Owner]] = {}
+    """What the inputs of runs refer to that have begun since."""
+
+
+class Retention:
+    """Prunes one data folder. `start` before the first run is taken."""
+
+    def __init__(
+        self,
+        db: Database,
+        store: Store,
+        storage: Storage,
+        logs: RunLogs,
+        *,
+        clock: Callable[[], dt.datetime] = now,
+        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+    ) -> None:
+        """`clock` tells what is old, and `sleep` waits for the next time to look."""
+        self._db = db
+        self._store = store
+        self._storage = storage
+        self._logs = logs
+        self._clock = clock
+        self._sleep = sleep
+        self._one = asyncio.Lock()
+
+    async def run(self, policy: Policy) -> None:
+        """Go on with what was interrupted; then prune now and then, until cancelled."""
+        while True:
+            try:
+                await self.finish()
+                if not policy.empty:
+                    done = await self.prune(policy)
+                    log.info("pruned", runs=done.runs.count, uploads=done.uploads.count, bytes=done.bytes)
+            except Exception:
+                log.exception("retention sweep failed; retrying later", hours=EVERY / 3600)
+            await self._sleep(EVERY)
+
+    async def finish(self) -> None:
+        """Remove what an earlier server had begun to."""
+        async with self._one:
+            for run, tops in (await self._db.read(pending)).items():
+                await self._clear(run, tops)
+
+    async def prune(self, policy: Policy, runs: Collection[RunId] = (), *, dry_run: bool = False) -> Pruned:
+        """Remove what the policy does not keep; if `runs` are named, of them alone. One at a time. Raises Missing and
+        NotNow for runs that there are not, or that go on."""
+        async with self._one:
+            began = self._clock()
+            plan = await self._plan(policy, runs)
+            if dry_run:
+                return await self._measured(plan)
+            if runs:  # The next lookup finds their outputs gone, and forgets them.
+                policy = msgspec.structs.replace(policy, cache=None)
+            return await self._remove(plan, policy, began)
+
+    # - what goes -
+
+    async def _plan(self, policy: Policy, runs: Collection[RunId]) -> _Plan:
+        at = self._clock().timestamp()
+        ends = await self._db.read(run_ends)
+        if runs:
+            ends = {run: _end_of(run, ends) for run in runs}
+
+        def over(age: float | None) -> set[RunId]:
+            if age is None:
+                return set()
+            # The inputs of all runs are kept under that name.
+            return {run for run, end in ends.items() if end and end / 1e6 <= at - age and run.run != "offloaded-inputs"}
+
+        forgotten = over(policy.runs)
+        emptied = forgotten | over(policy.data)
+        folders: Folders[Owner] = Folders(self._storage.base_uri)
+        own = await self._db.read(lambda c: folders_of(c, emptied, self._storage.raw_data_prefix))
+        for run, theirs in own.items():
+            for folder in theirs:
+                folders.add(folder, run)
+        stored = await self._storage.stored()
+        uploads = _uploads(stored, self._storage.join("uploads"))
+        old = {upload for upload, newest in uploads.items() if newest <= at - _upload_age(upload, policy)}
+        age = float("inf") if policy.uploads is None else policy.uploads
+        aged = {upload for upload, newest in uploads.items() if newest <= at - age}
+        for upload in old:
+            folders.add(upload, upload)
+
+        stay = await self._still_used(stored, folders, forgotten, policy, at) if emptied or old else set()
+        sizes: dict[Owner, int] = defaultdict(int)
+        tops: dict[Owner, set[str]] = defaultdict(set)
+        for uri, info in stored.items():
+            if (place := folders.place(uri)) and place[0] not in stay:
+                sizes[place[0]] += info.size
+                tops[place[0]].add(place[1])
+        last = {folder for theirs in own.values() for folder in theirs}
+        return _Plan(
+            folders=folders,
+            forgotten=forgotten - stay,
+            emptied={run for run in emptied - stay if run in forgotten or tops[run]},
+            silenced=over(policy.logs) - (forgotten - stay),
+            uploads={upload for upload in old if upload not in stay},
+            sizes=sizes,
+            # Outputs before the files that they name: without its outputs nobody takes an action for a usable one.
+            tops={owner: sorted(theirs, key=lambda top: (top in last, top)) for owner, theirs in tops.items()},
+            result=Pruned(kept_runs=len(emptied & stay), kept_uploads=len(aged - (old - stay))),
+        )
+
+    async def _still_used(
+        self, stored: dict[str, ObjectInfo], folders: Folders[Owner], forgotten: set[RunId], policy: Policy, at: float
+    ) -> set[Owner]:
+        since = 0 if policy.cache is None else int((at - policy.cache) * 1e6)
+        by_run: Named = await self._db.read(lambda c: named(c, folders, cached_since=since))
+        in_data: dict[Owner | None, set[Owner]] = defaultdict(set)
+        messages = [uri for uri in stored if uri.endswith(_MESSAGES)]
+        for start in range(0, len(messages), READ_AT_ONCE):
+            part = messages[start : start + READ_AT_ONCE]
+            found = await asyncio.gather(*(self._named_in(uri, folders) for uri in part))
+            for uri, names in zip(part, found, strict=True):
+                place = folders.place(uri)
+                in_data[place[0] if place else None] |= names
+        first = set(in_data[None])
+        for run, names in by_run.items():
+            if run is None or run not in forgotten:
+                first |= names - {run}
+
+        def leads_to(owner: Owner) -> set[Owner]:
+            return in_data[owner] | by_run.get(owner, set()) if isinstance(owner, RunId) else in_data[owner]
+
+        return reached(first, leads_to)
+
+    async def _named_in(self, uri: str, folders: Folders[Owner]) -> set[Owner]:
+        try:
+            return folders.named_in(await self._storage.get(uri))
+        except ObjectMissing:
+            return set()
+
+    async def _measured(self, plan: _Plan) -> Pruned:
+        result = plan.result
+        for run in plan.emptied:
+            if run in plan.forgotten:
+                result.runs.add(plan.sizes[run] + await self._logs.size(run))
+            else:
+                result.data.add(plan.sizes[run])
+        for run in plan.silenced:
+            if size := await self._logs.size(run):
+                result.logs.add(size)
+        for upload in plan.uploads:
+            result.uploads.add(plan.sizes[upload])
+        return result
+
+    # - and how -
+
+    async def _remove(self, plan: _Plan, policy: Policy, began: dt.datetime) -> Pruned:
+        result = plan.result
+        if policy.cache is not None:
+            until = int((began.timestamp() - policy.cache) * 1e6)
+            await self._db.write(lambda c: c.execute("DELETE FROM cached_outputs WHERE updated_at < ?", (until,)))
+        for run in sorted(plan.emptied):
+            whole = run in plan.forgotten
+            size = plan.sizes[run] + (await self._logs.size(run) if whole else 0)
+            if run in await self._newly_used(plan, began) or not await self._remove_run(run, plan, whole=whole):
+                result.kept_runs += 1
+                continue
+            (result.runs if whole else result.data).add(size)
+            GONE.labels("runs" if whole else "data").inc()
+            FREED.inc(size)
+        for run in sorted(plan.silenced):
+            if size := await self._logs.size(run):
+                await self._logs.remove(run)
+                result.logs.add(size)
+                GONE.labels("logs").inc()
+                FREED.inc(size)
+        for upload in sorted(plan.uploads):
+            if upload in await self._newly_used(plan, began):
+                result.kept_uploads += 1
+                continue
+            await self._storage.delete_prefix(upload)
+            result.uploads.add(plan.sizes[upload])
+            GONE.labels("uploads").inc()
+            FREED.inc(plan.sizes[upload])
+        if result.runs.count:
+            await self._db.write(remove_unused_blobs)
+        return result
+
+    async def _newly_used(self, plan: _Plan, began: dt.datetime) -> set[Owner]:
+        """What runs refer to that have begun since the plan was made."""
+        since = int(began.timestamp() * 1e6)
+        found = await self._db.read(lambda c: named(c, plan.folders, runs_since=since))
+        for uri in await self._db.read(lambda c: inputs_since(c, since)):
+            if uri not in plan.read:
+                plan.read[uri] = await self._named_in(uri, plan.folders)
+        return set().union(*found.values(), *plan.read.values())
+
+    async def _remove_run(self, run: RunId, plan: _Plan, *, whole: bool) -> bool:
+        """False when it has to stay: it goes on after all."""
+        if whole:
+            page = await self._store.list(Selector(run=run))
+            if not all(settled(action) for action in page.items):
+                return False
+            await self._store.remove([action.metadata.resource_version for action in page.items])
+        tops = plan.tops.get(run, [])
+        if not await self._db.write(lambda c: remove_run(c, run, tops, records=whole)):
+            return False
+        await self._clear(run, tops, logs=whole)
+        return True
+
+    async def _clear(self, run: RunId, tops: list[str], *, logs: bool | None = None) -> None:
+        if logs or (logs is None and run not in await self._db.read(run_ends)):
+            await self._logs.remove(run)
+        for top in tops:
+            await self._storage.delete_prefix(top)
+        await self._db.write(lambda c: removed(c, run))
+
+
+def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:
+    if run not in ends:
+        raise missing_run(run)
+    end = ends[run]
+    if end is None:
+        raise NotNow(f"run {run.run!r} is still running; abort it first: flyte abort run {run.run}")
+    return end
+
+
+def _uploads(stored: dict[str, ObjectInfo], sent: str) -> dict[str, float]:
+    """The folder of each upload, and when the newest object in it was written."""
+    newest: dict[str, float] = {}
+    depth = sent.count("/") + 5
+    for uri, info in stored.items():
+        if uri.startswith(sent + "/"):
+            folder = "/".join(uri.split("/")[:depth])
+        elif found := _INPUTS.match(uri):
+            folder = found[1]
+        else:
+            continue
+        newest[folder] = max(newest.get(folder, 0), info.modified_at.timestamp())
+    return newest
+
+
+def _upload_age(upload: str, policy: Policy) -> float:
+    """Seconds for which it stays at the least."""
+    if policy.uploads is None:
+        return float("inf")
+    if "/offloaded-inputs/" in upload:
+        return max(policy.uploads, BEING_SENT)
+    return policy.uploads if policy.recent_uploads else max(policy.uploads, CLIENTS_REMEMBER)

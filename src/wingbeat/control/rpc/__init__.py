@@ -1,0 +1,1 @@
+"""What all services share: codecs, errors, names, paging and message conversion."""

@@ -1,0 +1,1 @@
+"""Projects, with their secrets and stored settings."""

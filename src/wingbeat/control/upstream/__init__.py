@@ -1,0 +1,1 @@
+"""Clients of Flyte's own control plane, for `wingbeat controller`."""

@@ -1,0 +1,130 @@
+"""The engine's catalog of cached outputs where a control plane elsewhere keeps it: Flyte's cache service.
+
+Its keys are names of ours. What Flyte's own executor has cached has others, so that is computed once more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import hashlib
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from connectrpc.code import Code
+from connectrpc.errors import ConnectError
+from flyteidl2.cacheservice import cacheservice_pb2 as cache
+from flyteidl2.cacheservice.v2 import cacheservice_pb2 as scoped
+from flyteidl2.cacheservice.v2.cacheservice_connect import CacheServiceClient
+
+from wingbeat.control.data.blobs import read_inputs
+from wingbeat.control.data.cachekeys import root_cache_key
+from wingbeat.engine import CatalogAnswer, TaskFacts, parse_template
+from wingbeat.resources import ActionId, CacheStatus, TaskAction
+from wingbeat.storage import ObjectMissing, Storage
+
+TIMEOUT_MS = 10_000
+EXPIRES_AFTER = 3
+"""Heartbeats after which the service lets another one have a reservation."""
+MADE_BY = "made-by"
+MAX_ROOT_KEYS = 16_384
+"""Keys of root actions kept in memory. The least recently used one is evicted, and recomputed if needed."""
+
+
+class RemoteCatalog:
+    """See `wingbeat.engine.Catalog`."""
+
+    def __init__(self, address: str, storage: Storage, clock: Callable[[], dt.datetime]) -> None:
+        self._client = CacheServiceClient(address)
+        self._storage = storage
+        self._clock = clock
+        self._root_keys: OrderedDict[str, str] = OrderedDict()
+
+    async def close(self) -> None:
+        await self._client.close()
+
+    async def lookup(self, action: TaskAction, facts: TaskFacts, prefix: str) -> CatalogAnswer:
+        request = scoped.GetCacheRequest(
+            base_request=cache.GetCacheRequest(key=await self._key(action)), identifier=_place(action)
+        )
+        try:
+            found = (await self._client.get(request, timeout_ms=TIMEOUT_MS)).output
+        except ConnectError as error:
+            if error.code is Code.NOT_FOUND:
+                return CatalogAnswer(CacheStatus.MISS)
+            raise
+        age = self._clock() - found.metadata.last_updated_at.ToDatetime(dt.UTC)
+        if facts.cache_max_age and age.total_seconds() > facts.cache_max_age:
+            return CatalogAnswer(CacheStatus.MISS)
+        try:
+            await self._storage.copy(found.output_uri, f"{prefix}/outputs.pb")
+        except ObjectMissing:
+            return CatalogAnswer(CacheStatus.EVICTED)
+        report = f"{prefix}/report.html"
+        try:
+            await self._storage.copy(f"{found.output_uri.rpartition('/')[0]}/report.html", report)
+        except ObjectMissing:
+            report = ""
+        source = found.metadata.key_map.values.get(MADE_BY, "")
+        return CatalogAnswer(CacheStatus.HIT, output_uri=prefix, report_uri=report, source=source)
+
+    async def put(self, action: TaskAction, output_uri: str) -> None:
+        about = cache.Metadata(key_map=cache.KeyMapMetadata(values={MADE_BY: str(action.id)}))
+        about.source_identifier.CopyFrom(parse_template(action.spec.task_template).id)
+        request = cache.PutCacheRequest(
+            key=await self._key(action),
+            output=cache.CachedOutput(output_uri=f"{output_uri}/outputs.pb", metadata=about),
+            overwrite=cache.OverwriteOutput(overwrite=True),
+        )
+        await self._client.put(
+            scoped.PutCacheRequest(base_request=request, identifier=_place(action)), timeout_ms=TIMEOUT_MS
+        )
+
+    async def reserve(self, action: TaskAction, seconds: float) -> ActionId | None:
+        request = cache.GetOrExtendReservationRequest(key=await self._key(action), owner_id=_owner(action.id))
+        request.heartbeat_interval.FromTimedelta(dt.timedelta(seconds=seconds / EXPIRES_AFTER))
+        answer = await self._client.get_or_extend_reservation(
+            scoped.GetOrExtendReservationRequest(base_request=request, identifier=_place(action)), timeout_ms=TIMEOUT_MS
+        )
+        holder = answer.reservation.owner_id
+        return None if holder == _owner(action.id) else ActionId(*holder.split("/"))
+
+    async def extend(self, actions: Sequence[TaskAction], seconds: float) -> list[ActionId]:
+        holders = await asyncio.gather(*(self.reserve(action, seconds) for action in actions))
+        return [action.id for action, holder in zip(actions, holders, strict=True) if holder is not None]
+
+    async def release(self, action: TaskAction) -> None:
+        request = cache.ReleaseReservationRequest(key=await self._key(action), owner_id=_owner(action.id))
+        await self._client.release_reservation(
+            scoped.ReleaseReservationRequest(base_request=request, identifier=_place(action)), timeout_ms=TIMEOUT_MS
+        )
+
+    async def _key(self, action: TaskAction) -> str:
+        """The client's key covers all that counts for a child, and for the root of a run maybe only the version."""
+        key = action.spec.cache_key
+        if action.parent_id is None:
+            key += await self._root_key(action)
+        return f"wingbeat-{hashlib.sha256(key.encode()).hexdigest()}"
+
+    async def _root_key(self, action: TaskAction) -> str:
+        """Read and hash the inputs once per stored action. A name can be reused with other inputs; a UID cannot."""
+        uid = action.metadata.uid
+        if uid in self._root_keys:
+            self._root_keys.move_to_end(uid)
+            return self._root_keys[uid]
+        inputs = await read_inputs(self._storage, action.spec.input_uri)
+        key = root_cache_key(parse_template(action.spec.task_template), inputs)
+        if uid:
+            self._root_keys[uid] = key
+            if len(self._root_keys) > MAX_ROOT_KEYS:
+                self._root_keys.popitem(last=False)
+        return key
+
+
+def _place(action: TaskAction) -> Any:
+    return scoped.Identifier(org=action.id.org, project=action.id.project, domain=action.id.domain)
+
+
+def _owner(id: ActionId) -> str:
+    return "/".join((id.org, id.project, id.domain, id.run, id.action))

@@ -1,0 +1,1 @@
+"""Runs and actions: creating, watching, signalling and aborting them."""

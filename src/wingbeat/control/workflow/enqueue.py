@@ -1,0 +1,236 @@
+"""What a running parent asks for: a child task, a condition, or to keep a trace that it has run itself.
+
+The SDK repeats a request until it is answered, gives each child a name that is the same on every attempt of the
+parent, and takes `aborted` as the word to stop. So a known child is simply confirmed, whatever became of it; but one
+that an earlier attempt of the parent has cancelled begins anew.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from flyteidl2.core.execution_pb2 import ContainerError, ErrorDocument
+from flyteidl2.core.types_pb2 import SimpleType
+from google.protobuf.message import DecodeError
+
+from wingbeat.control.data.blobs import inputs_path, read_inputs
+from wingbeat.control.data.cachekeys import normalize_key
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.clock import now
+from wingbeat.control.rpc.errors import ControlError, Gone, InvalidRequest, NotNow
+from wingbeat.control.rpc.names import check_action_name
+from wingbeat.control.workflow.endings import CANCELLED
+from wingbeat.control.workflow.recovery import Recovery
+from wingbeat.control.workflow.taskactions import child_action, child_record
+from wingbeat.database import (
+    Connection,
+    Database,
+    RecordNotFound,
+    Records,
+    apply_events,
+    get_record,
+    insert_record,
+    remove_record,
+)
+from wingbeat.engine.caching import ANNOTATION_SDK_KEY
+from wingbeat.resources import (
+    TERMINAL_PHASES,
+    ActionEvent,
+    ActionId,
+    ActionPhase,
+    ActionRecord,
+    ActionType,
+    ErrorInfo,
+    TaskAction,
+    TaskId,
+)
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
+
+CONDITION_TYPES = (SimpleType.BOOLEAN, SimpleType.INTEGER, SimpleType.FLOAT, SimpleType.STRING)
+MAX_ERROR_BYTES = 4 * 1024 * 1024
+_KINDS = {1: "USER", 2: "SYSTEM"}
+
+
+class Enqueuer:
+    def __init__(self, store: Store, db: Database, records: Records, storage: Storage, recovery: Recovery) -> None:
+        self._store = store
+        self._db = db
+        self._records = records
+        self._storage = storage
+        self._recovery = recovery
+
+    async def enqueue(self, request: Any) -> None:
+        """`request` is an `actions.Action`. Raises InvalidRequest, and Gone when the parent has ended or ends."""
+        id = wire.action_id(request.action_id)
+        check_action_name(id.action)
+        if not request.parent_action_name:
+            raise InvalidRequest(f"action {id} has no parent; start runs with CreateRun")
+        kind = request.WhichOneof("spec")
+        if kind == "trace":
+            await self._trace(id, request)
+        elif kind in ("task", "condition"):
+            await self._child(id, request)
+        else:
+            raise InvalidRequest(f"action {id} is neither a task, nor a trace, nor a condition")
+
+    async def _child(self, id: ActionId, request: Any) -> None:
+        if request.WhichOneof("spec") == "condition":
+            _check_condition(request.condition)
+            task, spec = None, request.condition.SerializeToString(deterministic=True)
+        else:
+            if not request.task.spec.HasField("task_template"):
+                raise InvalidRequest(f"action {id} has no task template")
+            task = wire.task_id(request.task.id) if request.task.HasField("id") and request.task.id.name else None
+            task = task or wire.template_task_id(request.task.spec.task_template)
+            spec = request.task.spec.SerializeToString(deterministic=True)
+        try:
+            try:
+                await self._create(id, request, task, spec)
+            except AlreadyExists:
+                if await self._was_cancelled(id):
+                    # Somebody who asks at the same time may be faster.
+                    with contextlib.suppress(AlreadyExists):
+                        await self._create(id, request, task, spec, anew=True)
+        except Gone:
+            # Its own children are confirmed to a parent that has ended, too.
+            if not await self._known(id):
+                raise
+
+    async def _create(
+        self, id: ActionId, request: Any, task: TaskId | None, spec: bytes, *, anew: bool = False
+    ) -> None:
+        parent = await self._live_parent(id, request.parent_action_name)
+        record = child_record(id, request, task, now())
+        taken = await self._recovery.take(parent, record)
+        if taken.event is not None:
+            await self._taken_over(record, spec, taken.event)
+            return
+        action = child_action(id, parent, request, recover_from=taken.source)
+        await self._normalize_key(action, request.task.spec.task_template)
+        try:
+            await self._store.create(
+                action,
+                record=record,
+                spec=spec,
+                others=await self._recovery.traces(id, taken.source),
+                anew=anew,
+            )
+        except (Conflict, NotFound):
+            raise _gone(id, request.parent_action_name, "is being aborted") from None
+
+    async def _normalize_key(self, action: TaskAction, template: Any) -> None:
+        action.metadata.annotations.pop(ANNOTATION_SDK_KEY, None)  # inherited from the parent
+        if action.spec.cache_key and len(template.interface.inputs.variables) > 1:
+            # If the inputs cannot be read, the SDK's key still works.
+            with contextlib.suppress(ControlError, OutsideStorage, StorageUnavailable):
+                normalize_key(action, template, await read_inputs(self._storage, action.spec.input_uri))
+
+    async def _was_cancelled(self, id: ActionId) -> bool:
+        """Whether a child has ended since its parent cancelled it; it begins anew when the next attempt asks for it.
+        Raises NotNow while it still ends."""
+        try:
+            record = await self._records.get(id)
+        except RecordNotFound:
+            return False  # the action is there, made by somebody else
+        aborted = record.phase == ActionPhase.ABORTED
+        if record.abort_reason != CANCELLED or (record.phase.terminal and not aborted):
+            return False
+        if not aborted or await self._held(id):
+            raise NotNow(f"action {id} was cancelled by its parent and is still terminating; try again")
+        return True
+
+    async def _held(self, id: ActionId) -> bool:
+        try:
+            await self._store.get(id)
+        except NotFound:
+            return False
+        return True
+
+    async def _taken_over(self, record: ActionRecord, spec: bytes, event: ActionEvent) -> None:
+        def job(c: Connection) -> None:
+            if insert_record(c, record, spec):
+                apply_events(c, [event])
+
+        await self._db.write(job)
+
+    async def _known(self, id: ActionId) -> bool:
+        try:
+            await self._records.get(id)
+        except RecordNotFound:
+            return False
+        return True
+
+    async def _live_parent(self, id: ActionId, name: str) -> TaskAction:
+        above = id.run_id.action(name)
+        try:
+            # An old state will do: when the child is created, its owner is looked at once more.
+            parent = self._store.recall(above) or await self._store.get(above)
+        except NotFound:
+            raise _gone(id, name, "is not running") from None
+        if parent.deleting:
+            raise _gone(id, name, "is being aborted")
+        if parent.terminal:
+            raise _gone(id, name, "has ended")
+        return parent
+
+    async def _trace(self, id: ActionId, request: Any) -> None:
+        """A trace is over when it is told of; only its record is kept. One that failed may come again, with a better
+        end: the SDK runs what failed for a passing reason again in the next attempt."""
+        trace = request.trace
+        number = trace.phase or ActionPhase.SUCCEEDED
+        if number not in TERMINAL_PHASES:
+            raise InvalidRequest(f"trace {id} was reported in a non-terminal phase ({number})")
+        phase = ActionPhase(number)
+        at = now()
+        record = ActionRecord(
+            id=id,
+            parent=request.parent_action_name,
+            group=request.group,
+            action_type=ActionType.TRACE,
+            phase=phase,
+            created_at=wire.from_timestamp(trace.start_time) if trace.HasField("start_time") else at,
+            ended_at=wire.from_timestamp(trace.end_time) if trace.HasField("end_time") else at,
+            updated_at=at,
+            name=trace.name,
+            input_uri=inputs_path(request.input_uri),
+            run_output_base=request.run_output_base,
+            output_uri=trace.outputs.output_uri,
+        )
+        record.started_at = record.created_at
+        if phase in wire.FAILED_PHASES:
+            record.error = await self._trace_error(record)
+        spec = trace.spec.SerializeToString(deterministic=True)
+
+        def job(c: Connection) -> None:
+            before = get_record(c, id)
+            if before is not None and before.action_type == ActionType.TRACE and before.phase in wire.FAILED_PHASES:
+                remove_record(c, id)
+            insert_record(c, record, spec)
+
+        await self._db.write(job)
+
+    async def _trace_error(self, record: ActionRecord) -> ErrorInfo:
+        """The SDK writes it beside the outputs, and wants it back to raise it again."""
+        try:
+            uri = f"{record.run_output_base.rstrip('/')}/{record.id.action}/error.pb"
+            error = ErrorDocument.FromString(await self._storage.get(uri, limit=MAX_ERROR_BYTES)).error
+        except (ObjectMissing, OutsideStorage, DecodeError, ValueError):
+            # Without an error, and recoverable: the SDK then runs the trace again.
+            return ErrorInfo("the trace failed", code="Unknown", kind="USER", recoverable=True)
+        return ErrorInfo(
+            error.message,
+            code=error.code,
+            kind=_KINDS.get(error.origin, "USER"),
+            recoverable=error.kind == ContainerError.RECOVERABLE,
+        )
+
+
+def _check_condition(condition: Any) -> None:
+    if condition.type.WhichOneof("type") != "simple" or condition.type.simple not in CONDITION_TYPES:
+        raise InvalidRequest(f"the condition {condition.name!r} must be of type bool, int, float or str")
+
+
+def _gone(id: ActionId, parent: str, why: str) -> Gone:
+    return Gone(f"action {id} was not started: its parent {parent} {why}")

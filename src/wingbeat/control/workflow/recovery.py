@@ -1,0 +1,188 @@
+"""Recovery: a run that takes over what succeeded in an earlier one (`flyte rerun RUN --recover`).
+
+The SDK names the children of an action by what they are (task, code, inputs, place among its siblings), so the same
+work has the same name in every run. A child whose namesake succeeded is recorded as RECOVERED with the outputs of that
+one, and never runs. The root action always runs: it is what decides which children there are.
+
+Where to look is an annotation of each parent, the name of the run in which its namesake ran itself. That need not be
+the run that is recovered: what this one had taken over has its children in the run before.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from typing import Any
+
+import msgspec
+from flyteidl2.common.run_pb2 import RelationType
+from flyteidl2.task.run_pb2 import RunSpec
+
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.clock import now
+from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
+from wingbeat.control.rpc.names import missing_run
+from wingbeat.database import RecordNotFound, Records
+from wingbeat.resources import (
+    ROOT_ACTION,
+    ActionEvent,
+    ActionId,
+    ActionPhase,
+    ActionRecord,
+    ActionType,
+    Reason,
+    RunId,
+    TaskAction,
+)
+from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+
+REMEMBERED_RUNS = 256
+CHECKS_AT_ONCE = 32
+"""Looks into the storage at the same time, when the traces of an action are taken over."""
+
+
+class Taken(msgspec.Struct):
+    """What became of a namesake: `event` ends the record of an action that need not run; without one it runs, and
+    `source` is the run where its own children are looked for (empty: nowhere)."""
+
+    event: ActionEvent | None = None
+    source: str = ""
+
+
+class Recovery:
+    def __init__(self, records: Records, storage: Storage) -> None:
+        self._records = records
+        self._storage = storage
+        self._forced_by_run: OrderedDict[RunId, frozenset[str]] = OrderedDict()
+
+    async def source(self, run_spec: Any, run: RunId) -> str:
+        """The name of the run that the new `run` recovers; empty when it recovers none. Raises InvalidRequest, and
+        Missing when there is no such run."""
+        if run_spec.relation.relation_type != RelationType.RELATION_TYPE_RECOVER:
+            if run_spec.recover.force_rerun_actions:
+                raise InvalidRequest(f"the request lists actions to rerun, but no run to recover; {CLIENT}")
+            return ""
+        related = run_spec.relation.related_to
+        if not related.name:
+            raise InvalidRequest(f"the recovery request does not specify a run; {CLIENT}")
+        source = RunId(run.org, related.project or run.project, related.domain or run.domain, related.name)
+        if (source.project, source.domain) != (run.project, run.domain):
+            raise InvalidRequest(
+                f"the run {source.run!r} of {source.project}/{source.domain} cannot be recovered in "
+                f"{run.project}/{run.domain}; recover it where it ran: flyte rerun --project {source.project} --domain "
+                f"{source.domain} {source.run} --recover"
+            )
+        try:
+            record = await self._records.get(source.action(ROOT_ACTION))
+        except RecordNotFound:
+            raise missing_run(source) from None
+        return _ran_in(record)
+
+    async def take(self, parent: TaskAction, record: ActionRecord) -> Taken:
+        """Whether `record`, of a child that `parent` asks for, can have the end of its namesake."""
+        where = parent.metadata.annotations.get(ANNOTATION_RECOVER_FROM, "")
+        if not where:
+            return Taken()
+        run = record.id.run_id
+        try:
+            old = await self._records.get(_elsewhere(run, where).action(record.id.action))
+        except RecordNotFound:
+            return Taken()
+        again = Taken(source=_ran_in(old))
+        if old.action_type != record.action_type or old.phase not in wire.SUCCESS_PHASES:
+            return again
+        if record.id.action in await self._forced_in(run):
+            return again
+        report = ""
+        if record.action_type == ActionType.TASK:
+            if not await self._is_there(f"{old.output_uri.rstrip('/')}/outputs.pb"):
+                return again
+            report = next((a.report_uri for a in reversed(await self._records.attempts(old.id)) if a.report_uri), "")
+        record.recovered_from = _origin(old)
+        at = now()
+        return Taken(
+            event=ActionEvent(
+                id=record.id,
+                attempt=1,
+                phase=ActionPhase.RECOVERED,
+                occurred_at=at,
+                output_uri=old.output_uri,
+                report_uri=report,
+                value=old.value,
+                signalled_by=old.signalled_by,
+                reasons=(Reason(f"recovered: reusing the result of {record.recovered_from}", at),),
+            )
+        )
+
+    async def traces(self, id: ActionId, where: str, run_spec: Any = None) -> list[ActionRecord]:
+        """Records for the traces that the action `id` of a recovering run need not make again. They have to be there
+        before it runs: the SDK asks for them once. `run_spec` is needed before the run has a record."""
+        if not where:
+            return []
+        forced = _forced(run_spec) if run_spec is not None else await self._forced_in(id.run_id)
+        old = [
+            record
+            for record in await self._records.children(_elsewhere(id.run_id, where).action(id.action))
+            if record.action_type == ActionType.TRACE
+            and record.phase in wire.SUCCESS_PHASES
+            and record.output_uri
+            and record.id.action not in forced
+        ]
+        slots = asyncio.Semaphore(CHECKS_AT_ONCE)
+
+        async def there(record: ActionRecord) -> bool:
+            async with slots:
+                return await self._is_there(record.output_uri)
+
+        found = await asyncio.gather(*map(there, old))
+        at = now()
+        return [
+            msgspec.structs.replace(
+                record,
+                id=id.run_id.action(record.id.action),
+                phase=ActionPhase.RECOVERED,
+                recovered_from=_origin(record),
+                created_at=at,
+                started_at=at,
+                ended_at=at,
+                updated_at=at,
+            )
+            for record, is_there in zip(old, found, strict=True)
+            if is_there
+        ]
+
+    async def _forced_in(self, run: RunId) -> frozenset[str]:
+        forced = self._forced_by_run.get(run)
+        if forced is None:
+            root = await self._records.get(run.action(ROOT_ACTION))
+            forced = self._forced_by_run[run] = _forced(RunSpec.FromString(root.run_spec))
+            if len(self._forced_by_run) > REMEMBERED_RUNS:
+                self._forced_by_run.popitem(last=False)
+        return forced
+
+    async def _is_there(self, uri: str) -> bool:
+        try:
+            await self._storage.head(uri)
+        except (ObjectMissing, OutsideStorage):
+            return False
+        return True
+
+
+def _forced(run_spec: Any) -> frozenset[str]:
+    """The actions that have to run whatever became of their namesakes."""
+    return frozenset(run_spec.recover.force_rerun_actions)
+
+
+def _elsewhere(run: RunId, name: str) -> RunId:
+    return RunId(run.org, run.project, run.domain, name)
+
+
+def _origin(old: ActionRecord) -> str:
+    """The action that made the outputs, as `run/action`."""
+    return old.recovered_from or f"{old.id.run}/{old.id.action}"
+
+
+def _ran_in(old: ActionRecord) -> str:
+    """The run that has the children of `old`."""
+    return _origin(old).partition("/")[0]

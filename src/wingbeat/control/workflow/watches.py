@@ -1,0 +1,111 @@
+"""The watches: subscribe, read, send what is there, then every change, and a sign of life when nothing changes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Any
+
+from flyteidl2.task.run_pb2 import RunSpec
+from flyteidl2.workflow.run_definition_pb2 import RunDetails
+from flyteidl2.workflow.state_service_pb2 import ControlMessage
+
+from wingbeat.control.data.loglinks import LogLinks
+from wingbeat.control.data.specs import Specs
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.names import missing_action
+from wingbeat.control.workflow.endings import CANCELLED
+from wingbeat.control.workflow.feed import Feed, News
+from wingbeat.control.workflow.waiting import Waiting
+from wingbeat.database import RecordNotFound, Records
+from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType
+
+SENTINEL = ControlMessage(sentinel=True)
+
+
+class Watches:
+    def __init__(
+        self, records: Records, specs: Specs, feed: Feed, waiting: Waiting, log_links: LogLinks, heartbeat: float
+    ) -> None:
+        self._records = records
+        self._specs = specs
+        self._feed = feed
+        self._waiting = waiting
+        self._log_links = log_links
+        self._heartbeat = heartbeat
+
+    async def children(self, parent: ActionId) -> AsyncGenerator[Any, None]:
+        """ActionUpdates of the children of `parent`, finished ones too; the sentinel (a ControlMessage) once all that
+        were there are sent, and again as the sign of life. Without end.
+
+        After that, a child's end is told at once, and its way there when nothing ends for a while: the SDK waits for
+        ends alone, and takes in every other message for nothing.
+
+        That a child was aborted by its parent's own word is not told: who said it knows, and the next attempt of the
+        parent, which may ask for the child again, would take it for an abort from outside and fail.
+
+        A condition is told of once it has ended. The SDK that hears of one before its task has asked for it (the
+        second attempt of a task, a task after a restart of the server) takes it for a task, drops the answer that
+        comes later, and gives None to the waiting code."""
+        watch = self._waiting.open(parent)
+        with self._feed.children(parent) as changes:
+            changes.on_record = watch.saw
+            try:
+                for record in await self._records.children(parent):
+                    changes.offer(record)
+                for record in await changes.take(0):
+                    if _is_told(record):
+                        yield wire.action_update(record)
+                yield SENTINEL
+                changes.can_wait = _goes_on
+                while True:
+                    changed = await changes.take(self._heartbeat)
+                    told = [record for record in changed if _is_told(record)]
+                    for record in told:
+                        yield wire.action_update(record)
+                    if not told:
+                        yield SENTINEL
+            finally:
+                watch.close()
+
+    async def record(self, id: ActionId) -> AsyncGenerator[ActionRecord, None]:
+        """The states of one record, the last of which is terminal; repeated as the sign of life. Raises Missing."""
+        with self._feed.action(id) as changes:
+            try:
+                record = await self._records.get(id)
+            except RecordNotFound:
+                raise missing_action(id) from None
+            changes.offer(record)
+            while True:
+                for latest in await changes.take(self._heartbeat):
+                    record = latest
+                yield record
+                if record.phase.terminal:
+                    return
+
+    async def details(self, id: ActionId) -> AsyncGenerator[Any, None]:
+        """ActionDetails, as `record`."""
+        async with aclosing(self.record(id)) as records:
+            async for record in records:
+                yield await self.details_of(record)
+
+    async def details_of(self, record: ActionRecord) -> Any:
+        attempts = await self._records.attempts(record.id)
+        details = wire.action_details(record, attempts, await self._specs.of(record))
+        if record.action_type is ActionType.TASK:
+            for told, attempt in zip(details.attempts, attempts, strict=False):  # one may have been added
+                told.log_info.extend(self._log_links.of(details.task.task_template, record.id, attempt))
+        return details
+
+    async def run_details_of(self, record: ActionRecord) -> Any:
+        return RunDetails(run_spec=RunSpec.FromString(record.run_spec), action=await self.details_of(record))
+
+
+def _goes_on(child: News) -> bool:
+    return not child.phase.terminal
+
+
+def _is_told(child: ActionRecord) -> bool:
+    if child.phase == ActionPhase.ABORTED and child.abort_reason == CANCELLED:
+        return False
+    return child.action_type != ActionType.CONDITION or child.phase.terminal

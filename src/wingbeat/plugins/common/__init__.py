@@ -1,0 +1,1 @@
+"""What the process, pod, operator and connector plugins share."""

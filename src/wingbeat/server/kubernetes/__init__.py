@@ -1,0 +1,1 @@
+"""The Kubernetes back end of `wingbeat serve` and `wingbeat controller`."""

@@ -1,0 +1,105 @@
+"""The webhook that gives pods their secrets, whoever makes them: this engine, Flyte's, or an operator like that of Ray.
+
+The API server sends each new pod with the label `inject-flyte-secrets`; its annotations say what it asks for, its
+labels `project` and `domain` whose secrets it sees.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import copy
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import structlog
+
+from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, SharedCertificate, Unreachable
+from wingbeat.plugins import PermanentPluginError
+from wingbeat.plugins.pod import annotated_secrets, give_secrets
+from wingbeat.server.kubernetes.manifests import WEBHOOK, WEBHOOK_PATH, webhook_name
+from wingbeat.server.web.asgi import Application, Receive, Scope, Send, respond
+from wingbeat.server.web.gate import Gate
+from wingbeat.server.web.health import Check
+from wingbeat.server.web.http import HttpServer
+
+log = structlog.get_logger("wingbeat.webhook")
+
+LARGEST_REVIEW = 16 * 2**20
+
+
+class SecretsWebhook:
+    def __init__(self, secrets: ClusterSecrets) -> None:
+        self._secrets = secrets
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        body, more = b"", True
+        while more:
+            message = await receive()
+            body, more = body + message.get("body", b""), message.get("more_body", False)
+            if len(body) > LARGEST_REVIEW:
+                return await respond(send, 413, b"too large\n", "text/plain")
+        try:
+            request = json.loads(body)["request"]
+            uid, pod = request["uid"], request["object"]
+        except (ValueError, KeyError, TypeError):
+            return await respond(send, 400, b"the body is not an AdmissionReview\n", "text/plain")
+        try:
+            answer = await self.review(pod)
+        except (ApiError, Unreachable) as error:
+            # No verdict: whoever makes the pod tries again.
+            log.warning("secrets are unavailable", error=str(error))
+            return await respond(send, 503, f"secrets are unavailable: {error}\n".encode(), "text/plain")
+        review = {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": {"uid": uid, **answer}}
+        return await respond(send, 200, json.dumps(review).encode(), "application/json")
+
+    async def review(self, pod: Any) -> dict[str, Any]:
+        """Of an AdmissionReview's response, what says whether the pod may be and what changes. Raises ApiError and
+        Unreachable when that cannot be told now."""
+        metadata, spec = pod["metadata"], copy.deepcopy(pod["spec"])
+        labels = metadata.get("labels") or {}
+        project, domain = labels.get("project", ""), labels.get("domain", "")
+        try:
+            asked = annotated_secrets(metadata.get("annotations") or {})
+            await give_secrets(spec, asked, self._secrets, project=project, domain=domain)
+        except (PermanentPluginError, ValueError) as error:
+            return {"allowed": False, "status": {"code": 400, "reason": "BadRequest", "message": str(error)}}
+        # "add" replaces a member that is there.
+        changes = [
+            {"op": "add", "path": f"/spec/{name}", "value": value}
+            for name, value in spec.items()
+            if value != pod["spec"].get(name)
+        ]
+        return {
+            "allowed": True,
+            "patchType": "JSONPatch",
+            "patch": base64.b64encode(json.dumps(changes).encode()).decode(),
+        }
+
+
+@contextlib.asynccontextmanager
+async def secrets_webhook(client: Client, *, namespace: str, host: str, port: int) -> AsyncIterator[dict[str, Check]]:
+    """Serve it, with a certificate that is looked after; yields what has to be well. Without a port there is none."""
+    if not port:
+        yield {}
+        return
+    certificate = SharedCertificate(client, namespace=namespace, configuration=webhook_name(namespace))
+    await certificate.refresh()
+    application = Application([], [(WEBHOOK_PATH, SecretsWebhook(ClusterSecrets(client, namespace)))])
+    gate = Gate(allow_remote=True, extra_hosts=[f"{WEBHOOK}.{namespace}.svc:443"])
+    server = HttpServer(application, host=host, port=port, gate=gate, tls=certificate.tls)
+    await server.start()
+    looks = asyncio.create_task(certificate.run(), name="the webhook's certificate")
+
+    async def trusted() -> None:
+        if certificate.last_error is not None:
+            raise certificate.last_error
+
+    try:
+        yield {"secrets webhook": trusted}
+    finally:
+        looks.cancel()
+        await asyncio.gather(looks, return_exceptions=True)
+        await server.stop()

@@ -1,0 +1,1 @@
+"""The single-machine back end of `wingbeat up`."""

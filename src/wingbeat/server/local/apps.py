@@ -1,0 +1,167 @@
+"""App serving on this computer, composed: ports that stay, names that resolve, replicas and their data plane."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import socket
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from wingbeat.apps import AppId
+from wingbeat.apps.local.backend import LocalBackend, LocalSettings
+from wingbeat.apps.local.dataplane import Ingress, machine_names
+from wingbeat.apps.local.launcher import LaunchSettings
+from wingbeat.apps.local.planes import data_plane, left_in
+from wingbeat.apps.local.ports import claim, free_port
+from wingbeat.apps.service import AppServing
+from wingbeat.apps.settings import Addresses, AppSettings
+from wingbeat.control import ControlPlane, Vault
+from wingbeat.control.rpc.errors import Missing
+from wingbeat.control.rpc.identity import process_user
+from wingbeat.database import Database
+from wingbeat.execution import Contract
+from wingbeat.machine import BudgetSettings, Machine
+from wingbeat.plugins.process import Places
+from wingbeat.server.config.settings import DEFAULT_APPS_PORT, Settings
+from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
+from wingbeat.server.web.gate import is_loopback, seen_from_here
+from wingbeat.server.wiring import storage_variables
+
+log = structlog.get_logger("wingbeat.apps")
+
+PUBLIC_PORT, INTERNAL_PORT = "apps-port", "apps-internal-port"
+"""Names in the data folder."""
+RESOLVE_SECONDS = 1.0
+"""What a resolver has to tell whether names below the base domain lead here."""
+
+
+class AppSecrets:
+    """Secrets as apps see them, which is as tasks do."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+
+    async def value(self, app: AppId, group: str, key: str) -> bytes | None:
+        try:
+            return await self._vault.resolve(app.org, app.project, app.domain, key)
+        except Missing:
+            return None
+
+
+def ingress(settings: Settings, folder: DataFolder) -> Ingress:
+    """Where apps answer: at the ports used before, since running apps, links and bookmarks know them."""
+    held = left_in(_data_plane_folder(folder.path))
+    host = settings.apps_host or settings.host
+    try:
+        port_is_free(host, 0)
+    except AddressUnusable as error:
+        error.setting = "apps-host"
+        raise
+    public = settings.apps_port or _port(folder, PUBLIC_PORT, host, DEFAULT_APPS_PORT, held)
+    internal = _port(folder, INTERNAL_PORT, "127.0.0.1", public + 1, held, taken=public)
+    folder.keep_port(public, PUBLIC_PORT)
+    folder.keep_port(internal, INTERNAL_PORT)
+    return Ingress(
+        host=host,
+        port=public,
+        internal_port=internal,
+        base_domain=settings.apps_domain,
+        namespace=settings.apps_namespace,
+        names=settings.allow_host,
+        certificate=_file(settings.apps_certificate) if settings.apps_certificate != "local" else None,
+        key=_file(settings.apps_certificate_key),
+        authority=settings.apps_certificate == "local",
+        trusted_proxies=settings.apps_trusted_proxies,
+        workers=settings.apps_workers or math.ceil(BudgetSettings.of_this_computer().cpus),
+    )
+
+
+def _file(path: str) -> Path | None:
+    return Path(path).expanduser().resolve() if path else None
+
+
+def _port(folder: DataFolder, name: str, host: str, preferred: int, held: bool, taken: int = 0) -> int:
+    kept = folder.kept_port(name)
+    if kept is not None and kept != taken and held:
+        return kept
+    nearby = list(range(preferred, min(preferred + 100, 65536)))
+    for port in nearby if kept is None else [kept, *nearby]:
+        if port != taken and claim(port, partial(port_is_free, host)):
+            return port
+    return free_port({taken})
+
+
+def _data_plane_folder(data: Path) -> Path:
+    return data / "apps" / "data-plane"
+
+
+async def resolves(domain: str) -> bool:
+    """Whether programs on this computer find the names below `domain`. Browsers and curl always do for `localhost`,
+    the resolver of many systems does not."""
+    look = asyncio.to_thread(socket.getaddrinfo, f"app.{domain}", 80)
+    try:
+        return bool(await asyncio.wait_for(look, RESOLVE_SECONDS)) if domain else False
+    except (OSError, UnicodeError, TimeoutError):
+        return False
+
+
+def addresses(where: Ingress, *, by_host: bool) -> Addresses:
+    """What the URLs of apps are made of. `by_host`: programs find the names below the base domain."""
+    return Addresses(
+        base_domain=where.base_domain,
+        scheme="https" if where.tls else "http",
+        port=where.port,
+        host=seen_from_here(where.host),
+        by_host=by_host,
+    )
+
+
+def app_serving(
+    settings: Settings,
+    folder: DataFolder,
+    where: Ingress,
+    contract: Contract,
+    database: Database,
+    control: ControlPlane,
+    machine: Machine,
+    places: Places,
+    raw_data_prefix: str,
+    *,
+    by_host: bool,
+) -> AppServing:
+    """Everything that serves apps, not started. `by_host`: programs find the names below the base domain."""
+    data = folder.path
+    plane = data_plane(
+        where,
+        folder=_data_plane_folder(data),
+        runtime_dir=folder.runtime_dir,
+        marker=folder.id,
+        logger=log,
+    )
+    launch = LaunchSettings(
+        interpreter=str(settings.python),
+        places=places,
+        storage_access=storage_variables(settings.storage_uri, data),
+        log_limit=settings.log_limit,
+    )
+    backend = LocalBackend(
+        machine, plane, AppSecrets(control.vault), LocalSettings(root=data / "apps" / "replicas", launch=launch)
+    )
+    return AppServing(
+        database,
+        backend,
+        control.projects,
+        control.vault,
+        AppSettings(
+            contract=contract,
+            addresses=addresses(where, by_host=by_host),
+            raw_data_prefix=raw_data_prefix,
+            user=process_user(),
+            own_names=tuple(sorted(machine_names(where))),
+            custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
+            requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and not is_loopback(where.host)),
+        ),
+    )

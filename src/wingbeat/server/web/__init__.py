@@ -1,0 +1,1 @@
+"""The HTTP server: listener, request dispatch, health checks and JSON routes."""
