@@ -1,0 +1,87 @@
+"""Everything public in a release is still there. Additions pass. Never edit a snapshot to make these tests pass."""
+
+import json
+from importlib import import_module
+from importlib.util import find_spec
+from itertools import takewhile
+from pathlib import Path
+
+import pytest
+from tests.cli.conftest import Cli
+from tests.compatibility import surface
+
+RELEASED = json.loads(Path(__file__).with_name("fb73b67.json").read_text())
+ABSENT = object()
+
+
+def accepts_old_calls(old: list[str], new: list[str]) -> bool:
+    before, after = ([name.rstrip("=") for name in takewhile(lambda name: name[0] != "*", x)] for x in (old, new))
+    return (
+        after[: len(before)] == before
+        and all(name in new or f"{name}=" in new for name in old if name != "*")
+        and all(name in old for name in new if name[0] != "*" and name[-1] != "=")
+    )
+
+
+def removed(released: dict[str, str], current: dict[str, str]) -> list[str]:
+    gone = [key for key in released if key not in current]
+    return gone + [
+        f"{key} {word}" for key in current for word in released.get(key, "").split() if word not in current[key].split()
+    ]
+
+
+@pytest.mark.parametrize(
+    ("new", "accepted"),
+    [
+        ("a= b= d= * c e=", True),
+        ("a b= c=", True),
+        ("b= a= * c", False),
+        ("a * b= c", False),
+        ("a b * c", False),
+        ("a b=", False),
+        ("a b= * c d", False),
+    ],
+)
+def test_signature_comparison(new, accepted):
+    assert accepts_old_calls(["a", "b=", "*", "c"], new.split()) is accepted
+
+
+def test_modules_names_and_signatures():
+    broken = []
+    for path, entries in RELEASED["modules"].items():
+        if find_spec(path) is None:
+            broken.append(f"{path} is gone; if it moved, add it to wingbeat/_aliases.py")
+            continue
+        for entry in entries.split():
+            name, callable_, old = entry.rstrip(")").partition("(")
+            if name[0] != ".":
+                value = owner = getattr(import_module(path), name, ABSENT)
+                where = owner_name = f"{path}.{name}"
+            else:
+                value, where = getattr(owner, name[1:], ABSENT), owner_name + name
+            if value is ABSENT:
+                broken.append(f"{where} is gone")
+            elif callable_ and not accepts_old_calls(old.replace(",", " ").split(), new := surface.parameters(value)):
+                broken.append(f"{where}({old}) is now ({','.join(new)})")
+    assert not broken, "\n".join(broken)
+
+
+def test_commands_and_flags():
+    assert removed(RELEASED["commands"], dict(surface.commands())) == []
+
+
+def test_environment_variables():
+    assert set(RELEASED["variables"].split()) - surface.variables() == set()
+
+
+def test_rpcs_and_http_routes(tmp_path, unused_tcp_port):
+    cli, endpoint = Cli(tmp_path), f"http://localhost:{unused_tcp_port}"
+    try:
+        started = cli("up", "--detach", "--port", str(unused_tcp_port))
+        assert started.code == 0, started.err
+        assert surface.routes(endpoint, RELEASED["routes"]) == RELEASED["routes"]
+        assert surface.routes(surface.data_endpoint(endpoint), RELEASED["data routes"]) == RELEASED["data routes"]
+        assert removed(RELEASED["rpcs"], surface.rpcs(endpoint)) == []
+        assert surface.routes(endpoint, ["GET /x", f"GET {surface.PROJECT}/runs/x/y", "POST /wingbeat/apps/x"]) == {}
+    finally:
+        cli("stop")
