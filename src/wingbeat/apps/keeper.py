@@ -25,6 +25,7 @@ from wingbeat.apps.settings import AppSettings
 from wingbeat.control.rpc.errors import ControlError, NotNow
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 from wingbeat.database.times import to_micros
+from wingbeat.supervisor import supervise
 
 log = logging.getLogger(__name__)
 
@@ -81,7 +82,7 @@ class Keeper:
             except BackendUnavailable as error:
                 raise NotNow(str(error)) from error
             self._started = True
-            self._spawn(self._listen())
+            self._tasks.add(supervise("app status", self._listen))
 
     async def check(self, revision: Revision) -> None:
         """Raises NotNow, and InvalidRequest for what the back end would not take."""
@@ -201,7 +202,7 @@ class Keeper:
                 async for app in self._backend.changes():
                     async with self._lock(app):
                         await self._report(app)
-            except Exception:
+            except (DatabaseUnavailable, BackendUnavailable):
                 log.exception("apps: could not process a change; continuing")
             await asyncio.sleep(FIRST_RETRY)
 

@@ -7,6 +7,11 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
+from wingbeat.database import DatabaseUnavailable
+from wingbeat.storage import StorageUnavailable
+from wingbeat.stores import Unavailable
+from wingbeat.supervisor import supervise
+
 log = logging.getLogger(__name__)
 
 LONGEST = 30.0
@@ -25,7 +30,7 @@ class Rounds:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name=self._what)
+        self._task = supervise(self._what, self._run, leader_only=True)
 
     async def close(self) -> None:
         if self._task is not None:
@@ -46,7 +51,7 @@ class Rounds:
             self._wake.clear()
             try:
                 wait = await self._look()
-            except Exception:
+            except (DatabaseUnavailable, StorageUnavailable, Unavailable):
                 log.exception("could not process %s; retrying in %g s", self._what, AFTER_A_FAILURE)
                 wait = AFTER_A_FAILURE
             with contextlib.suppress(TimeoutError):

@@ -54,6 +54,7 @@ from wingbeat.storage.readonly import set_tree_writable
 from wingbeat.stores import EVERYTHING, Conflict, MetadataPatch, NotFound, Store, Unavailable
 from wingbeat.stores.cache import Informer
 from wingbeat.stores.workqueue import Priority, WorkQueue
+from wingbeat.supervisor import supervise
 
 log = structlog.get_logger("wingbeat.engine")
 
@@ -127,16 +128,29 @@ class Controller:
     async def start(self) -> None:
         """Begin; returns when every action that is there has been queued once."""
         self._informer.add_handler(self._changed)
-        self._following = asyncio.create_task(self._informer.run(), name="watch cache")
+        failed: list[Exception] = []
+        self._following = supervise("TaskAction watch", lambda: self._follow(failed))
         synced = asyncio.create_task(self._informer.synced.wait())
         await asyncio.wait({synced, self._following}, return_when=asyncio.FIRST_COMPLETED)
         if not self._informer.synced.is_set():
             synced.cancel()
             await self._following
+            raise failed[0]
         self._resume()
-        self._main = asyncio.create_task(self._work(), name="engine")
+        self._main = supervise("reconciler", self._work)
         if self._caching is not None:
-            self._beating = asyncio.create_task(self._caching.run(), name="cache reservations")
+            self._beating = supervise("cache reservations", self._caching.run)
+
+    async def _follow(self, failed: list[Exception]) -> None:
+        """An error before the first sync goes to `failed`, for `start` to raise. Later ones restart the watch."""
+        for action in self.live_actions():  # A crash may have dropped an event on its way to the queue.
+            self.wake(action.id)
+        try:
+            await self._informer.run()
+        except Exception as error:
+            if self._informer.synced.is_set():
+                raise
+            failed.append(error)
 
     def _resume(self) -> None:
         """Plugins that count what is under way learn of all of it before anything new may begin."""

@@ -56,6 +56,7 @@ from wingbeat.machine.turns import Turns
 from wingbeat.machine.warm_pool import WarmPool
 from wingbeat.machine.zygotes import APART, PROMPT_SECONDS, Zygote, ZygoteError, Zygotes
 from wingbeat.resources import ActionId
+from wingbeat.supervisor import supervise
 
 SEEN = Path(__file__).with_name("seen.py")
 AT_THE_TOP = "/wingbeat-trial"
@@ -188,7 +189,7 @@ class LocalMachine:
             await asyncio.gather(*(self._end_orphan(launch) for launch in orphans))
         self._memory.sweep(set(self._launches))
         await asyncio.to_thread(self._scratch.sweep, tokens)
-        self._watcher = asyncio.create_task(self._watch_memory(), name="machine-memory")
+        self._watcher = supervise("memory watchdog", self._watch_memory)
 
     async def stop(self, *, keep: bool) -> None:
         self._stopping = True

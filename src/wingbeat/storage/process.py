@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from wingbeat.storage.protocol import StorageUnavailable
 from wingbeat.storage.signing import Signer
+from wingbeat.supervisor import supervise
 
 _log = logging.getLogger(__name__)
 _START_SECONDS = 20.0
@@ -70,7 +71,7 @@ class DataServer:
             port_file.write_text(f"{port}\n")
         host = f"[{self._host}]" if ":" in self._host else self._host
         self.signer.base_url = self._url or f"http://{host}:{port}"
-        self._watch = asyncio.create_task(self._keep_running(port), name="data-process")
+        self._watch = supervise("data process", lambda: self._keep_running(port))
         return self.base_url
 
     async def stop(self) -> None:

@@ -32,6 +32,7 @@ from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
 from wingbeat.kubernetes.cache import CachedObject
 from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.pod import Pod, decode_pod
+from wingbeat.supervisor import supervise
 
 log = structlog.get_logger("wingbeat.apps")
 
@@ -84,7 +85,7 @@ class KnativeBackend:
             raise BackendUnavailable(f"apps are temporarily unavailable: {error}") from error
         if not self._tasks:
             caches = (self._services, self._revisions.cache, self._pods.cache)
-            self._tasks = [asyncio.create_task(cache.run(), name="a watch of apps") for cache in caches]
+            self._tasks = [supervise("Knative watch", cache.run) for cache in caches]
         synced = [self._services.synced, self._revisions.cache.synced, self._pods.cache.synced]
         try:
             async with asyncio.timeout(SYNC_SECONDS):

@@ -27,6 +27,7 @@ from wingbeat.apps.local.sight import Sight, observation
 from wingbeat.apps.local.state import AppState, Instance
 from wingbeat.apps.local.troubles import Troubles
 from wingbeat.apps.local.wording import stopped_text
+from wingbeat.supervisor import supervise
 
 SAMPLE_SECONDS, TICK_SECONDS = 1.0, 2.0
 """Between two looks at the load, and between two decisions about it (Knative's)."""
@@ -88,7 +89,7 @@ class Supervisor:
             revision = revisions.get(instance.revision) or self.state.wanted
             if revision is not None:
                 self._add(revision, instance, launched=True)
-        self._task = asyncio.create_task(self._run(), name=f"app-{self.state.app}")
+        self._task = supervise("app autoscaler", self._run)
 
     def wake(self) -> None:
         """Have it look now."""

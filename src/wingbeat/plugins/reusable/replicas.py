@@ -22,6 +22,7 @@ from wingbeat.plugins.reusable.pool import Policy, Pool, environment_of
 from wingbeat.plugins.reusable.warm import ACTION_VARIABLES, WarmProcesses
 from wingbeat.resources import ActionId
 from wingbeat.storage import COPYING_SCRIPT
+from wingbeat.supervisor import supervise
 
 PREFIX = SHARED + "reuse-"
 RUN = "reusable"
@@ -72,7 +73,7 @@ class Replicas(WarmProcesses[End]):
                 continue
             _, key, _, name = token.split("-", 3)
             self._know(self._pool(key, Policy(name=name)), token)
-        self._spawn(self._look())
+        self._tasks.add(supervise("reusable workers", self._look))
 
     def admit(self, context: TaskExecutionContext, pool: Pool, token: str) -> tuple[str, str]:
         """Place an action within the CPU budget. Returns its process, or else the reason if it waits for CPUs."""

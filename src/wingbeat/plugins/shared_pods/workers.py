@@ -43,6 +43,7 @@ from wingbeat.plugins.shared_pods.build import (
     told_policy,
 )
 from wingbeat.resources import ActionId, ErrorKind, PluginPhase
+from wingbeat.supervisor import supervise
 
 SECRETS = Resource("", "v1", "secrets")
 SECRET = "wingbeat-workers"
@@ -111,7 +112,7 @@ class PodWorkers(WarmProcesses[End]):
     async def run(self) -> None:
         """Look after the pods until cancelled."""
         try:
-            await self._look()
+            await supervise("shared pods", self._look)
         finally:
             await self.close()
 

@@ -24,6 +24,7 @@ from wingbeat.server.web.asgi import Application, Receive, Scope, Send, respond
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check
 from wingbeat.server.web.http import HttpServer
+from wingbeat.supervisor import supervise
 
 log = structlog.get_logger("wingbeat.webhook")
 
@@ -91,7 +92,7 @@ async def secrets_webhook(client: Client, *, namespace: str, host: str, port: in
     gate = Gate(allow_remote=True, extra_hosts=[f"{WEBHOOK}.{namespace}.svc:443"])
     server = HttpServer(application, host=host, port=port, gate=gate, tls=certificate.tls)
     await server.start()
-    looks = asyncio.create_task(certificate.run(), name="the webhook's certificate")
+    looks = supervise("webhook certificate", certificate.run)
 
     async def trusted() -> None:
         if certificate.last_error is not None:

@@ -16,6 +16,7 @@ import msgspec
 
 from wingbeat.resources import ActionEvent, ActionId, ActionRecord
 from wingbeat.stores.protocol import Unavailable
+from wingbeat.supervisor import supervise
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +80,7 @@ class Outbox:
             spare = next((i for i, event in enumerate(waiting.events) if not event.phase.terminal), 0)
             del waiting.events[spare]
         if self._retries is None or self._retries.done():
-            self._retries = asyncio.create_task(self._retry(), name="undelivered events")
+            self._retries = supervise("event redelivery", self._retry)
 
     async def close(self) -> None:
         if self._retries is not None:

@@ -18,6 +18,7 @@ from wingbeat.apps.local.envoy.bootstrap import AGAIN_HEADER, CLUSTERS, HOP_HEAD
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, Target, breakers, connection_manager, protocol, typed
 from wingbeat.apps.local.envoy.process import CLUSTER, EnvoyProcess
 from wingbeat.apps.local.envoy.routes import SAFE_RETRIES
+from wingbeat.supervisor import supervise
 
 TIMEOUT_HEADER = "x-wingbeat-first-byte-ms"
 """The limiter applies the first-byte timeout, so that time in its queue does not count."""
@@ -70,7 +71,7 @@ class Limiter:
         if self._watchdog is None:
             if not await self.envoy.adopt_running(self._bootstrap, workers=1):
                 await self.envoy.restart()
-            self._watchdog = asyncio.create_task(self.envoy.keep_alive(), name="envoy-limiter")
+            self._watchdog = supervise("app concurrency limiter", self.envoy.keep_alive)
 
     def front_cluster(self, target: Target, route: Route) -> Json:
         """What the main Envoy has in place of the revision's cluster."""

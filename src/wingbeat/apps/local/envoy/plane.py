@@ -37,6 +37,7 @@ from wingbeat.apps.local.envoy.process import TAKE_UP_SECONDS as TAKE_UP_SECONDS
 from wingbeat.apps.local.envoy.process import find_envoy as find_envoy
 from wingbeat.apps.local.envoy.routes import Door, needs_limiter, table
 from wingbeat.apps.local.wording import port_taken
+from wingbeat.supervisor import supervise
 
 FILE_SECONDS = 10.0
 LINGER_SECONDS = 15.0
@@ -109,9 +110,9 @@ class EnvoyDataPlane:
         await self._limiter.start(needed=self._ingress.workers > 1)
         self._clusters = self._process.stored_clusters()
         self._tasks = [
-            asyncio.create_task(self._process.keep_alive(), name="envoy"),
-            asyncio.create_task(self._meter.run(), name="envoy-meter"),
-            asyncio.create_task(self._look_after_files(), name="envoy-files"),
+            supervise("app proxy", self._process.keep_alive),
+            supervise("app proxy metrics", self._meter.run),
+            supervise("app proxy files", self._look_after_files),
         ]
 
     async def close(self, *, keep: bool) -> None:

@@ -20,6 +20,7 @@ from wingbeat.apps.local.certificates import CertificateError, Certificates
 from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Ingress, Load, Route
 from wingbeat.apps.local.outliving import OutlivingProcess
 from wingbeat.apps.local.wording import port_taken
+from wingbeat.supervisor import supervise
 
 START_SECONDS = 60.0
 ANSWER_SECONDS = 30.0
@@ -68,8 +69,8 @@ class ProxyDataPlane:
             await self._launch()
         await self._tell("open")
         self._tasks = [
-            asyncio.create_task(self._keep_alive(), name="proxy"),
-            asyncio.create_task(self._look_after_files(), name="proxy-files"),
+            supervise("app proxy", self._keep_alive),
+            supervise("app proxy files", self._look_after_files),
         ]
 
     async def close(self, *, keep: bool) -> None:

@@ -1,0 +1,104 @@
+import asyncio
+import contextvars
+
+import httpx
+import pytest
+
+from wingbeat import supervisor as module
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.health import health_pages
+from wingbeat.supervisor import Supervisor, cancel, supervise
+
+
+@pytest.fixture(autouse=True)
+def short_backoff(monkeypatch):
+    monkeypatch.setattr(module, "FIRST_BACKOFF", 0.001)
+    monkeypatch.setattr(module, "MAX_BACKOFF", 0.01)
+
+
+async def test_a_loop_that_stays_down_fails_readiness_until_it_recovers(monkeypatch):
+    broken = True
+
+    async def loop():
+        if broken:
+            raise ValueError("password=secret")
+        await asyncio.Future()
+
+    async def until(status):
+        while (response := await http.get("http://server/readyz")).status_code != status:
+            await asyncio.sleep(0.005)
+        return response.text
+
+    async with Supervisor() as supervisor:
+        app = Application([], health_pages({"background loops": supervisor.check}))
+        http = httpx.AsyncClient(transport=httpx.ASGITransport(app))
+        task = supervise("scheduler", loop)
+        text = await until(503)
+        assert "scheduler failed" in text and "ValueError" in text and "secret" not in text
+        assert 'wingbeat_loop_failures_total{loop="scheduler"}' in (await http.get("http://server/metrics")).text
+        broken = False
+        monkeypatch.setattr(module, "STABLE_SECONDS", 0.01)
+        assert await until(200) == "OK\n"
+    assert task.cancelled()
+
+
+async def test_backoff_doubles_up_to_its_cap(monkeypatch):
+    waits = []
+    monkeypatch.setattr(module.log, "exception", lambda _, **fields: waits.append(fields["restart_in_seconds"]))
+
+    async def fail():
+        if len(waits) < 6:
+            raise ValueError
+
+    async def loop():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail())
+
+    await supervise("loop", loop)
+    assert waits == [0.001, 0.002, 0.004, 0.008, 0.01, 0.01]
+
+
+async def test_leader_only_loops_run_between_lead_and_resign():
+    started = asyncio.Queue()
+
+    async def loop(name):
+        started.put_nowait(name)
+        await asyncio.Future()
+
+    async with Supervisor(leader=False) as supervisor:
+        leader = supervise("leader", lambda: loop("leader"), leader_only=True)
+        everywhere = supervise("everywhere", lambda: loop("everywhere"))
+        assert await started.get() == "everywhere" and started.empty()
+        await supervisor.check()
+        supervisor.lead()
+        assert await started.get() == "leader"
+        await supervisor.resign()
+        assert leader.done() and not everywhere.done()
+
+
+async def test_a_loop_that_fails_while_it_is_being_stopped_is_not_restarted():
+    started = asyncio.Queue()
+
+    async def loop():
+        started.put_nowait(None)
+        try:
+            await asyncio.Future()
+        finally:
+            raise ValueError("clean-up failed")
+
+    task = supervise("loop", loop)
+    await started.get()
+    await cancel(task)
+    assert started.empty()
+
+
+async def test_a_loop_does_not_inherit_the_context_of_its_starter():
+    caller = contextvars.ContextVar("caller", default="server")
+    caller.set("client")
+    seen = []
+
+    async def loop():
+        seen.append(caller.get())
+
+    await supervise("loop", loop)
+    assert seen == ["server"]
