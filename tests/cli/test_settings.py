@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import format_size, parse_seconds, parse_size
 from wingbeat.server.config.settings import Settings, SettingsError, load_settings
 
@@ -147,7 +148,7 @@ def test_a_size_is_written(size: int, text: str) -> None:
 
 def test_config_prints_every_setting_with_its_origin(cli: Cli) -> None:
     facts = json.loads(cli("config", "--drain", "5m", "-o", "json", WINGBEAT_PORT="1234").out)
-    assert set(facts) == set(Settings.model_fields)
+    assert set(facts) == set(NAMES["up"])
     assert facts["port"] == {"value": 1234, "origin": "WINGBEAT_PORT"}
     assert facts["drain"] == {"value": 300.0, "origin": "--drain"}
     text = cli("config", "--drain", "5m").out.splitlines()
@@ -155,9 +156,10 @@ def test_config_prints_every_setting_with_its_origin(cli: Cli) -> None:
     assert len(text) == len(facts)
 
 
-def test_every_setting_is_an_option_of_up(cli: Cli) -> None:
-    shown = cli("up", "--help", COLUMNS="200").out
-    missing = [name for name in Settings.model_fields if f"--{name.replace('_', '-')}" not in shown]
+@pytest.mark.parametrize("command", NAMES)
+def test_every_setting_is_an_option_of_its_commands(cli: Cli, command: str) -> None:
+    shown = cli(command, "--help", COLUMNS="80").out
+    missing = [name for name in NAMES[command] if f"--{name.replace('_', '-')}" not in shown]
     assert missing == []
 
 

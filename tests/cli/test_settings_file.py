@@ -2,9 +2,10 @@
 
 import pytest
 
+from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.settings import Settings, SettingsError, load_settings
 
-NOT_SWITCHES = [name for name, field in Settings.model_fields.items() if field.annotation is not bool]
+NOT_SWITCHES = [name for name in NAMES["up"] if Settings.model_fields[name].annotation is not bool]
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Transition
-from wingbeat.plugins.loading import Services
+from wingbeat.plugins.loading import CommonServices
 from wingbeat.resources import PluginPhase
 
 LOOK_SECONDS = 1.0
@@ -18,7 +18,7 @@ class FileSensorPlugin:
     task_types = ("file-sensor",)
     state_version = 1
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: CommonServices) -> None:
         self._storage = services.storage
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
@@ -54,6 +54,6 @@ class FileSensorPlugin:
         """Nothing is held."""
 
 
-def make(services: Services) -> FileSensorPlugin:
+def make(services: CommonServices) -> FileSensorPlugin:
     """The entry point."""
     return FileSensorPlugin(services)

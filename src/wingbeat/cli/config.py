@@ -5,19 +5,23 @@ from __future__ import annotations
 import json
 from typing import Any
 
-import rich_click as click
+import click
 
 from wingbeat.cli.options import output_option, setting_options, settings_of
+from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import describe_duration
+from wingbeat.server.config.settings import Settings
 
 
 @click.command()
-@setting_options()
+@click.option("--for", "server", type=click.Choice(list(NAMES)), default="up", help="Command whose settings to show.")
+@setting_options(*Settings.model_fields)
 @output_option
-def config(output: str, **values: Any) -> None:
+def config(output: str, server: str = "up", **values: Any) -> None:
     """Show the value and source of every setting."""
-    settings = settings_of(values)
-    shown, origins = settings.shown(), settings.origins
+    settings = settings_of(values, server)
+    shown = {name: value for name, value in settings.shown().items() if name in NAMES[server]}
+    origins = settings.origins
     if output == "json":
         facts = {name: {"value": value, "origin": origins[name]} for name, value in shown.items()}
         click.echo(json.dumps(facts, indent=2))

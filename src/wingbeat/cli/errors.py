@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import re
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -57,7 +58,7 @@ def check_database_driver(database: str) -> None:
 
 
 @contextmanager
-def explained(data_dir: Path) -> Iterator[None]:
+def explained(data_dir: Path, server: str = "up") -> Iterator[None]:
     """Turn the errors of the layers below into CliErrors."""
     try:
         yield
@@ -67,6 +68,8 @@ def explained(data_dir: Path) -> Iterator[None]:
         found = _explain(error, data_dir)
         if found is None:
             raise
+        if server != "up" and re.search(r"wingbeat'? (up|doctor)", found.next_command):
+            found.next_command = f"wingbeat {server} --help"
         raise found from error
 
 
@@ -113,7 +116,11 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
         return CliError(str(error), doctor)
     if type(error).__name__ == "PortTaken":
         return CliError(str(error), "wingbeat up")
-    return None
+
+    from wingbeat.plugins.loading import BrokenPlugin
+    from wingbeat.plugins.registry import UnknownPlugin
+
+    return CliError(str(error), "") if isinstance(error, (BrokenPlugin, UnknownPlugin)) else None
 
 
 def existing(path: Path) -> Path:

@@ -4,33 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Literal, get_args, get_origin
+from typing import Any
 
 import rich_click as click
 
 from wingbeat.cli.errors import explained
+from wingbeat.cli.settings_help import help_text, placeholder
+from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.settings import Settings, default_data_dir, find_data_dir, flag, load_settings
 from wingbeat.server.local.folder import DataFolder
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-def setting_options(*names: str) -> Decorator:
-    """Options for the settings `names` (all without), and `--config`."""
+def setting_options(*names: str, command: str = "up") -> Decorator:
+    """Options for the settings `names` (all of `command` without), and `--config`."""
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
-        for name in reversed(names or tuple(Settings.model_fields)):
+        for name in reversed(names or NAMES[command]):
             field = Settings.model_fields[name]
-            if field.annotation is bool:
-                function = click.option(
-                    f"{flag(name)}/{flag('no_' + name)}", name, default=None, help=field.description
-                )(function)
-            else:
-                choices = get_args(field.annotation) if get_origin(field.annotation) is Literal else ()
-                metavar = "|".join(choices) or name.rpartition("_")[2].upper()
-                function = click.option(flag(name), name, default=None, metavar=metavar, help=field.description)(
-                    function
-                )
+            flags = f"{flag(name)}/{flag('no_' + name)}" if field.annotation is bool else flag(name)
+            how: Any = {
+                "metavar": placeholder(name),
+                "help": help_text(name, command),
+                "multiple": name == "allow_host",
+            }
+            function = click.option(flags, name, default=None, **how)(function)
         return click.option(
             "--config", type=click.Path(path_type=Path), metavar="FILE", help="YAML file with settings."
         )(function)
@@ -44,12 +43,12 @@ def output_option(function: Callable[..., Any]) -> Callable[..., Any]:
     )
 
 
-def settings_of(values: dict[str, Any]) -> Settings:
+def settings_of(values: dict[str, Any], command: str = "up") -> Settings:
     """The effective settings for the options that were given. Raises CliError."""
-    flags = {name: value for name, value in values.items() if name in Settings.model_fields}
+    flags = {name: value for name, value in values.items() if name in NAMES[command]}
     folder = Path(flags.get("data_dir") or default_data_dir())
-    with explained(folder):
-        return load_settings(flags, values.get("config"))
+    with explained(folder, command):
+        return load_settings(flags, values.get("config"), command)
 
 
 def folder_of(values: dict[str, Any]) -> DataFolder:
@@ -65,5 +64,5 @@ def as_arguments(values: dict[str, Any]) -> list[str]:
         if name in Settings.model_fields and isinstance(value, bool):
             arguments.append(flag(name) if value else flag("no_" + name))
         elif value is not None and (name in Settings.model_fields or name == "config"):
-            arguments.append(f"{flag(name)}={value}")
+            arguments.extend(f"{flag(name)}={each}" for each in (value if isinstance(value, tuple) else [value]))
     return arguments

@@ -42,6 +42,8 @@ KINDS = ("runs", "data", "logs", "uploads")
 @click.option("--dry-run", is_flag=True, help="Only show what would be removed and the space it would free.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @setting_options("data_dir", "project")
+# No WINGBEAT_ENDPOINT here: a variable set for `wingbeat apps` must not redirect a deletion.
+@click.option("--endpoint", metavar="URL", help="URL of a remote server, such as `wingbeat serve` on a cluster.")
 @click.option("--domain", default="", help="Domain of the runs. Default: the server's first domain.")
 @output_option
 def prune(

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-import rich_click as click
+import click
 
 from wingbeat import __version__
 from wingbeat.cli.disk import check_disk

@@ -8,15 +8,23 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from importlib.metadata import entry_points
 from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn
 
 import msgspec
+import structlog
 
 from wingbeat.machine import Machine
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.protocol import Plugin
+from wingbeat.plugins.turns import InTurn
 from wingbeat.resources import ActionId
 from wingbeat.storage import Storage
+
+if TYPE_CHECKING:
+    from wingbeat.kubernetes import Client
+
+log = structlog.get_logger("wingbeat.plugins")
 
 GROUP = "wingbeat.plugins"
 
@@ -25,32 +33,65 @@ class BrokenPlugin(Exception):
     """An installed plugin cannot be loaded; says which and why."""
 
 
-class Services(msgspec.Struct, frozen=True, kw_only=True):
-    """What a plugin may use of the server."""
+class NeedsMachine(AttributeError):
+    """A plugin asked for a service that only `wingbeat up` has."""
+
+
+class CommonServices(msgspec.Struct, frozen=True, kw_only=True):
+    """What a plugin can use under every command."""
 
     storage: Storage
-    machine: Machine
-    """Starts processes on this computer, within its budget."""
     secrets: Secrets
-    processes: ProcessSettings
-    """How tasks are run as processes: for plugins that build on `ProcessPlugin`."""
     data_dir: Path
     """Of the server. A plugin keeps what it must keep in a folder of its own below it."""
     wake: Callable[[ActionId], None]
     """Have the engine look at an action soon, because there is news of it."""
 
+    def limited(self, plugin: Plugin) -> Plugin:
+        """`plugin` under the concurrency limits of runs and queues. On a cluster they apply to every plugin."""
+        return plugin
 
-def load_plugins(services: Services) -> list[Plugin]:
+
+class Services(CommonServices, frozen=True, kw_only=True):
+    """The services under `wingbeat up`."""
+
+    machine: Machine
+    """Starts processes on this computer, within its budget."""
+    processes: ProcessSettings
+    """How tasks are run as processes: for plugins that build on `ProcessPlugin`."""
+
+    def limited(self, plugin: Plugin) -> Plugin:
+        return InTurn(plugin, self.machine.turns)
+
+
+class ClusterServices(CommonServices, frozen=True, kw_only=True):
+    """The services under `wingbeat serve` and `wingbeat controller`."""
+
+    client: Client
+    namespace: str
+
+    @property
+    def machine(self) -> NoReturn:
+        raise NeedsMachine("it runs local processes, which only `wingbeat up` can do")
+
+    processes = machine
+
+
+def load_plugins(services: CommonServices) -> list[Plugin]:
     """Every installed plugin, in the order of their names. Raises BrokenPlugin."""
     plugins: list[Plugin] = []
     for entry in sorted(entry_points(group=GROUP), key=lambda entry: entry.name):
         try:
             made = entry.load()(services)
+        except NeedsMachine as error:
+            log.warning("plugin skipped", plugin=entry.name, reason=str(error))
+            continue
         except Exception as error:
             where = f" of {entry.dist.name} {entry.dist.version}" if entry.dist else ""
             raise BrokenPlugin(
                 f"the plugin {entry.name!r}{where} cannot be loaded: {type(error).__name__}: {error}. Fix it or "
                 f"remove the package: pip uninstall {entry.dist.name if entry.dist else entry.name}"
             ) from error
+        log.info("plugin loaded", plugin=entry.name)
         plugins.extend(made if isinstance(made, Iterable) else [made])
     return plugins

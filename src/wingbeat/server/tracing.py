@@ -10,7 +10,7 @@ import asyncio
 import datetime as dt
 import hashlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import structlog
@@ -26,7 +26,16 @@ from opentelemetry.util.types import AnyValue
 
 from wingbeat import __version__
 from wingbeat.database import RECORDS_TOPIC, Database, RecordChange, Records
-from wingbeat.resources import ActionId, ActionPhase, ActionRecord, AttemptRecord, RunId, TaskAction
+from wingbeat.resources import (
+    ActionEvent,
+    ActionId,
+    ActionPhase,
+    ActionRecord,
+    AttemptRecord,
+    PhaseSpan,
+    RunId,
+    TaskAction,
+)
 
 log = structlog.get_logger("wingbeat.tracing")
 
@@ -62,20 +71,24 @@ class _Ids(RandomIdGenerator):
 class Tracing:
     """Sends what happens to a collector. All methods are called on the event loop."""
 
-    def __init__(self, exporter: SpanExporter, database: Database) -> None:
+    def __init__(self, exporter: SpanExporter, database: Database | None) -> None:
+        """Attempt spans come from the records in `database` or, without one, from calls of `event`."""
         self._ids = _Ids()
         resource = Resource.create({"service.name": "wingbeat", "service.version": __version__})
         self._provider = TracerProvider(id_generator=self._ids, resource=resource, shutdown_on_exit=False)
         self._provider.add_span_processor(BatchSpanProcessor(exporter))
         self._tracer = self._provider.get_tracer("wingbeat")
-        self._records = Records(database)
+        self._open: dict[ActionId, list[PhaseSpan]] = {}
         self._told: dict[ActionId, int] = {}
         """Of actions that are not finished the last attempt that there is a span of."""
         self._tasks: set[asyncio.Task[None]] = set()
-        self._unsubscribe = database.subscribe(RECORDS_TOPIC, self._changed)
+        self._unsubscribe: Callable[[], None] = lambda: None
+        if database is not None:
+            self._records = Records(database)
+            self._unsubscribe = database.subscribe(RECORDS_TOPIC, self._changed)
 
     @classmethod
-    def to(cls, endpoint: str, database: Database) -> Tracing:
+    def to(cls, endpoint: str, database: Database | None) -> Tracing:
         """`endpoint`: the base URL of a collector that takes OTLP over HTTP."""
         return cls(OTLPSpanExporter(endpoint=f"{endpoint.rstrip('/')}/v1/traces"), database)
 
@@ -86,6 +99,26 @@ class Tracing:
         above = _below(action.id.run_id, span_id(action.id, action.attempt))
         with self._tracer.start_as_current_span("reconcile", above, attributes=attributes):
             yield
+
+    def event(self, event: ActionEvent, action: TaskAction | None) -> None:
+        """Build attempt spans from events. After a failover, a span starts at the first event of the new leader."""
+        phases = self._open.pop(event.id, [])
+        if action is None:  # Redelivered at start-up; the previous leader traced it.
+            return
+        if not phases or phases[-1].phase is not event.phase:
+            phases.append(PhaseSpan(phase=event.phase, start=event.occurred_at))
+        if not event.phase.terminal:
+            self._open[event.id] = phases
+            return
+        attempt = AttemptRecord(attempt=event.attempt, phase=event.phase, error=event.error, transitions=phases)
+        self._span(
+            event.id,
+            action.spec.short_name,
+            action.spec.parent_action_name or "",
+            attempt,
+            phases[0].start,
+            event.occurred_at,
+        )
 
     def _changed(self, change: RecordChange) -> None:
         if not isinstance(change, RecordChange) or change.row is None:
@@ -105,19 +138,20 @@ class Tracing:
         told = self._told.get(record.id, 0)
         for attempt in attempts:
             if attempt.attempt > told and attempt.started_at and attempt.ended_at:
-                self._span(record, attempt, attempt.started_at, attempt.ended_at)
+                self._span(record.id, record.name, record.parent, attempt, attempt.started_at, attempt.ended_at)
                 told = attempt.attempt
         if record.phase.terminal:
             self._told.pop(record.id, None)
         else:
             self._told[record.id] = told
 
-    def _span(self, record: ActionRecord, attempt: AttemptRecord, start: dt.datetime, end: dt.datetime) -> None:
-        id = record.id
+    def _span(
+        self, id: ActionId, name: str, parent: str, attempt: AttemptRecord, start: dt.datetime, end: dt.datetime
+    ) -> None:
         self._ids.trace, self._ids.span = trace_id(id.run_id), span_id(id, attempt.attempt)
-        above = _below(id.run_id, span_id(id.run_id.action(record.parent), 1)) if record.parent else Context()
+        above = _below(id.run_id, span_id(id.run_id.action(parent), 1)) if parent else Context()
         attributes = _attributes(id, attempt.attempt) | {"wingbeat.phase": attempt.phase.name}
-        span = self._tracer.start_span(record.name or id.action, above, attributes=attributes, start_time=_nanos(start))
+        span = self._tracer.start_span(name or id.action, above, attributes=attributes, start_time=_nanos(start))
         self._ids.trace = self._ids.span = 0
         for phase in attempt.transitions:
             span.add_event(phase.phase.name.lower(), timestamp=_nanos(phase.start))

@@ -8,10 +8,11 @@ found by the URIs in messages (`references`), so a file that is named in a pickl
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
 import re
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -25,9 +26,9 @@ from wingbeat.control.rpc.errors import NotNow
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Database, pending, remove_run, remove_unused_blobs, removed, run_ends
 from wingbeat.engine import settled
-from wingbeat.resources import RunId
+from wingbeat.resources import RunId, TaskAction
 from wingbeat.storage import ObjectInfo, ObjectMissing, Storage
-from wingbeat.stores import Selector, Store
+from wingbeat.stores import Conflict, NotFound, Selector, Store
 
 log = structlog.get_logger("wingbeat.retention")
 
@@ -42,6 +43,7 @@ BEING_SENT = 3600.0
 """Seconds for which inputs stay whatever is said: the run that they are for may be on its way."""
 EVERY = 6 * 3600.0
 READ_AT_ONCE = 64
+FINALIZER_BACKOFF = (0, 0.05, 0.2, 0.5, 1, 3, 5)
 
 _INPUTS = re.compile(r"(.*/offloaded-inputs/[0-9a-f]{64})/")
 _MESSAGES = ("/inputs.pb", "/outputs.pb")
@@ -312,12 +314,25 @@ class Retention:
             page = await self._store.list(Selector(run=run))
             if not all(settled(action) for action in page.items):
                 return False
-            await self._store.remove([action.metadata.resource_version for action in page.items])
+            gone = await self._store.remove([action.metadata.resource_version for action in page.items])
+            if gone < len(page.items) and not await self._delete_actions(run, page.items):
+                return False
         tops = plan.tops.get(run, [])
         if not await self._db.write(lambda c: remove_run(c, run, tops, records=whole)):
             return False
         await self._clear(run, tops, logs=whole)
         return True
+
+    async def _delete_actions(self, run: RunId, actions: Sequence[TaskAction]) -> bool:
+        """On a cluster, TaskActions are deleted one by one, with their pods. False if some are still finalizing."""
+        for action in actions:
+            with contextlib.suppress(NotFound, Conflict):
+                await self._store.delete(action.id, uid=action.metadata.uid)
+        for backoff in FINALIZER_BACKOFF:
+            await asyncio.sleep(backoff)
+            if not (await self._store.list(Selector(run=run))).items:
+                return True
+        return False
 
     async def _clear(self, run: RunId, tops: list[str], *, logs: bool | None = None) -> None:
         if logs or (logs is None and run not in await self._db.read(run_ends)):

@@ -59,6 +59,7 @@ class EventsReceiver:
         """The pods of an attempt, from which the control plane reads its log."""
         self.log_info: Callable[[ActionEvent], list[Any]] = lambda event: []
         """The links beside its attempt."""
+        self.delivered: Callable[[ActionEvent], None] = lambda event: None
 
     async def close(self) -> None:
         await self._client.close()
@@ -89,6 +90,8 @@ class EventsReceiver:
                 log.error("%s rejected events of %s: %s", self._address, events[0].id, error.message)
                 return True
             raise Unavailable(f"events cannot be reported to {self._address}: {error.message}") from error
+        for event in events:
+            self.delivered(event)
         return True
 
     async def waits(self, id: ActionId, reason: str) -> None:

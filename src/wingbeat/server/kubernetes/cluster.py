@@ -1,53 +1,42 @@
-"""The engine on a Kubernetes cluster, and alone there: what Flyte's own executor does, in its place.
-
-Alone it works on the TaskActions that a control plane elsewhere makes, and reports to it. Several replicas may run; the
-one that holds the lease works, the others stand by.
-"""
+"""The engine on Kubernetes. With several replicas, the one that holds the lease reconciles and the others stand by."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import datetime as dt
-import signal
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
 import msgspec
 import structlog
 from flyteidl2.core.execution_pb2 import LogContext
-from prometheus_client import REGISTRY
 
 from wingbeat.control.data.loglinks import LogLinks
-from wingbeat.control.upstream.remote_cache import RemoteCatalog
-from wingbeat.control.upstream.reporting import EventsReceiver
-from wingbeat.engine import Catalog, Collector, Controller, Policy, parse_template, utc_now
+from wingbeat.engine import Catalog, parse_template
 from wingbeat.engine.conditions import Announce
+from wingbeat.engine.controller import Trace
 from wingbeat.execution import Contract
-from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable, load_credentials
+from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable
 from wingbeat.machine import Queue
-from wingbeat.plugins import Plugin, PluginRegistry
-from wingbeat.plugins.connector import ConnectorPlugin, Connectors
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
+from wingbeat.plugins.loading import ClusterServices, load_plugins
 from wingbeat.plugins.operators import operator_plugins, telling
 from wingbeat.plugins.pod import Pod, PodPlugin, PodSettings
 from wingbeat.plugins.shared_pods import SharedPodPlugin
 from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.limits import Limits
 from wingbeat.server.kubernetes.podlogs import PODS, log_context
-from wingbeat.server.kubernetes.webhook import secrets_webhook
-from wingbeat.server.web.asgi import Application
-from wingbeat.server.web.gate import Gate
-from wingbeat.server.web.health import Check, health_pages
-from wingbeat.server.web.http import HttpServer
-from wingbeat.server.web.metrics import publish
-from wingbeat.server.wiring import context_builder
-from wingbeat.storage import Storage, open_storage
+from wingbeat.server.runtime import run_until_told as run_until_told
+from wingbeat.server.web.health import Check
+from wingbeat.storage import Storage
 from wingbeat.stores import Unavailable
-from wingbeat.stores.kubernetes import TASKACTIONS, KubernetesStore
+from wingbeat.stores.kubernetes import TASKACTIONS
+from wingbeat.supervisor import Supervisor, cancel
 
 log = structlog.get_logger("wingbeat.cluster")
 
@@ -60,44 +49,35 @@ GATHER_RUNS = 0.25
 
 
 class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """What the engine is told on a cluster."""
+    """The released arguments of `ClusterEngine` and `run_controller`. The server itself uses `Settings`."""
 
     storage: str
-    """Where data lives, e.g. `s3://bucket/prefix`."""
     endpoint: str
-    """The control plane as tasks in pods reach it."""
     kubeconfig: str = ""
     context: str = ""
     namespace: str = "flyte"
     host: str = "0.0.0.0"
     port: int = 8081
-    """Of `/healthz`, `/readyz` and `/metrics`."""
     identity: str = ""
-    """Of this replica, in the lease; empty: no lease, this is the only one."""
     max_system_failures: int = 3
     gc_ttl: float = 3600.0
-    """Seconds until finished TaskActions are deleted."""
     queues: dict[str, Queue] = {}
     connectors: tuple[str, ...] = ()
-    """URLs of connector servers, as this engine reaches them."""
     connector_jobs: int = 1000
-    """Jobs of one task type that they may have under way."""
     log_links: dict[str, str] = {}
-    """Links beside the attempts of all tasks: names, and URLs with variables."""
     pods: PodSettings = PodSettings()
     webhook_port: int = 0
-    """Of the webhook that gives pods their secrets; 0: there is none here."""
     database_actions: bool = False
-    """TaskActions are not in the cluster but in the database of `wingbeat serve`."""
 
     @property
     def pod_settings(self) -> PodSettings:
-        """`pods`, with the webhook that is here, and without owners that are not."""
-        return msgspec.structs.replace(
-            self.pods,
-            secrets_webhook=self.pods.secrets_webhook or self.webhook_port > 0,
-            disable_inject_owner_references=self.pods.disable_inject_owner_references or self.database_actions,
-        )
+        return self.model().pod_settings
+
+    def model(self, **more: str) -> Settings:
+        values = msgspec.structs.asdict(self)
+        values["queues"] = {name: f"{queue.limit}:{queue.priority}" for name, queue in self.queues.items()}
+        pairs = {key: tuple(map("=".join, value.items())) for key, value in values.items() if isinstance(value, dict)}
+        return Settings().model_copy(update={**values, **pairs, **more, "pods": None, "pod_file": self.pods})
 
 
 class LeaseLost(Exception):
@@ -117,7 +97,7 @@ class ClusterEngine:
         client: Client,
         store: ClusterStore,
         storage: Storage,
-        settings: ClusterSettings,
+        settings: Settings | ClusterSettings,
         *,
         root: str,
         raw_data_prefix: str,
@@ -125,12 +105,15 @@ class ClusterEngine:
         secrets: ClusterSecrets | None = None,
         catalog: Catalog | None = None,
         announce: Announce | None = None,
+        trace: Trace | None = None,
+        supervisor: Supervisor | None = None,
     ) -> None:
         """Without `secrets` a webhook puts them into pods."""
         self._client = client
-        self._settings = settings
+        self._settings = settings = settings if isinstance(settings, Settings) else settings.model()
+        self._supervisor = supervisor or Supervisor(leader=False)
         self._store = store
-        self._log_links = LogLinks(settings.log_links)
+        self._log_links = LogLinks(settings.links_by_name)
         self.plugin = PodPlugin(
             client,
             storage,
@@ -140,34 +123,30 @@ class ClusterEngine:
             secrets=secrets,
         )
         self._operators = operator_plugins(self.plugin.cluster)
-        self.shared = SharedPodPlugin(self.plugin.cluster) if settings.pods.share_pods else None
-        limits = Limits(settings.queues, self._wake)
-        plugins: list[Plugin] = [SleepPlugin(storage), EchoPlugin(storage), *self._operators]
-        self._connectors = Connectors(settings.connectors) if settings.connectors else None
-        if self._connectors is not None:
-            jobs = ConnectorPlugin(
-                self._connectors,
-                storage,
-                secrets or ClusterSecrets(client, settings.namespace),
-                namespace=settings.namespace,
-                keep_log=job_logs.keep,
-                most=settings.connector_jobs,
-                wake=self._wake,
-            )
-            # Before pods: of a type that nobody knows yet, a server that has not answered may be the one for it.
-            plugins.append(jobs)
+        self.shared = SharedPodPlugin(self.plugin.cluster) if settings.pod_file.share_pods else None
+        limits = Limits({name: Queue(*given) for name, given in settings.limits_by_queue.items()}, self._wake)
+        services = ClusterServices(
+            storage=storage,
+            secrets=secrets or ClusterSecrets(client, settings.namespace),
+            data_dir=settings.data_dir,
+            wake=self._wake,
+            client=client,
+            namespace=settings.namespace,
+        )
+        plugins = [*load_plugins(services), SleepPlugin(storage), EchoPlugin(storage), *self._operators]
+        # Before pods: of a type that nobody knows yet, a server that has not answered may be the one for it.
+        plugins += connector_plugins(settings, services, self._supervisor, job_logs.keep)
         plugins += [self.plugin] if self.shared is None else [self.shared, self.plugin]
-        self.controller = Controller(
-            self._store,
-            PluginRegistry(limits.over(plugins)),
-            context_builder(root=root, raw_data_prefix=raw_data_prefix, namespace=settings.namespace),
+        self.controller = build_engine(
+            settings,
+            store,
+            limits.over(plugins),
+            root=root,
+            raw_data_prefix=raw_data_prefix,
+            coalesce=(0.0, 0.0) if settings.database_actions else (GATHER_STARTS, GATHER_RUNS),
             catalog=catalog,
             announce=announce,
-            policy=Policy(
-                max_system_failures=settings.max_system_failures,
-                gather_starts=0.0 if settings.database_actions else GATHER_STARTS,
-                gather_runs=0.0 if settings.database_actions else GATHER_RUNS,
-            ),
+            trace=trace,
         )
         self.controller.informer.add_handler(limits.saw)
         self.plugin.on_change(self.controller.wake)
@@ -249,28 +228,23 @@ class ClusterEngine:
                 raise NotInstalled(f"{needed.plural} cannot be read: {error}") from error
 
     async def _work(self, stop: asyncio.Event, election: Election | None) -> None:
-        tasks = [
-            asyncio.create_task(self.plugin.run(), name="the pod watch"),
-            *(asyncio.create_task(each.run(), name=f"the {each.kind} watch") for each in self._operators),
-            asyncio.create_task(self._engine(), name="the engine"),
-        ]
-        if self.shared is not None:
-            tasks.append(asyncio.create_task(self.shared.workers.run(), name="shared pods"))
-        if self._connectors is not None:
-            tasks.append(asyncio.create_task(self._connectors.keep_fresh(), name="connector polling"))
-        if election is not None:
-            tasks.append(asyncio.create_task(election.hold(), name="the leader lease"))
+        supervisor = self._supervisor
+        supervisor.lead()
+        supervisor.start("pod watch", self.plugin.run, leader_only=True)
+        for operator in self._operators:
+            supervisor.start(f"{operator.kind} watch", operator.run, leader_only=True)
+        # These are not restarted: an engine that cannot start, or a lost lease, ends the replica.
+        tasks = [asyncio.create_task(self._engine()), *([asyncio.create_task(election.hold())] if election else [])]
         stopped = asyncio.create_task(stop.wait())
         try:
             done, _ = await asyncio.wait({*tasks, stopped}, return_when=asyncio.FIRST_COMPLETED)
             for task in done - {stopped}:
                 task.result()
-                raise LeaseLost(f"{task.get_name()} has ended; this replica is exiting")
+                raise LeaseLost("the leader lease has ended; this replica is exiting")
         finally:
             await self.controller.stop()
-            for task in (*tasks, stopped):
-                task.cancel()
-            await asyncio.gather(*tasks, stopped, return_exceptions=True)
+            await supervisor.resign()
+            await cancel(*tasks, stopped)
 
     async def _engine(self) -> None:
         await self.plugin.cache.synced.wait()
@@ -278,10 +252,11 @@ class ClusterEngine:
         await self.controller.start()
         live = len(self.controller.live_actions())
         log.info("working", namespace=self._settings.namespace, live_actions=live, events_sent_again=sent)
+        collect_garbage(self._settings, self._store, self.controller, self._supervisor)
         if self.shared is not None:
             self.shared.sweep()
-        ttl = dt.timedelta(seconds=self._settings.gc_ttl)
-        await Collector(self._store, self.controller.informer, ttl=ttl, clock=utc_now).run()
+            await self.shared.workers.run()
+        await asyncio.Future()
 
     async def _redeliver(self) -> int:
         while True:
@@ -318,52 +293,6 @@ async def run_controller(
 ) -> None:
     """The engine alone. `events` is where it reports, `cluster` its name there, `cache` where cached outputs are
     known."""
-    async with contextlib.AsyncExitStack() as stack:
-        client = Client(load_credentials(settings.kubeconfig, settings.context), agent="wingbeat-controller")
-        await stack.enter_async_context(client)
-        own = open_storage(settings.storage)
-        # Flyte's paths are all over the bucket. They are kept, so that either executor may finish what the other began.
-        storage = open_storage(bucket_of(settings.storage))
-        receiver = EventsReceiver(events, cluster=cluster)
-        stack.push_async_callback(receiver.close)
-        store = KubernetesStore(client, receiver, namespace=settings.namespace)
-        stack.push_async_callback(store.close)
-        catalog = RemoteCatalog(cache, storage, utc_now)
-        stack.push_async_callback(catalog.close)
-        engine = ClusterEngine(
-            client,
-            store,
-            storage,
-            settings,
-            root=storage.base_uri,
-            raw_data_prefix=own.raw_data_prefix,
-            job_logs=JobLogs(own),
-            catalog=catalog,
-        )
-        receiver.log_context = engine.log_context
-        receiver.log_info = engine.log_info
-        webhook = await stack.enter_async_context(
-            secrets_webhook(client, namespace=settings.namespace, host=settings.host, port=settings.webhook_port)
-        )
-        application = Application([], health_pages({**engine.checks(), "storage": own.check, **webhook}))
-        publish(engine.controller, application, REGISTRY)
-        http = HttpServer(application, host=settings.host, port=settings.port, gate=Gate(allow_remote=True))
-        await http.start()
-        stack.push_async_callback(http.stop)
-        await engine.run(stop)
+    from wingbeat.server.kubernetes.serving import ControllerServer
 
-
-def run_until_told(main: Callable[[asyncio.Event], Awaitable[None]]) -> None:
-    """Run `main`; its event is set by SIGTERM and SIGINT."""
-
-    async def run() -> None:
-        stop = asyncio.Event()
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, stop.set)
-        await main(stop)
-
-    import uvloop
-
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        runner.run(run())
+    await ControllerServer(settings.model(events=events, cache=cache, cluster=cluster)).run(stop)

@@ -11,11 +11,12 @@ from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.kubernetes import Client
+from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.cluster import ClusterSettings
 
 
 def cluster_apps(
-    settings: ClusterSettings,
+    settings: Settings | ClusterSettings,
     client: Client,
     database: Database,
     control: ControlPlane,

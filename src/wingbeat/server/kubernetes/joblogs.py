@@ -9,7 +9,7 @@ import datetime as dt
 from collections.abc import AsyncIterator, Sequence
 
 from wingbeat.control import LogLine
-from wingbeat.resources import ActionId
+from wingbeat.resources import ActionId, RunId
 from wingbeat.storage import ObjectMissing, Storage
 
 
@@ -25,6 +25,16 @@ class JobLogs:
     async def keep(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]]) -> None:
         text = "".join(f"{at.astimezone(dt.UTC):%Y-%m-%dT%H:%M:%S.%fZ} {line}\n" for at, line in lines)
         await self._storage.put(self._uri(id, attempt), text.encode(errors="replace"))
+
+    def _folder(self, run: RunId) -> str:
+        return self._storage.join("logs", run.org, run.project, run.domain, run.run)
+
+    async def size(self, run: RunId) -> int:
+        """Bytes of all job logs of a run."""
+        return sum([(await self._storage.head(uri)).size for uri in await self._storage.list(self._folder(run))])
+
+    async def remove(self, run: RunId) -> None:
+        await self._storage.delete_prefix(self._folder(run))
 
     async def available(self, id: ActionId, attempt: int) -> bool:
         try:

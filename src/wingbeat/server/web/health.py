@@ -10,7 +10,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from wingbeat.server.web.asgi import TEXT, ASGIApp, Receive, Scope, Send, respond
 
-Check = Callable[[], Awaitable[None]]
+Check = Callable[[], Awaitable[object]]
 """Raises, with words for people, when the thing it looks at cannot be used now."""
 CHECK_SECONDS = 5.0
 

@@ -1,0 +1,215 @@
+"""The server behind `up`, `serve` and `controller`. Parts start in dependency order and stop in reverse."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, Any, ClassVar
+from urllib.parse import urlsplit
+
+import structlog
+from prometheus_client import REGISTRY
+
+from wingbeat.apps.service import AppServing
+from wingbeat.catalog import OutputCatalog
+from wingbeat.control import ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
+from wingbeat.control.pruning.retention import RunLogs
+from wingbeat.database import open_database
+from wingbeat.engine import Controller, utc_now
+from wingbeat.resources import DEFAULT_ORG
+from wingbeat.server.config.quantities import parse_deliveries
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.pages.answering import answering_pages
+from wingbeat.server.pages.application import run_pages
+from wingbeat.server.runtime import spare_cycle_collector
+from wingbeat.server.web.app_verbs import app_verbs
+from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.gate import Gate
+from wingbeat.server.web.health import Check, health_pages
+from wingbeat.server.web.http import HttpServer
+from wingbeat.server.web.metrics import publish
+from wingbeat.server.web.pruning import pruning
+from wingbeat.storage import DataServer, open_storage
+from wingbeat.stores import Store
+from wingbeat.supervisor import Loop, Supervisor, cancel
+
+if TYPE_CHECKING:
+    from wingbeat.server.tracing import Tracing
+
+log = structlog.get_logger("wingbeat.server")
+
+
+class Assembly(ABC):
+    """Each command is a subclass that chooses the store, the compute back end and whether the control plane runs."""
+
+    command: ClassVar[str]
+    has_control_plane: ClassVar[bool] = True
+    store: Store
+    controller: Controller
+    logs: LogSource
+    run_logs: RunLogs
+
+    def __init__(self, settings: Settings, endpoint: str, listener: socket.socket | None = None) -> None:
+        self.settings, self.endpoint, self.listener = settings, endpoint, listener
+        self.supervisor = Supervisor()
+        self.checks: dict[str, Check] = {}
+        self.tracing: Tracing | None = None
+        # A back end's own arguments for DataServer, ControlPlane and run_pages.
+        self.data_options: dict[str, Any] = {}
+        self.control_options: dict[str, Any] = {}
+        self.page_options: dict[str, Any] = {}
+        self._stack = contextlib.AsyncExitStack()
+
+    @abstractmethod
+    async def open_backend(self) -> None:
+        """Call `open_data`, then set `store` and, for a control plane, `logs` and `run_logs`."""
+
+    @abstractmethod
+    async def start_engine(self) -> None:
+        """Set `controller`."""
+
+    @abstractmethod
+    async def build_apps(self) -> AppServing: ...
+
+    @abstractmethod
+    async def wait(self, stop: asyncio.Event) -> None:
+        """Return when the server should stop."""
+
+    def keep_running(self) -> bool:
+        """Whether tasks and apps outlive this stop of the server."""
+        return True
+
+    async def run(self, stop: asyncio.Event) -> None:
+        await self.start()
+        async with self._stack:
+            spare_cycle_collector()
+            await self.wait(stop)
+            log.info("stopping")
+
+    async def start(self) -> None:
+        """On failure, stop what was started and raise the error."""
+        try:
+            await self._start()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        await self._stack.aclose()
+
+    def background(self, name: str, loop: Loop) -> None:
+        self._stack.push_async_callback(cancel, self.supervisor.start(name, loop))
+
+    async def _start(self) -> None:
+        settings = self.settings
+        if settings.ignored:
+            log.warning(f"ignoring settings that `wingbeat {self.command}` does not use", settings=settings.ignored)
+        gate = Gate(
+            allow_remote=settings.allow_remote or not self.has_control_plane,
+            allow_other_users=settings.allow_other_users,
+            extra_hosts=(urlsplit(self.endpoint).netloc, *settings.allow_host),
+        )
+        gate.check_host(settings.host)
+        await self._stack.enter_async_context(self.supervisor)
+        self.checks["background loops"] = self.supervisor.check
+        await self.open_backend()
+        if settings.traces:
+            from wingbeat.server.tracing import Tracing
+
+            self.tracing = Tracing.to(settings.traces, self.database if self.has_control_plane else None)
+            self._stack.push_async_callback(self.tracing.close)
+        if self.has_control_plane:
+            self.control = self._build_control_plane()
+        await self.start_engine()
+        self._stack.push_async_callback(self.supervisor.resign)
+        services, pages = await self._start_control_plane() if self.has_control_plane else ([], [])
+        application = Application(services, [*health_pages(self.checks), *pages])
+        publish(self.controller, application, REGISTRY)
+        http = HttpServer(application, host=settings.host, port=settings.port or 0, listener=self.listener, gate=gate)
+        await http.start()
+        self._stack.push_async_callback(http.stop)
+        log.info("ready", endpoint=self.endpoint, port=settings.port)
+
+    async def open_data(self) -> None:
+        """Open the storage and, for a control plane, the database and the upload server."""
+        settings, data = self.settings, self.settings.data_dir
+        if self.has_control_plane:
+            data.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self.database = await open_database(settings.database_location)
+            self._stack.push_async_callback(self.database.close)
+            self.checks["database"] = lambda: self.database.read(lambda connection: connection.query("SELECT 1"))
+        self.storage = open_storage(settings.storage_uri)
+        self.checks["storage"] = self.storage.check
+        if self.has_control_plane:
+            await self.storage.check()
+            self.data_server = DataServer(
+                data / "transfer", settings.storage_uri, allow_hosts=settings.allow_host, **self.data_options
+            )
+            await self.data_server.start()
+            self._stack.push_async_callback(self.data_server.stop)
+
+    def engine_options(self) -> dict[str, Any]:
+        """The keyword arguments of `build_engine` that the shared parts provide."""
+        options: dict[str, Any] = {"root": self.storage.base_uri, "raw_data_prefix": self.storage.raw_data_prefix}
+        if self.tracing:
+            options["trace"] = self.tracing.reconcile
+        if self.has_control_plane:
+            options["catalog"] = OutputCatalog(self.database, self.storage, utc_now)
+            options["announce"] = self.control.webhooks.announce
+        return options
+
+    def _build_control_plane(self) -> ControlPlane:
+        settings = self.settings
+        chosen = ControlSettings(
+            endpoint=self.endpoint,
+            public_url=settings.public_url,
+            run_base=self.storage.join("runs"),
+            raw_data_prefix=self.storage.raw_data_prefix,
+            default_project=settings.project,
+            domains=tuple((name, name.capitalize()) for name in settings.domains),
+            catch_up=settings.catch_up,
+            queues=tuple(settings.limits_by_queue),
+            log_links=settings.links_by_name,
+            deliveries=parse_deliveries(settings.deliveries),
+            mail_server=settings.mail_server,
+            mail_from=settings.mail_from,
+            start_command=f"wingbeat {self.command}",
+        )
+        options: dict[str, Any] = {
+            "secret_key_file": settings.data_dir / "secrets.key",
+            "logs": self.logs,
+            **self.control_options,
+        }
+        return ControlPlane(self.store, self.database, self.storage, self.data_server.signer, chosen, **options)
+
+    async def _start_control_plane(self) -> tuple[list[Any], list[Any]]:
+        """Start the services, retention and apps. Returns the RPC services and the other routes."""
+        settings, control = self.settings, self.control
+        retention = Retention(self.database, self.store, self.storage, self.run_logs)
+        policy = RetentionPolicy(
+            runs=settings.keep_runs, data=settings.keep_data, logs=settings.keep_logs, uploads=settings.keep_uploads
+        )
+        log.info("retention", policy=settings.retention)
+        self.supervisor.start("retention", lambda: retention.run(policy), leader_only=True)
+        await control.start()
+        self._stack.push_async_callback(control.close)
+        self.apps = await self.build_apps()
+        await self.apps.start()
+        self._stack.push_async_callback(lambda: self.apps.close(keep=self.keep_running()))
+        pages = run_pages(
+            control.records,
+            self.storage,
+            self.logs,
+            control.feed,
+            control.artifacts,
+            org=DEFAULT_ORG,
+            endpoint=self.endpoint,
+            apps=self.apps,
+            log_links=control.log_links,
+            answer_path=control.callbacks.path,
+            **self.page_options,
+        )
+        routes = [*answering_pages(control.callbacks), *app_verbs(self.apps), *pruning(retention), *pages]
+        return [*control.apps, *self.apps.apps], routes

@@ -1,0 +1,348 @@
+"""The name, type, default and description of every setting, grouped by the part of the server that uses it."""
+
+from __future__ import annotations
+
+import importlib.util
+import ipaddress
+import os
+import re
+import shutil
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, field_validator
+from pydantic_settings import NoDecode
+
+from wingbeat.installation import extra_command
+from wingbeat.server.config import quantities
+
+DEFAULT_PORT = 7878
+DEFAULT_APPS_PORT = 30081
+"""That of Flyte's own local installation."""
+
+
+def _split(value: Any) -> Any:
+    return tuple(part.strip() for part in value.split(",") if part.strip()) if isinstance(value, str) else value
+
+
+def _checked(parse: Callable[[Any], object]) -> AfterValidator:
+    """Accept a value as it is unless `parse` raises ValueError."""
+    return AfterValidator(lambda value: (parse(value), value)[1])
+
+
+def _matching(pattern: str, advice: str) -> AfterValidator:
+    def check(value: str) -> None:
+        if not re.fullmatch(pattern, value):
+            raise ValueError(advice)
+
+    return _checked(check)
+
+
+Size = Annotated[int, BeforeValidator(quantities.parse_size), Field(ge=0)]
+Seconds = Annotated[float, BeforeValidator(quantities.parse_seconds), Field(ge=0)]
+Names = Annotated[tuple[str, ...], NoDecode, BeforeValidator(_split)]
+Links = Annotated[tuple[str, ...], NoDecode, BeforeValidator(quantities.split_links)]
+Hosts = Annotated[Names, AfterValidator(lambda names: tuple(" ".join(names).replace(",", " ").split()))]
+Pair = Annotated[str, _matching(r"[^=]+=[^=]+", "expected comma-separated pairs such as `spark=my-spark`")]
+Pairs = Annotated[tuple[Pair, ...], NoDecode, BeforeValidator(_split)]
+Port = Annotated[int, Field(ge=0, le=65535)]
+Folder = Annotated[Path, AfterValidator(lambda path: path.expanduser().resolve())]
+Level = Annotated[
+    Literal["debug", "info", "warning", "error", "critical"],
+    BeforeValidator(lambda level: "warning" if str(level).lower() == "warn" else level),
+]
+_LABEL = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
+Label = Annotated[str, _matching(_LABEL, "use at most 63 lowercase letters, digits and `-`")]
+Domain = Annotated[
+    str,
+    AfterValidator(lambda domain: domain.strip(".").lower()),
+    _matching(
+        rf"|({_LABEL}\.)*{_LABEL}",
+        "expected a host name such as `localhost` or `apps.example.com`, without scheme and port",
+    ),
+]
+Project = Annotated[
+    str,
+    _matching(
+        r"[A-Za-z0-9][-_.A-Za-z0-9]{0,62}",
+        "use at most 63 letters, digits, `-`, `_` and `.`, starting with a letter or digit",
+    ),
+]
+Url = Annotated[
+    str,
+    _matching(r"|https?://[^\s/?#]+(/[^\s?#]*)?", "expected a URL such as https://wingbeat.example.com"),
+    AfterValidator(lambda url: url.rstrip("/")),
+]
+
+
+def default_data_dir() -> Path:
+    base = os.environ.get("XDG_DATA_HOME", "")
+    # The specification of these folders says to ignore relative paths.
+    return (Path(base) if base.startswith("/") else Path.home() / ".local" / "share") / "wingbeat"
+
+
+class CommonFields:
+    host: str = Field("127.0.0.1", description="Address to listen on.")
+    port: Port | None = Field(None, description=f"Port to listen on. `up` tries the previous one, then {DEFAULT_PORT}.")
+    storage: str = Field("", description="Task data: s3://bucket/prefix or a folder. `up` defaults to its data folder.")
+    queues: Annotated[Names, _checked(quantities.parse_queues)] = Field(
+        (),
+        description="Named queues, each with a concurrency limit (0: unlimited) and an optional priority: "
+        "NAME=LIMIT[:PRIORITY],... Higher priorities run first; actions without a queue have priority 0.",
+    )
+    connectors: Annotated[Names, AfterValidator(quantities.parse_addresses)] = Field(
+        (), description="Addresses of connector servers, e.g. http://127.0.0.1:8000. Start one with the SDK's `c0`."
+    )
+    connector_jobs: int = Field(1000, ge=0, description="Maximum concurrent connector jobs per task type.")
+    plugin_for: Pairs = Field(
+        (), description="Plugin to use for a task type that several plugins handle: TYPE=PLUGIN,..."
+    )
+    max_system_failures: int = Field(3, ge=0, description="Consecutive system failures tolerated per action.")
+    gc_ttl: Seconds = Field(
+        3600.0, description="Time until finished TaskActions are garbage-collected. Run history is kept."
+    )
+    gc_interval: Seconds = Field(60.0, description="Interval between garbage collections. 0: disabled.")
+    gc_page: int = Field(200, ge=1, description="TaskActions deleted per garbage-collection batch.")
+    log_level: Level = Field("info", description="Server log level.")
+    log_format: Literal["auto", "text", "json"] = Field(
+        "auto", description="Server log format. auto: text on a terminal, else JSON."
+    )
+    log_links: Annotated[Links, _checked(quantities.parse_links)] = Field(
+        (),
+        description="Log links shown for every task attempt: NAME=URL,..., e.g. `Loki=https://loki.example/{{ "
+        ".runName }}`. The monitoring guide lists the variables.",
+    )
+    traces: str = Field(
+        "",
+        description="OTLP/HTTP endpoint for OpenTelemetry traces, e.g. http://127.0.0.1:4318. Requires the `tracing` "
+        "extra.",
+    )
+
+    @field_validator("traces")
+    @classmethod
+    def _collector(cls, url: str) -> str:
+        if url and not re.fullmatch(r"https?://[^\s?#]+", url):
+            raise ValueError("expected the URL of a collector, such as http://127.0.0.1:4318")
+        try:
+            if url and not importlib.util.find_spec("opentelemetry.exporter.otlp.proto.http"):
+                raise ModuleNotFoundError
+        except ModuleNotFoundError:
+            raise ValueError(f"the tracing dependencies are not installed: {extra_command('tracing')}") from None
+        return url
+
+
+class ControlPlaneFields:
+    data_dir: Folder = Field(default_factory=default_data_dir, description="Folder for all server state.")
+    database: str = Field(
+        "", description="A PostgreSQL URL, or the path of an SQLite file. Default: in the data folder."
+    )
+    allow_remote: bool = Field(
+        False, description="Accept remote clients. There is no authentication: any client can run code."
+    )
+    allow_host: Hosts = Field((), description="Additional host names to accept in the Host header. Repeatable.")
+    public_url: Url = Field(
+        "", description="External URL of this server, used in the links it sends. Default: the listen address."
+    )
+    project: Project = Field("default", description="Default project. The server creates it at start-up.")
+    domains: Names = Field(("development", "staging", "production"), description="Domains of every project.")
+    catch_up: int = Field(
+        1, ge=0, description="Missed runs per schedule to catch up on after downtime. The most recent ones are started."
+    )
+    deliveries: Annotated[Links, _checked(quantities.parse_deliveries)] = Field(
+        (),
+        description="Named notification targets: NAME=URL,... A URL is a Slack-compatible webhook, a Teams Workflows "
+        "webhook or `mailto:ADDRESS`.",
+    )
+    mail_server: Annotated[str, AfterValidator(quantities.parse_mail_server)] = Field(
+        "",
+        description="SMTP server for run notifications, e.g. smtp://USER:PASSWORD@mail.example.com:587. Default: none.",
+    )
+    mail_from: str = Field(
+        "", description="Sender address of notification emails. Default: wingbeat at this machine's host name."
+    )
+    keep_runs: Seconds | None = Field(
+        None, description="Retention period of finished runs, with their data and logs, e.g. 30d. Default: forever."
+    )
+    keep_data: Seconds | None = Field(
+        None,
+        description="Retention period of the inputs, outputs and raw data of finished runs. Default: as long as the "
+        "run.",
+    )
+    keep_logs: Seconds | None = Field(
+        None, description="Retention period of the logs of finished runs. Default: as long as the run."
+    )
+    keep_uploads: Seconds | None = Field(
+        None, description="Retention period of unused uploads (code bundles and files). Default: forever."
+    )
+
+    @field_validator("domains")
+    @classmethod
+    def _at_least_one(cls, domains: tuple[str, ...]) -> tuple[str, ...]:
+        if not domains:
+            raise ValueError("at least one domain is needed")
+        return domains
+
+
+class MachineFields:
+    python: Path = Field(
+        default_factory=lambda: Path(sys.executable),
+        description="Python interpreter for tasks. It must have `flyte` installed.",
+    )
+    cpus: float | None = Field(None, gt=0, description="CPUs that running tasks may use. Default: all.")
+    memory: Size | None = Field(None, description="Memory that running tasks may use, e.g. 8GiB. Default: all of it.")
+    gpus: int | None = Field(None, ge=0, description="GPUs that running tasks may use. Default: all.")
+    startups: int | None = Field(None, ge=1, description="Maximum number of task processes starting at once.")
+    mode: Literal["zygote", "spawn"] = Field(
+        "zygote", description="Fork tasks from a warm process, or spawn a new interpreter for each."
+    )
+    memory_limits: Literal["auto", "cgroup", "watchdog", "off"] = Field(
+        "auto", description="How a task's memory limit is enforced. auto: with cgroups where available."
+    )
+    containers: Literal["auto", "podman", "docker", "sandbox", "host"] = Field(
+        "auto",
+        description="Runtime for container tasks. auto: the first that works; host: run the command directly, without "
+        "isolation.",
+    )
+    preload: Names = Field(
+        (), description="Modules to import in every zygote. They must not start threads. See also `auto_preload`."
+    )
+    auto_preload: bool = Field(
+        True,
+        description="Learn which libraries tasks and apps import, and fork later attempts from a process that has "
+        "them loaded.",
+    )
+    pass_env: Names = Field(
+        (),
+        description="Extra environment variables of the server to pass to tasks and apps. `NAME` or a pattern such "
+        "as `HF_*`.",
+    )
+    images: Literal["environments", "podman", "docker"] = Field(
+        "environments",
+        description="How images are built: as virtual environments on this machine, or as podman or docker images, "
+        "with tasks running in containers.",
+    )
+    unknown_images: Literal["own", "refuse"] = Field(
+        "own",
+        description="What to do with a task whose image cannot be built here: run it in the server's own Python, or "
+        "reject it.",
+    )
+    image_build_timeout: Seconds = Field(1800.0, gt=0, description="Timeout for an image build.")
+    image_max_size: Size = Field(20 << 30, description="Maximum size of an environment built from an image.")
+    image_ttl: Seconds = Field(
+        30 * 86400.0,
+        description="Remove environments unused for this long. They are rebuilt on demand.",
+    )
+    image_disk: Size = Field(
+        100 << 30, description="Maximum total size of all environments. Above it, the least recently used are removed."
+    )
+    zygote_idle: Seconds = Field(600.0, description="Idle timeout of an environment's warm process.")
+    log_limit: Size = Field(64 << 20, description="Maximum log size kept per attempt.")
+    allow_other_users: bool = Field(False, description="Accept other users of this machine. They can run code as you.")
+    apps_host: str = Field(
+        "", description="Listen address for apps, e.g. 0.0.0.0 for remote access. Default: the server's."
+    )
+    apps_port: int | None = Field(
+        None,
+        ge=1,
+        le=65535,
+        description=f"Listen port for apps. Default: the previous port, else {DEFAULT_APPS_PORT} or any free port.",
+    )
+    apps_domain: Domain = Field(
+        "localhost", description="Base domain for apps; each app gets a subdomain. Empty: path-based routing only."
+    )
+    apps_own_domains: Names = Field(
+        ("any",),
+        description="Domains that apps may use as `custom_domain`, including subdomains. Empty: none.",
+    )
+    apps_auth: Literal["auto", "on", "off"] = Field(
+        "auto",
+        description="Whether apps with `requires_auth` require an API key. auto: only if they are reachable from "
+        "other machines.",
+    )
+    apps_certificate: str = Field(
+        "",
+        description="TLS certificate (PEM file) for apps. `local`: issue one from a local certificate authority.",
+    )
+    apps_certificate_key: str = Field(
+        "", description="Private key of the TLS certificate, if it is in a separate file."
+    )
+    apps_trusted_proxies: Names = Field(
+        (),
+        description="IP addresses or CIDR ranges of reverse proxies in front of apps. Only their `X-Forwarded-*`, "
+        "`Forwarded` and `X-Real-IP` headers reach apps.",
+    )
+    apps_workers: int | None = Field(
+        None, ge=1, le=1024, description="Worker threads of Envoy, the proxy for apps. Default: one per usable CPU."
+    )
+    apps_namespace: Label = Field("flyte", description="Namespace in the internal host names of apps.")
+    kill_grace: Seconds = Field(5.0, description="Grace period between SIGTERM and SIGKILL when a task is terminated.")
+    drain: Seconds = Field(60.0, description="How long the first Ctrl-C waits for running actions.")
+
+    @field_validator("python")
+    @classmethod
+    def _interpreter(cls, path: Path) -> Path:
+        if path.name == str(path) and (found := shutil.which(path.name)):
+            return Path(found)
+        path = path.expanduser().absolute()
+        # Not resolved: a virtual environment's Python is a link, and has to stay one.
+        return path / "bin" / "python" if os.path.isdir(path) else path  # noqa: PTH112 (raises nothing)
+
+    @field_validator("memory", "image_max_size", "image_disk", "log_limit")
+    @classmethod
+    def _unit_not_forgotten(cls, size: int | None, info: ValidationInfo) -> int | None:
+        if size and size < (1000 if info.field_name == "log_limit" else 10**6):
+            raise ValueError(f"{size} bytes is too small; add a unit, as in {size}MiB or {size}GiB")
+        return size
+
+    @field_validator("apps_trusted_proxies")
+    @classmethod
+    def _networks(cls, networks: tuple[str, ...]) -> tuple[str, ...]:
+        for network in networks:
+            try:
+                ipaddress.ip_network(network)
+            except ValueError as error:
+                raise ValueError(f"{error}; use IP addresses or ranges such as 127.0.0.1,10.0.0.0/8") from None
+        return networks
+
+
+class KubernetesFields:
+    endpoint: str = Field("", description="URL of the control plane, as seen from task pods.")
+    namespace: Label = Field("flyte", description="Namespace of the TaskActions and their pods.")
+    kubeconfig: str = Field("", description="Kubeconfig file. Default: the pod's service account, else as kubectl.")
+    context: str = Field("", description="Kubeconfig context to use.")
+    pods: Path | None = Field(None, description="YAML file with pod settings.")
+    webhook_port: Port = Field(0, description="Port of the webhook that injects secrets into pods. 0: disabled.")
+    lease: bool = Field(True, description="Use leader election, so that extra replicas stand by.")
+
+
+class ServeFields:
+    database_actions: bool = Field(False, description="Store TaskActions in the database, not as custom resources.")
+    data_port: Port = Field(8091, description="Port for uploads and downloads by clients.")
+    data_endpoint: str = Field("", description="URL of the data port for clients. Default: on the endpoint's host.")
+    apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
+
+
+class ControllerFields:
+    events: str = Field("", description="URL of Flyte's events service. Default: the endpoint.")
+    cache: str = Field("", description="URL of Flyte's cache service. Default: the endpoint.")
+    cluster: str = Field("", description="Name of this cluster in the control plane.")
+
+
+def _names(*groups: type) -> tuple[str, ...]:
+    return tuple(name for group in groups for name in group.__annotations__)
+
+
+NAMES = {
+    "up": _names(CommonFields, ControlPlaneFields, MachineFields),
+    "serve": _names(CommonFields, ControlPlaneFields, KubernetesFields, ServeFields),
+    "controller": _names(CommonFields, KubernetesFields, ControllerFields),
+}
+"""The settings that each command uses."""
+DEFAULTS: dict[str, dict[str, Any]] = {"serve": {"port": 8090}, "controller": {"host": "0.0.0.0", "port": 8081}}
+REQUIRED = {"serve": ("storage", "endpoint", "data_dir"), "controller": ("storage", "endpoint")}
+
+
+class AllFields(ControllerFields, ServeFields, KubernetesFields, MachineFields, ControlPlaneFields, CommonFields):
+    """The groups are plain classes, so that pydantic builds only one schema at start-up."""

@@ -1,0 +1,52 @@
+"""The engine's wiring that is the same on every back end."""
+
+from __future__ import annotations
+
+import datetime as dt
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
+
+from wingbeat.engine import Collector, Controller, Policy, utc_now
+from wingbeat.plugins import Plugin, PluginRegistry
+from wingbeat.plugins.connector import ConnectorPlugin, Connectors
+from wingbeat.plugins.loading import CommonServices
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.wiring import context_builder
+from wingbeat.stores import Store
+from wingbeat.supervisor import Supervisor
+
+
+def build_engine(
+    settings: Settings,
+    store: Store,
+    plugins: Iterable[Plugin],
+    *,
+    root: str,
+    raw_data_prefix: str,
+    coalesce: tuple[float, float] = (0.0, 0.0),
+    **options: Any,
+) -> Controller:
+    """`coalesce` delays the status writes of starting and running attempts. `options` go to the `Controller`."""
+    context = context_builder(root=root, raw_data_prefix=raw_data_prefix, namespace=settings.namespace)
+    starts, runs = coalesce
+    policy = Policy(max_system_failures=settings.max_system_failures, gather_starts=starts, gather_runs=runs)
+    return Controller(store, PluginRegistry(plugins, settings.plugins_by_type), context, policy=policy, **options)
+
+
+def connector_plugins(
+    settings: Settings, services: CommonServices, supervisor: Supervisor, keep_log: Callable[..., Awaitable[None]]
+) -> list[Plugin]:
+    """The connector plugin, if any connector servers are configured."""
+    if not settings.connectors:
+        return []
+    connectors = Connectors(settings.connectors)
+    supervisor.start("connector discovery", connectors.keep_fresh, leader_only=True)
+    options: dict[str, Any] = {"namespace": settings.namespace, "most": settings.connector_jobs, "wake": services.wake}
+    return [ConnectorPlugin(connectors, services.storage, services.secrets, keep_log=keep_log, **options)]
+
+
+def collect_garbage(settings: Settings, store: Store, controller: Controller, supervisor: Supervisor) -> None:
+    """Start deleting expired TaskActions. The controller must have been started."""
+    ttl, interval = dt.timedelta(seconds=settings.gc_ttl), settings.gc_interval
+    collector = Collector(store, controller.informer, ttl=ttl, clock=utc_now, interval=interval, page=settings.gc_page)
+    supervisor.start("garbage collector", collector.run, leader_only=True)

@@ -1,0 +1,97 @@
+"""A setting has the same name, syntax and file key under `up`, `serve` and `controller`."""
+
+from importlib.metadata import EntryPoint
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from wingbeat.cli.cluster import cluster_options, on_cluster
+from wingbeat.cli.options import as_arguments, settings_of
+from wingbeat.cli.root import cli
+from wingbeat.machine import Queue
+from wingbeat.plugins import loading
+from wingbeat.server.config.fields import NAMES
+from wingbeat.server.config.settings import SettingsError, load_settings
+from wingbeat.server.kubernetes.cluster import ClusterSettings
+
+
+@pytest.fixture
+def config(tmp_path):
+    path = tmp_path / "settings.yaml"
+    path.write_text(f"storage: s3://b\nendpoint: http://flyte\ndata_dir: {tmp_path}\ngc_ttl: 2h\nqueues: {{gpu: 1}}\n")
+    return path
+
+
+def parsed(command, *arguments):
+    return cli.get_command(None, command).make_context(command, list(map(str, arguments))).params
+
+
+@pytest.mark.parametrize("command", NAMES)
+def test_flags_override_variables_which_override_the_file(command, config, monkeypatch):
+    def load(*arguments):
+        return settings_of(parsed(command, "--config", config, *arguments), command)
+
+    assert (load().gc_ttl, load().limits_by_queue) == (7200, {"gpu": (1, 0)})
+    monkeypatch.setenv("WINGBEAT_GC_TTL", "90")
+    assert load().gc_ttl == 90
+    assert load("--gc-ttl", "1h").gc_ttl == 3600
+    assert load("--log-level", "WARN").log_level == "warning"
+
+
+def test_each_command_keeps_its_default_address(config):
+    found = {name: (it.host, it.port) for name in NAMES if (it := load_settings({}, config, name))}
+    assert found == {"up": ("127.0.0.1", None), "serve": ("127.0.0.1", 8090), "controller": ("0.0.0.0", 8081)}
+
+
+def test_settings_of_other_commands_have_no_effect(config, monkeypatch):
+    monkeypatch.setenv("WINGBEAT_NAMESPACE", "Not valid")
+    settings = load_settings({}, config)
+    assert (settings.endpoint, settings.namespace, settings.ignored) == ("", "flyte", ["endpoint"])
+
+
+@pytest.mark.parametrize("command", ["serve", "controller"])
+def test_a_cluster_does_not_read_the_default_data_folder(command, config, tmp_path, monkeypatch):
+    (tmp_path / "wingbeat").mkdir()
+    (tmp_path / "wingbeat" / "wingbeat.yaml").write_text("storage: s3://laptop\n")
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    with pytest.raises(SettingsError, match="--storage is required"):
+        load_settings({}, None, command)
+
+
+@pytest.mark.parametrize("command", ["up", "serve"])
+def test_hosts_are_repeated_or_separated_by_commas_or_spaces(command, config, monkeypatch):
+    values = parsed(command, "--config", config, "--allow-host", "a,b", "--allow-host", "c")
+    assert settings_of(parsed(command, *as_arguments(values)), command).allow_host == ("a", "b", "c")
+    monkeypatch.setenv("WINGBEAT_ALLOW_HOST", "d e")
+    assert load_settings({}, config, command).allow_host == ("d", "e")
+
+
+def test_a_program_built_on_the_released_cluster_options(config, tmp_path, monkeypatch):
+    monkeypatch.setattr("wingbeat.kubernetes.load_credentials", lambda *_: None)
+    monkeypatch.setattr("wingbeat.server.runtime.configure_logging", lambda *_: None)
+    (tmp_path / "pods.yaml").write_text("default-service-account: tasks\n")
+
+    @click.command()
+    @cluster_options
+    def program(**values):
+        with on_cluster(values) as fields:
+            return ClusterSettings(**fields, port=9000)
+
+    arguments = ["--storage=s3://b", "--endpoint=http://f", "--queues=gpu=2:1", f"--pods={tmp_path}/pods.yaml"]
+    released = CliRunner().invoke(program, arguments, standalone_mode=False, catch_exceptions=False).return_value
+    assert released.queues == {"gpu": Queue(2, 1)} and released.identity
+    model = released.model()
+    assert (model.limits_by_queue, model.identity, model.port) == ({"gpu": (2, 1)}, released.identity, 9000)
+    assert model.pod_settings.default_service_account == "tasks"
+
+
+def test_a_plugin_that_needs_a_machine_is_skipped_on_a_cluster(monkeypatch):
+    factories = {
+        "local": lambda services: services.machine.turns,
+        "portable": lambda services: [services.limited("it")],
+    }
+    monkeypatch.setattr(EntryPoint, "load", lambda self: factories[self.name])
+    monkeypatch.setattr(loading, "entry_points", lambda group: [EntryPoint(name, "a:b", group) for name in factories])
+    services = loading.ClusterServices(**dict.fromkeys(loading.ClusterServices.__struct_fields__))
+    assert loading.load_plugins(services) == ["it"]
