@@ -17,6 +17,7 @@ from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.records import AppRecord, RevisionRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.traffic import check
+from wingbeat.auth import caller_name
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, Overtaken
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
@@ -85,10 +86,11 @@ class Lifecycle:
         await self._keeper.check(made)
         if old is not None and old.deleting:
             await self._keeper.settle(app)
-        await self._db.write(lambda c: self._deploy(c, wanted, made))
+        user = caller_name(self._settings.user)
+        await self._db.write(lambda c: self._deploy(c, wanted, made, user))
         return await self._settled(app)
 
-    def _deploy(self, c: Connection, wanted: Deployment, made: Revision) -> None:
+    def _deploy(self, c: Connection, wanted: Deployment, made: Revision, user: str) -> None:
         app, at = wanted.app, self._clock()
         old = records.find(c, app)
         if old is not None and old.deleting:
@@ -101,7 +103,7 @@ class Lifecycle:
                     f"the app {app.name!r} is now at revision {old.revision}, but this update is based on revision "
                     f"{wanted.expected}; review it and try again: flyte get app {app.for_flyte}"
                 )
-        user, free_before = self._settings.user, to_micros(at) - int(self._settings.quarantine_seconds * 1e6)
+        free_before = to_micros(at) - int(self._settings.quarantine_seconds * 1e6)
         if old is None:
             label, number, conditions = addresses.claim_label(c, app, free_before=free_before), 1, []
         else:
@@ -200,6 +202,8 @@ class Lifecycle:
         return await self._switch(app, True)
 
     async def _switch(self, app: AppId, running: bool) -> AppRecord:
+        user = caller_name(self._settings.user)
+
         def job(c: Connection) -> None:
             old = records.find(c, app)
             if old is None or old.deleting:
@@ -214,7 +218,7 @@ class Lifecycle:
                 at,
                 revision=old.revision,
                 deployment_id=old.deployment_id,
-                actor=self._settings.user,
+                actor=user,
             )
             started_at = at if running else old.started_at
             records.put(

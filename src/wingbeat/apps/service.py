@@ -20,6 +20,7 @@ from wingbeat.apps.records import RevisionRecord, everything
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.tails import AppLogsApi
 from wingbeat.apps.watches import Watches
+from wingbeat.auth import caller_name
 from wingbeat.control import Vault
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.codec import mount
@@ -86,7 +87,7 @@ class AppServing:
 
     async def create_key(self, app: AppId, name: str) -> str:
         """A key that opens this app, or every one with `ALL`, from when this returns. Raises Exists, InvalidRequest."""
-        key = await self.keys.create(app, name, self.settings.user)
+        key = await self.keys.create(app, name, caller_name(self.settings.user))
         await self._open(app)
         return key
 

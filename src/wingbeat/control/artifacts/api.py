@@ -20,6 +20,7 @@ from flyteidl2.artifact.artifact_service_pb2 import (
     ListPartitionValuesResponse,
 )
 
+from wingbeat.auth import caller_name
 from wingbeat.control.artifacts import specs, versions
 from wingbeat.control.artifacts.publisher import Publisher
 from wingbeat.control.artifacts.specs import Name
@@ -50,7 +51,8 @@ class ArtifactApi(ArtifactService):  # type: ignore[misc]
         specs.check_version(name[3], version)
         specs.normalize(spec, name, version)
         await self._projects.check(*name[:3])
-        artifact, new = await self._db.write(lambda c: versions.put(c, name, version, spec, self._user))
+        user = caller_name(self._user)
+        artifact, new = await self._db.write(lambda c: versions.put(c, name, version, spec, user))
         if not new and artifact.spec != spec:
             raise Exists(
                 f"artifact {name[3]}@{version} already exists in {name[1]}/{name[2]}; publish another version, or "

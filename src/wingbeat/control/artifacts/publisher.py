@@ -111,7 +111,7 @@ class Publisher:
         def job(c: Connection) -> None:
             remarks = [(trouble, True)] if trouble else []
             if outputs is not None:
-                remarks = register(c, record, outputs, self._user)
+                remarks = register(c, record, outputs, record.created_by or self._user)
             for message, warning in remarks:
                 add_remark(c, record, Reason(message, now(), warning=warning))
             set_artifacts_done(c, record.id)

@@ -16,6 +16,7 @@ from flyteidl2.task.task_service_pb2 import (
 )
 from flyteidl2.trigger.trigger_definition_pb2 import TriggerSpec
 
+from wingbeat.auth import caller_name
 from wingbeat.control.data import images
 from wingbeat.control.deployments.triggers import (
     delete_trigger,
@@ -103,7 +104,7 @@ class TaskApi(TaskService):  # type: ignore[misc]
             raise InvalidRequest(f"the task {id.name!r} has no specification")
         await self._projects.check(id.org, id.project, id.domain)
         automations = [normalize_automation(t.automation_spec, t.name) for t in request.triggers]
-        spec, user = request.spec, self._user
+        spec, user = request.spec, caller_name(self._user)
         environment = spec.environment.name
         body = spec.SerializeToString(deterministic=True)
 

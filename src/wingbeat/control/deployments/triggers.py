@@ -28,6 +28,7 @@ from flyteidl2.trigger.trigger_service_pb2 import (
     UpdateTriggersResponse,
 )
 
+from wingbeat.auth import caller_name
 from wingbeat.control.deployments.schedules import BadSchedule, schedule_of
 from wingbeat.control.rpc import listing, wire
 from wingbeat.control.rpc.clock import now, now_micros
@@ -227,7 +228,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
             raise InvalidRequest(f"the trigger {key[4]!r} has no task name")
         await self._projects.check(*key[:3])
         automation = normalize_automation(request.automation_spec, key[4])
-        user, expected = self._user, request.revision
+        user, expected = caller_name(self._user), request.revision
 
         def job(c: Connection) -> Any:
             put_trigger(c, key, request.spec, automation, user, expected)
@@ -290,11 +291,13 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         return GetTriggerRevisionHistoryResponse(triggers=history, token=token)
 
     async def update_triggers(self, request: Any, ctx: Any) -> Any:
-        await self._each(request.names, lambda c, key: _switch(c, key, request.active, self._user))
+        user = caller_name(self._user)
+        await self._each(request.names, lambda c, key: _switch(c, key, request.active, user))
         return UpdateTriggersResponse()
 
     async def delete_triggers(self, request: Any, ctx: Any) -> Any:
-        await self._each(request.names, lambda c, key: delete_trigger(c, key, self._user))
+        user = caller_name(self._user)
+        await self._each(request.names, lambda c, key: delete_trigger(c, key, user))
         return DeleteTriggersResponse()
 
     async def _each(self, names: Any, change: Callable[[Connection, Key], None]) -> None:

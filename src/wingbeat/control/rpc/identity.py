@@ -1,4 +1,4 @@
-"""Who one is: whoever may call is the user that owns the server."""
+"""The caller's identity. Without authentication, that is the user who owns the server."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from typing import Any
 
 from flyteidl2.auth.identity_connect import IdentityService
 from flyteidl2.auth.identity_pb2 import UserInfoResponse
+
+from wingbeat.auth import caller_name
 
 
 def process_user() -> str:
@@ -23,4 +25,5 @@ class IdentityApi(IdentityService):  # type: ignore[misc]
         self._user = user
 
     async def user_info(self, request: Any, ctx: Any) -> Any:
-        return UserInfoResponse(subject=self._user, name=self._user, preferred_username=self._user)
+        name = caller_name(self._user)
+        return UserInfoResponse(subject=name, name=name, preferred_username=name)

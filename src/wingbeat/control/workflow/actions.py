@@ -24,6 +24,7 @@ from flyteidl2.workflow.queue_service_pb2 import (
 from flyteidl2.workflow.state_service_connect import StateService
 from flyteidl2.workflow.state_service_pb2 import ControlMessage, WatchResponse
 
+from wingbeat.auth import caller_name
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.workflow.endings import CANCELLED, Aborts, Signals
@@ -69,12 +70,12 @@ class ActionsApi(ActionsService):  # type: ignore[misc]
         return UpdateResponse()
 
     async def abort(self, request: Any, ctx: Any) -> Any:
-        by = _subject(request.aborted_by) or self._user
+        by = caller_name(_subject(request.aborted_by) or self._user)
         await self._aborts.action(wire.action_id(request.action_id), request.reason or CANCELLED, by)
         return AbortResponse()
 
     async def signal(self, request: Any, ctx: Any) -> Any:
-        by = _subject(request.signalled_by) or self._user
+        by = caller_name(_subject(request.signalled_by) or self._user)
         await self._signals.signal(wire.action_id(request.action_id), request.value, by)
         return SignalResponse()
 
@@ -101,11 +102,13 @@ class QueueApi(QueueService):  # type: ignore[misc]
         return EnqueueActionResponse()
 
     async def abort_queued_run(self, request: Any, ctx: Any) -> Any:
-        await self._aborts.run(wire.run_id(request.run_id), request.reason, self._user)
+        await self._aborts.run(wire.run_id(request.run_id), request.reason, caller_name(self._user))
         return AbortQueuedRunResponse()
 
     async def abort_queued_action(self, request: Any, ctx: Any) -> Any:
-        await self._aborts.action(wire.action_id(request.action_id), request.reason or CANCELLED, self._user)
+        await self._aborts.action(
+            wire.action_id(request.action_id), request.reason or CANCELLED, caller_name(self._user)
+        )
         return AbortQueuedActionResponse()
 
 

@@ -28,6 +28,7 @@ from flyteidl2.workflow.run_service_pb2 import (
     WatchRunsResponse,
 )
 
+from wingbeat.auth import caller_name
 from wingbeat.control.data.images import tell_failed_build
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import listing, wire
@@ -95,15 +96,17 @@ class RunApi(RunService):  # type: ignore[misc]
         return CreateRunResponse(run=wire.run(record))
 
     async def abort_run(self, request: Any, ctx: Any) -> Any:
-        await self._aborts.run(wire.run_id(request.run_id), request.reason, self._user)
+        await self._aborts.run(wire.run_id(request.run_id), request.reason, caller_name(self._user))
         return AbortRunResponse()
 
     async def abort_action(self, request: Any, ctx: Any) -> Any:
-        await self._aborts.action(wire.action_id(request.action_id), request.reason, self._user)
+        await self._aborts.action(wire.action_id(request.action_id), request.reason, caller_name(self._user))
         return AbortActionResponse()
 
     async def signal_event(self, request: Any, ctx: Any) -> Any:
-        await self._signals.signal(wire.action_id(request.action_id), payload_literal(request.payload), self._user)
+        await self._signals.signal(
+            wire.action_id(request.action_id), payload_literal(request.payload), caller_name(self._user)
+        )
         return SignalEventResponse()
 
     # --- one

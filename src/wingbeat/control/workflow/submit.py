@@ -11,6 +11,7 @@ from flyteidl2.task.common_pb2 import Inputs
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
+from wingbeat.auth import caller_name
 from wingbeat.control.data import blobs, images
 from wingbeat.control.data.bundles import Bundles
 from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
@@ -306,7 +307,7 @@ class Submission:
             environment=environment,
             run_spec=wanted.run_spec.SerializeToString(deterministic=True),
             labels=dict(wanted.run_spec.labels.values),
-            created_by=self._user,
+            created_by=caller_name(self._user),
             source=source,
             trigger_name=wanted.trigger_name,
             trigger_revision=wanted.trigger_revision,

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 from connectrpc.code import Code
 from connectrpc.errors import ConnectError
 
+from wingbeat.auth import UNRESTRICTED, Principal, acting_as
 from wingbeat.server.web.gate import Gate
 
 Scope = MutableMapping[str, Any]
@@ -21,13 +22,23 @@ Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 ASGIApp = Callable[[Scope, Receive, Send], Awaitable[None]]
+Dispatch = Callable[[Principal, Scope, Receive, Send], Awaitable[None]]
+Admit = Callable[[Scope, Receive, Send, Dispatch], Awaitable[None]]
+"""Resolves the caller of a request and dispatches it, or answers with a refusal."""
 
 MAX_BODY_BYTES = 64 * 1024 * 1024
 """Of a request to a service, before and (apart) after decompression. Inline inputs are at most 10 MB."""
 
 MAX_IGNORED_BYTES = 1024 * 1024 * 1024
 TEXT = "text/plain; charset=utf-8"
-GRPC_NUMBERS = {Code.PERMISSION_DENIED: 7, Code.NOT_FOUND: 5, Code.UNIMPLEMENTED: 12}
+GRPC_NUMBERS = {
+    Code.NOT_FOUND: 5,
+    Code.PERMISSION_DENIED: 7,
+    Code.RESOURCE_EXHAUSTED: 8,
+    Code.UNIMPLEMENTED: 12,
+    Code.UNAVAILABLE: 14,
+    Code.UNAUTHENTICATED: 16,
+}
 
 
 class ServiceApp(Protocol):
@@ -90,6 +101,36 @@ async def _read_away(receive: Receive, limit: int = MAX_IGNORED_BYTES) -> None:
         limit -= len(message.get("body", b""))
 
 
+async def buffered(receive: Receive, limit: int = 2 * 1024 * 1024) -> tuple[bytes, Receive]:
+    """The body, cut off after `limit` bytes, and a `receive` that yields it again."""
+    body, more = bytearray(), True
+    while more and len(body) < limit:
+        message = await receive()
+        body += message.get("body", b"")
+        more = message.get("more_body", False)
+    if more:
+        await _read_away(receive)
+    kept = bytes(body[:limit])
+    pending = [{**message, "body": kept, "more_body": False}]
+
+    async def replay() -> Message:
+        return pending.pop() if pending else await receive()
+
+    return kept, replay
+
+
+async def refuse(scope: Scope, receive: Receive, send: Send, status: int, code: Code, message: str) -> None:
+    """Answer with an error before the body has been read."""
+    if scope.get("http_version") == "2":
+        # An answer before the end of the body would break the connection for its other streams.
+        await _read_away(receive)
+    await respond_error(scope, send, status, code, message)
+
+
+def admit_everyone(scope: Scope, receive: Receive, send: Send, dispatch: Dispatch) -> Awaitable[None]:
+    return dispatch(UNRESTRICTED, scope, receive, send)
+
+
 class Application:
     """All of one port. `services` are mounted at their own paths; `pages` at a prefix, the longest match first."""
 
@@ -99,7 +140,9 @@ class Application:
         pages: Iterable[tuple[str, ASGIApp]] = (),
         *,
         max_body: int = MAX_BODY_BYTES,
+        admit: Admit = admit_everyone,
     ) -> None:
+        self._admit = admit
         self._services = {app.path: app for app in services}
         self._pages = sorted(pages, key=lambda page: -len(page[0]))
         self._max_body = max_body
@@ -114,25 +157,29 @@ class Application:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return None
-        service = self._services.get(scope["path"].rpartition("/")[0])
-        refused = self.gate.refuse_request(scope) if self.gate else ""
-        if scope.get("http_version") == "2" and (refused or service is None):
-            # An answer before the end of the body would break the connection for its other streams.
-            await _read_away(receive)
-        if refused:
-            return await respond_error(scope, send, 403, Code.PERMISSION_DENIED, refused)
+        if refused := self.gate.refuse_request(scope) if self.gate else "":
+            return await refuse(scope, receive, send, 403, Code.PERMISSION_DENIED, refused)
         if not all(value.isascii() for _, value in scope["headers"]):
+            if scope.get("http_version") == "2":
+                await _read_away(receive)
             return await respond(send, 400, b"a header of this request is not text\n", TEXT)
+        return await self._admit(scope, receive, send, self._dispatch)
+
+    async def _dispatch(self, principal: Principal, scope: Scope, receive: Receive, send: Send) -> None:
         path: str = scope["path"]
-        if service is not None:
-            return await self._serve(service, scope, receive, send)
-        if path.startswith("/flyteidl2."):
-            name = path[1:].partition("/")[0][:200]
-            return await respond_error(scope, send, 501, Code.UNIMPLEMENTED, f"this server does not implement {name}")
-        for prefix, page in self._pages:
-            if path == prefix or path.startswith(prefix.rstrip("/") + "/"):
-                return await self._serve(page, scope, receive, send)
-        return await respond_error(scope, send, 404, Code.NOT_FOUND, f"path not found: {path[:200]}")
+        with acting_as(principal):
+            if (service := self._services.get(path.rpartition("/")[0])) is not None:
+                return await self._serve(service, scope, receive, send)
+            if path.startswith("/flyteidl2."):
+                message = f"this server does not implement {path[1:].partition('/')[0][:200]}"
+                return await refuse(scope, receive, send, 501, Code.UNIMPLEMENTED, message)
+            for prefix, page in self._pages:
+                if path == prefix or path.startswith(prefix.rstrip("/") + "/"):
+                    if scope.get("http_version") == "2":
+                        # A page may answer without reading the body; see `refuse`.
+                        _, receive = await buffered(receive)
+                    return await self._serve(page, scope, receive, send)
+        return await refuse(scope, receive, send, 404, Code.NOT_FOUND, f"path not found: {path[:200]}")
 
     async def _serve(self, app: Any, scope: Scope, receive: Receive, send: Send) -> None:
         task = asyncio.current_task()
