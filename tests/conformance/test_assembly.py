@@ -9,6 +9,8 @@ from .test_plugins import EXAMPLE
 
 MACHINE_LOOPS = {"memory watchdog", "reusable workers", "environment collector"}
 APP_LOOPS = {"app status", "app autoscaler", "app proxy", "app proxy files"}
+NOT_LOOPS = {"run_until_told", "Replica", "Zygote", "Zygotes", "WarmPool", "Controller", "Feed", "LocalMachine"}
+"""Owners of tasks that last for one process, connection or operation."""
 
 
 def test_runs_and_apps_survive_a_crash_of_every_loop(server_with, tmp_path):
@@ -20,7 +22,7 @@ def test_runs_and_apps_survive_a_crash_of_every_loop(server_with, tmp_path):
         server.until(run, lambda actions: [a["phase"] for a in actions] == ["RUNNING"] * 2)
 
         loops, unsupervised = crash_every_loop(folder.server().pid, folder.log_file)
-        print("tasks without a supervisor:", unsupervised)
+        assert {name.partition(".")[0] for name in unsupervised} <= NOT_LOOPS
         assert loops >= LEADER_LOOPS | CONTROL_LOOPS | MACHINE_LOOPS | APP_LOOPS
 
         (tmp_path / "draft").write_text("dear owl")

@@ -90,6 +90,6 @@ def connector_addresses(text: str) -> tuple[str, ...]:
 
 def pod_settings(path: Path, usage: str) -> Any:
     try:
-        return Settings(pods=path).pod_file
+        return Settings.model_validate({"pods": path}).pod_file
     except SettingsError as error:
         raise CliError(str(error), usage, EXIT_USAGE) from None
