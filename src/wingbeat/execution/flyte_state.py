@@ -101,6 +101,8 @@ def read_web_state(data: bytes) -> WebState:
     meta = found.get("ResourceMeta")
     if meta is not None and meta.name not in (CONNECTOR_META, "string"):
         raise BadGob(f"the job metadata has the unknown type {meta.name}")
+    if meta is not None and meta.name == CONNECTOR_META and not isinstance(meta.value, dict):
+        raise BadGob("the job metadata is not a struct")
     return WebState(
         phase=found.get("Phase", 0),
         phase_version=found.get("PhaseVersion", 0),
@@ -150,10 +152,10 @@ def _check(reader: Reader, number: int, expected: Any, what: str) -> None:
         return
     if kind.kind != _STRUCT:
         raise BadGob(f"{what} is not a struct")
-    known = {name: number for name, number in kind.fields if name in expected}
+    known = [(name, number) for name, number in kind.fields if name in expected]
     if not known:
         raise BadGob(f"{what} has none of the fields {', '.join(expected)}")
-    for name, number in known.items():
+    for name, number in known:
         _check(reader, number, expected[name], name)
 
 

@@ -89,9 +89,14 @@ class Reader:
                 number = self.int()
                 if number >= 0:
                     return number, self._top(number)
-                self.types[-number] = _described(self.read(WIRE_TYPE))
-        except (IndexError, KeyError, UnicodeDecodeError, struct.error) as error:
+                self._define(-number)
+        except (IndexError, KeyError, TypeError, RecursionError, UnicodeDecodeError, struct.error) as error:
             raise BadGob(f"truncated or malformed at byte {self._at}: {error!r}") from error
+
+    def _define(self, number: int) -> None:
+        if number < FIRST_OWN or number in self.types:
+            raise BadGob(f"type {number} is reserved or defined twice")
+        self.types[number] = _described(self.read(WIRE_TYPE))
 
     def _top(self, number: int) -> Any:
         if number not in self.types or self.types[number].kind != "struct":
@@ -138,7 +143,7 @@ class Reader:
         if not name:
             return None
         while (number := self.int()) < 0:
-            self.types[-number] = _described(self.read(WIRE_TYPE))
+            self._define(-number)
             self.uint()  # the length of what follows
         self.uint()
         return Registered(name, self._top(number))
