@@ -5,6 +5,8 @@ import json
 
 import msgspec
 import pytest
+from flyteidl2.core.tasks_pb2 import TaskTemplate
+from wingbeat.engine.facts import task_facts
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -262,6 +264,14 @@ def test_retries_back_off_by_base_factor_and_cap_r6_4():
     assert 2 <= (decision.wake_at - NOW).total_seconds() < 2.2, "and a little, so that not all come at once"
     assert not decision.again
     assert plan(after(action(), decision), facts=facts) is Step.WAIT
+
+
+@pytest.mark.parametrize("cap", [0, 1800])
+def test_jitter_does_not_exceed_the_cap(cap):
+    retries = {"retries": 1, "backoff": {"base": {"seconds": 1800}, "cap": {"seconds": cap}}}
+    facts = task_facts(TaskTemplate(metadata={"retries": retries}).SerializeToString())
+    decision = step(action(), Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=USER), facts=facts)
+    assert ((decision.wake_at or NOW) - NOW).total_seconds() == cap
 
 
 def test_success_after_a_retry_clears_the_old_error_r21_10():

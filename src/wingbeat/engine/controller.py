@@ -44,6 +44,7 @@ from wingbeat.engine.state import EndedAttempt, EngineState, read_state, written
 from wingbeat.engine.timeouts import overdue
 from wingbeat.execution import BadOutputBase, TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
+from wingbeat.plugins.validation import validated
 from wingbeat.resources import ActionId, ActionPhase, CacheStatus, ErrorInfo, ErrorKind, PluginPhase, TaskAction
 from wingbeat.resources.taskaction import (
     ANNOTATION_ABORT_REASON,
@@ -395,7 +396,7 @@ class Controller:
     async def _look(self, plugin: Plugin, context: TaskExecutionContext) -> Transition:
         """What the plugin says. What it raises is a failure like any other."""
         try:
-            return await self._patience.wait(plugin.handle(context), self._running[context.id])
+            return validated(plugin.id, await self._patience.wait(plugin.handle(context), self._running[context.id]))
         except PermanentPluginError as error:
             phase, info = PluginPhase.PERMANENT_FAILURE, ErrorInfo(error.message, code=error.code, kind=ErrorKind.USER)
         except Exception as error:

@@ -363,7 +363,7 @@ def _retry(
     status.cache_status = CacheStatus.DISABLED
     add_history(status, "RetryableFailure", error.message, now)
     show_phase(status, PluginPhase.QUEUED, "restarting task", now)
-    delay = facts.retry_delay(failed) * _spread(action, state)
+    delay = facts.retry_delay(failed, _spread(action, state))
     draft.state = EngineState(
         generation=state.generation + 1,
         not_before=now + delay if delay else None,
@@ -375,7 +375,7 @@ def _retry(
     )
     word = f"attempt {failed + 1} of {facts.max_attempts} queued"
     if delay:
-        word += f", starting in {delay.total_seconds():.3g} s"
+        word += f", starting in {round(delay.total_seconds(), 2):.10g} s"
     draft.event(ActionPhase.QUEUED, reasons=(Reason(message=word, occurred_at=now),))
     return draft.finish(
         wait_reason=word if delay else "", abort=abort, finalize=True, again=not delay, wake_at=draft.state.not_before

@@ -40,12 +40,12 @@ class TaskFacts(msgspec.Struct, frozen=True, kw_only=True):
         """Whether anything limits how long it may take."""
         return bool(self.deadline or self.max_runtime or self.queued_timeout)
 
-    def retry_delay(self, failed_attempts: int) -> dt.timedelta:
-        """How long to wait after `failed_attempts` failed ones: base * factor^(n-1), capped."""
+    def retry_delay(self, failed_attempts: int, jitter: float = 1.0) -> dt.timedelta:
+        """How long to wait after `failed_attempts` failed ones: base * factor^(n-1) * jitter, capped."""
         if self.backoff_base <= 0:
             return dt.timedelta(0)
         try:
-            seconds = self.backoff_base * max(self.backoff_factor, 0.0) ** max(failed_attempts - 1, 0)
+            seconds = self.backoff_base * max(self.backoff_factor, 0.0) ** max(failed_attempts - 1, 0) * jitter
         except OverflowError:
             seconds = float("inf")
         if self.backoff_cap > 0:
@@ -75,7 +75,7 @@ def task_facts(data: bytes) -> TaskFacts:
     backoff = metadata.retries.backoff
     return TaskFacts(
         max_attempts=metadata.retries.retries + 1,
-        backoff_base=_seconds(backoff.base),
+        backoff_base=min(_seconds(backoff.base), _seconds(backoff.cap if backoff.HasField("cap") else backoff.base)),
         backoff_factor=float(backoff.factor) or 1.0,
         backoff_cap=_seconds(backoff.cap),
         max_runtime=_seconds(metadata.timeout),

@@ -12,6 +12,7 @@ from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.plugins.protocol import Plugin, Transition
+from wingbeat.plugins.validation import validated
 from wingbeat.resources import PluginPhase, TaskAction
 from wingbeat.resources.taskaction import ObjectMeta, TaskActionSpec
 from wingbeat.storage import Storage
@@ -67,7 +68,7 @@ async def drive(plugin: Plugin, context: TaskExecutionContext, *, most: int = 10
     clock moves on by what the plugin asks to wait. The context has the last state afterwards."""
     said = []
     for _ in range(most):
-        transition = await plugin.handle(context)
+        transition = validated(plugin.id, await plugin.handle(context))
         said.append(transition)
         if transition.state is not None:
             # Through JSON, as it would be kept.
