@@ -107,3 +107,31 @@ def test_of_many_children_the_first_few_that_matter_are_named():
     told = story(record("a0", ActionPhase.RUNNING), children=children)
     assert len(told.children) == 7
     assert (told.children[0], told.children[-1]) == ("1,000 running", "and 995 more")
+
+
+@pytest.mark.parametrize(("delay", "left"), [(100, "in 50 s"), (20, "now")])
+def test_a_backoff_is_listed_once_and_counts_down(delay, left):
+    text = f"attempt 2 of 3 queued, starting in {delay} s"
+    attempt = AttemptRecord(attempt=2, phase=ActionPhase.QUEUED, reasons=[Reason(text, at(10))])
+    told = story(record("a0", ActionPhase.QUEUED, attempts=2, wait_reason=text, updated_at=at(11)), [attempt])
+    assert [line.text for line in told.lines] == [text]
+    assert told.why == f"attempt 2 of 3 queued, starting {left}"
+
+
+@pytest.mark.parametrize(
+    ("phase", "next"),
+    [
+        (ActionPhase.WAITING_FOR_RESOURCES, "wingbeat status"),
+        (ActionPhase.FAILED, "flyte get action hello a0"),
+        (ActionPhase.SUCCEEDED, "flyte get io hello a0"),
+    ],
+)
+def test_logs_are_not_suggested_for_an_action_that_never_started(phase, next):
+    assert story(record("a0", phase), [AttemptRecord(attempt=1, phase=phase)]).next == next
+
+
+def test_a_waiting_child_is_listed_with_its_reason():
+    child = record("c1", ActionPhase.QUEUED, wait_reason="waiting for 2 CPUs")
+    root = wire.action_details(record("a0", ActionPhase.RUNNING), [], b"")
+    told = tell(root, [wire.action(child)], at(60), lambda id: wire.action_details(child, [], b""))
+    assert told.children[1] == "hello/c1  task_c1  queued: waiting for 2 CPUs"

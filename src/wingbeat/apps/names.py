@@ -2,7 +2,7 @@
 
 The rules of the first kind of label and of the URL are those of Flyte's own server, byte for byte, so that
 addresses stay when a deployment moves between the two. That label is ambiguous (`a-b` + `c` and `a` + `b-c`) and not
-always a legal one, so whoever hands labels out keeps a registry (`claims.py`) and falls back to the second kind.
+always a legal one, so whoever hands labels out keeps a registry (`addresses.py`) and falls back to the second kind.
 """
 
 from __future__ import annotations

@@ -68,7 +68,7 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
     versions = f" (Python {info.python_version}, flyte {info.sdk_version})" if info.sdk_version else ""
     lines = {
         "Endpoint": info.endpoint,
-        "Console": f"{info.endpoint}/",
+        "Web UI": f"{info.endpoint}/",
         "Data folder": str(folder.path),
         "Task Python": f"{info.python}{versions}",
         "Client config": str(folder.client_config),

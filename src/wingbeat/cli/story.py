@@ -8,7 +8,7 @@ from __future__ import annotations
 import datetime as dt
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -27,6 +27,8 @@ from wingbeat.server.pages.words import (
 
 SHOWN_CHILDREN = 5
 _MISSING_MODULE = re.compile(r"No module named '(\w+(?:\.\w+)*)'(?!;)")
+_BACKOFF = re.compile(r"^(attempt \d+ of \d+ queued, starting|restarting) in (\d+(?:\.\d+)?) s")
+_WAITING = (ActionPhase.WAITING_FOR_RESOURCES, ActionPhase.QUEUED)
 _BAD = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
 
 
@@ -55,8 +57,9 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     """A command that tells more, or that helps."""
 
 
-def tell(details: Any, children: Sequence[Any], now: dt.datetime) -> Story:
-    """The story of an `ActionDetails`; `children` are the `Action`s below it."""
+def tell(details: Any, children: Sequence[Any], now: dt.datetime, fetch: Callable[[Any], Any] | None = None) -> Story:
+    """The story of an `ActionDetails`; `children` are the `Action`s below it. `fetch` returns the details for a
+    child's ID, and is called only for the waiting children that are listed."""
     run, action = details.id.run.name, details.id.name
     phase = ActionPhase(details.status.phase)
     name = details.metadata.funtion_name
@@ -73,11 +76,11 @@ def tell(details: Any, children: Sequence[Any], now: dt.datetime) -> Story:
         name=name,
         phase=phase.name,
         summary=summary,
-        why=_why(details, phase, children),
+        why=_why(details, phase, children, now),
         cache=cache_words(CacheStatus(details.status.cache_status)),
         lines=tuple(_lines(details)),
-        children=tuple(_children(run, children)),
-        next=_next(run, action, phase, worst),
+        children=tuple(_children(run, children, now, fetch)),
+        next=_next(run, action, phase, worst, _started(details)),
     )
 
 
@@ -128,7 +131,7 @@ def _missing_module(error: Any) -> str:
     return found[-1] if found else ""
 
 
-def _why(details: Any, phase: ActionPhase, children: Sequence[Any]) -> str:
+def _why(details: Any, phase: ActionPhase, children: Sequence[Any], now: dt.datetime) -> str:
     if phase in _BAD and _missing_module(details.error_info):
         # A module's name is often not its package's, so none is suggested.
         return (
@@ -144,23 +147,42 @@ def _why(details: Any, phase: ActionPhase, children: Sequence[Any]) -> str:
         return ""
     if phase is ActionPhase.PAUSED:
         return "waiting for a signal"
-    events = details.attempts[-1].cluster_events if details.attempts else ()
-    if phase in (ActionPhase.QUEUED, ActionPhase.WAITING_FOR_RESOURCES) and events:
-        return str(events[-1].message)
+    if reason := _wait_reason(details, now):
+        return reason
     live = [child for child in children if not ActionPhase(child.status.phase).terminal]
     return f"waiting for {plural(len(live), 'child', 'children')}" if live else ""
 
 
+def _wait_reason(details: Any, now: dt.datetime) -> str:
+    """The last event of a waiting action. A backoff shows the time that remains."""
+    if details.status.phase not in _WAITING or not details.attempts or not details.attempts[-1].cluster_events:
+        return ""
+    event = details.attempts[-1].cluster_events[-1]
+
+    def remaining(backoff: re.Match[str]) -> str:
+        left = float(backoff[2]) - (now - (_time(event, "occurred_at") or now)).total_seconds()
+        return f"{backoff[1]} in {span_words(left)}" if left > 0 else f"{backoff[1]} now"
+
+    return _BACKOFF.sub(remaining, event.message)
+
+
+def _started(details: Any) -> bool:
+    return details.status.phase == ActionPhase.RUNNING or any(
+        attempt.logs_available or any(step.phase == ActionPhase.RUNNING for step in attempt.phase_transitions)
+        for attempt in details.attempts
+    )
+
+
 def _worst(children: Sequence[Any]) -> Any | None:
     """The child to look at next: the first that failed, else one that is paused or waits."""
-    for phases in (_BAD, (ActionPhase.PAUSED,), (ActionPhase.WAITING_FOR_RESOURCES, ActionPhase.QUEUED)):
+    for phases in (_BAD, (ActionPhase.PAUSED,), _WAITING):
         for child in children:
             if child.status.phase in phases:
                 return child
     return None
 
 
-def _children(run: str, children: Sequence[Any]) -> list[str]:
+def _children(run: str, children: Sequence[Any], now: dt.datetime, fetch: Callable[[Any], Any] | None) -> list[str]:
     if not children:
         return []
     numbers = in_order(Counter(ActionPhase(child.status.phase) for child in children))
@@ -170,14 +192,20 @@ def _children(run: str, children: Sequence[Any]) -> list[str]:
         rows.append(
             f"{run}/{child.id.name}  {short(child.metadata.funtion_name, 30)}  {phase_word(child.status.phase)}"
         )
+        if fetch and child.status.phase in _WAITING and (reason := _wait_reason(fetch(child.id), now)):
+            rows[-1] += f": {reason}"
     if len(telling) > SHOWN_CHILDREN:
         rows.append(f"and {len(telling) - SHOWN_CHILDREN:,} more")
     return rows
 
 
-def _next(run: str, action: str, phase: ActionPhase, worst: Any | None) -> str:
+def _next(run: str, action: str, phase: ActionPhase, worst: Any | None, started: bool) -> str:
     if phase is ActionPhase.PAUSED:
         return f"flyte signal condition {run} {action}"
     if phase is not ActionPhase.SUCCEEDED and worst is not None:
         return f"wingbeat why {run}/{worst.id.name}"
-    return f"flyte get logs {run} {action}"
+    if started:
+        return f"flyte get logs {run} {action}"
+    if phase in (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED):
+        return f"flyte get io {run} {action}"
+    return f"flyte get action {run} {action}" if phase.terminal else "wingbeat status"

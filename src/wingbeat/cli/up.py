@@ -223,13 +223,15 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
 def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> None:
     if not wait_until(lambda: readiness(info.endpoint)[0] or not info.is_alive(), READY_SECONDS):
         click.echo(f"The server (pid {info.pid}) is not ready yet: {readiness(info.endpoint)[1]}", err=True)
-    click.echo(f"Wingbeat {info.version} is already running (pid {info.pid}).\n{describe(folder, info)}")
+    click.echo(f"Wingbeat {info.version} is already running (pid {info.pid}).")
+    unused = [each for each in arguments if not each.startswith("--data-dir=")]
+    click.echo(f"  Endpoint  {info.endpoint}" if unused else describe(folder, info))
     stop = command("wingbeat", "stop", "--data-dir", folder.path)
     if info.version != __version__:
         click.echo(f"\nWingbeat {__version__} is installed; restart the server to use it:\n  {stop}", err=True)
-    unused = [each for each in arguments if not each.startswith("--data-dir=")]
     if unused:
-        click.echo(f"\nIt keeps the settings it was started with; ignored: {command(*unused)}\n  {stop}", err=True)
+        click.secho(f"\nWarning: these options were ignored: {command(*unused)}", fg="yellow", bold=True, err=True)
+        click.echo(f"To apply them, stop the server and repeat this command:\n  {stop}", err=True)
 
 
 def _without_passwords(arguments: list[str]) -> tuple[list[str], dict[str, str]]:

@@ -61,9 +61,12 @@ def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Sto
 
     client = RunServiceClientSync(endpoint)
     id = RunIdentifier(project=project, domain=domain, name=run)
+
+    def fetch(action_id: Any) -> Any:
+        return client.get_action_details(GetActionDetailsRequest(action_id=action_id)).details
+
     try:
-        request = GetActionDetailsRequest(action_id=ActionIdentifier(run=id, name=action))
-        details = client.get_action_details(request).details
+        details = fetch(ActionIdentifier(run=id, name=action))
         below = Filter(function=Filter.Function.EQUAL, field="parent_name", values=[action])
         children: list[Any] = []
         token = ""
@@ -74,7 +77,7 @@ def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Sto
             children.extend(page.actions)
             token = page.token
             if not token:
-                break
+                return tell(details, children, dt.datetime.now(dt.UTC), fetch)
     except ConnectError as error:
         if error.code is not Code.NOT_FOUND:
             raise CliError(error.message, "wingbeat status") from None
@@ -82,7 +85,6 @@ def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Sto
         if action == "a0":
             raise CliError(f"run {run!r} not found in {where}", "flyte get run") from None
         raise CliError(f"action {action!r} not found in run {run!r} of {where}", f"flyte get action {run}") from None
-    return tell(details, children, dt.datetime.now(dt.UTC))
 
 
 def _text(story: Story) -> str:

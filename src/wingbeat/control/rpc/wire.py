@@ -289,7 +289,9 @@ def _tell_why_it_waits(details: Any, record: ActionRecord) -> None:
     """A line among the events of the newest attempt: there is no field for it."""
     event = cluster_event(record.wait_reason, record.updated_at or record.created_at, False)
     if details.attempts and details.attempts[-1].attempt == record.attempts:
-        details.attempts[-1].cluster_events.append(event)
+        events = details.attempts[-1].cluster_events
+        if not events or events[-1].message != event.message:
+            events.append(event)
     else:
         details.attempts.append(
             ActionAttempt(attempt=max(record.attempts, 1), phase=int(record.phase), cluster_events=[event])
