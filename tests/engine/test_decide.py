@@ -6,7 +6,6 @@ import json
 import msgspec
 import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
-from wingbeat.engine.facts import task_facts
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -22,7 +21,7 @@ from wingbeat.engine.decide import (
     decide_transition,
     next_step,
 )
-from wingbeat.engine.facts import TaskFacts
+from wingbeat.engine.facts import TaskFacts, task_facts
 from wingbeat.engine.state import EngineState, read_state, write_state
 from wingbeat.engine.status import action_phase
 from wingbeat.plugins import Transition

@@ -131,3 +131,29 @@ async def test_a_task_of_a_connector_has_its_secret_and_its_log(
     table = await asyncio.to_thread(flyte_command, "get", "action", "boxes")
     (hatched,) = re.findall(r" nest_box .*? (\w{20,}) .*SUCCEEDED", table)
     assert "was watched" in await asyncio.to_thread(flyte_command, "get", "logs", "boxes", hatched)
+
+
+async def test_project_settings_reach_the_pods_of_root_and_child(
+    flyte_command: Callable[..., str], client: Client, namespace: str, tmp_path: Path
+) -> None:
+    api = f"/api/v1/namespaces/{namespace}"
+    template = {"metadata": {"labels": {"from": "team"}}, "spec": {"containers": [{"name": "default", "image": "x"}]}}
+    await client.request("POST", f"{api}/serviceaccounts", body={"metadata": {"name": "team"}})
+    await client.request("POST", f"{api}/podtemplates", body={"metadata": {"name": "team"}, "template": template})
+    settings = {
+        "security.service_account": "team",
+        "pod_template_name": "team",
+        "task_resource.max.cpu": "100m",
+        "task_resource.max.memory": "100Mi",
+        "task_resource.min.storage": "2Gi",
+    }
+    (file := tmp_path / "settings.yaml").write_text(yaml.safe_dump(settings))
+    await asyncio.to_thread(flyte_command, "edit", "settings", "--from-file", str(file))
+    await asyncio.to_thread(flyte_command, "run", HELLO.name, "main", "--n", "1")
+    async with asyncio.timeout(200):
+        while len(pods := json.loads(await client.request("GET", f"{api}/pods"))["items"]) < 2:
+            await asyncio.sleep(0.1)
+    amounts = {"cpu": "100m", "memory": "100Mi", "ephemeral-storage": "2Gi"}
+    for pod in pods:
+        assert (pod["spec"]["serviceAccountName"], pod["metadata"]["labels"]["from"]) == ("team", "team")
+        assert pod["spec"]["containers"][0]["resources"] == {"requests": amounts, "limits": amounts}

@@ -11,6 +11,7 @@ import contextlib
 import datetime as dt
 import logging
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -20,6 +21,7 @@ from wingbeat.apps import addresses, records, specs
 from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
 from wingbeat.apps.conditions import OPEN, S, Told, extend, judge
 from wingbeat.apps.keys import Keys
+from wingbeat.apps.policy import violation
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.control.rpc.errors import ControlError, NotNow
@@ -154,6 +156,9 @@ class Keeper:
                 return
             if self._unprotected(specs.parse(record.spec)):
                 log.warning("app %s: %s", app, OPEN)
+            # Deployed by an earlier release, or under other server settings.
+            if problem := await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings)):
+                log.warning("%s", problem)
             await self._backend.apply(revision)
         else:
             await self._backend.stop(app)

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from wingbeat.apps import addresses, records, specs
+from wingbeat.apps import addresses, policy, records, specs
 from wingbeat.apps.backend import AppId, Observation, Revision, Share
 from wingbeat.apps.conditions import S, Told, extend, judge
 from wingbeat.apps.keeper import Keeper
@@ -95,6 +95,8 @@ class Lifecycle:
         old = records.find(c, app)
         if old is not None and old.deleting:
             raise NotNow(f"the app {app.name!r} is still being deleted; deploy it again in a moment")
+        if wanted.running:
+            policy.admit(c, app, made.spec, self._settings)
         if wanted.expected:
             if old is None:
                 raise missing_app(app)
@@ -210,6 +212,8 @@ class Lifecycle:
                 raise missing_app(app)
             if old.running == running:
                 return
+            if running:
+                policy.admit(c, app, old.spec, self._settings)
             at = self._clock()
             told = STARTING if running else _stopped(app)
             conditions = extend(

@@ -16,6 +16,7 @@ from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.keys import ALL, Keys
 from wingbeat.apps.lifecycle import Lifecycle
 from wingbeat.apps.overview import AppView, view
+from wingbeat.apps.policy import violations
 from wingbeat.apps.records import RevisionRecord, everything
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.tails import AppLogsApi
@@ -46,6 +47,7 @@ class AppServing:
         self._db = db
         self._backend = backend
         self.settings = settings
+        projects.setting_checks.append(lambda c: violations(c, settings))
         self.keys = Keys(db, vault)
         self.keeper = Keeper(db, backend, self.keys, settings, clock)
         self.lifecycle = Lifecycle(db, projects, self.keeper, settings, clock)

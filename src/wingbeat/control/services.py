@@ -164,7 +164,7 @@ class ControlPlane:
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),
             (SecretServiceASGIApplication, SecretApi(secrets or self.vault)),
             (IdentityServiceASGIApplication, IdentityApi(user)),
-            (SettingsServiceASGIApplication, SettingsApi(db)),
+            (SettingsServiceASGIApplication, SettingsApi(db, self.projects.setting_checks)),
             (ImageServiceASGIApplication, ImageApi(images)),
             (ArtifactServiceASGIApplication, self.artifacts),
         ]

@@ -41,3 +41,7 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a watch may be silent; clients that are gone are noticed by it."""
     upload_seconds: int = 3600
     """The longest life of a signed URL."""
+
+    @property
+    def runs_pods(self) -> bool:
+        return self.start_command != "wingbeat up"

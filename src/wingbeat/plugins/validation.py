@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Mapping
-from numbers import Real
 from typing import Any
 
 import msgspec

@@ -22,6 +22,7 @@ from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow
 from wingbeat.control.rpc.listing import read_token
 from wingbeat.control.settings import ControlSettings
+from wingbeat.control.tenancy.stored_settings import Check
 from wingbeat.database import Connection, Database
 from wingbeat.resources import normalize_org
 
@@ -47,6 +48,8 @@ class Projects:
         self._db = db
         self._domains = dict(settings.domains)
         self._settings = settings
+        self.setting_checks: list[Check] = []
+        """Other services add checks here, which run when stored settings change."""
 
     async def ensure_default(self) -> None:
         """Make the default project, so that a first run needs no set-up."""

@@ -1,10 +1,10 @@
 """The settings of an organisation, a domain, a project: kept and versioned. What runs do not say they take from
-there; what only pods have (resources, accounts, templates) is kept and not applied."""
+there; `run_defaults.py` resolves the settings of their tasks."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Mapping, MutableMapping, Sequence
 from typing import Any
 
 from flyteidl2.settings.settings_definition_pb2 import ScopeLevel, Settings, SettingsKey, SettingState
@@ -18,16 +18,34 @@ from flyteidl2.settings.settings_service_pb2 import (
 )
 
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, Stale
+from wingbeat.control.tenancy.setting_values import problems, values_of
 from wingbeat.database import Connection, Database
 from wingbeat.resources import normalize_org
 
 Scope = tuple[str, str, str]
 """Organisation, domain, project."""
+Check = Callable[[Connection], list[str]]
+"""Lists the existing objects that violate the stored settings."""
 
 
 class SettingsApi(SettingsService):  # type: ignore[misc]
-    def __init__(self, db: Database) -> None:
+    def __init__(self, db: Database, checks: Sequence[Check] = ()) -> None:
         self._db = db
+        self._checks = checks
+
+    async def _save(self, settings: Any, write: Callable[[Connection], Any]) -> Any:
+        """Raises InvalidRequest, and stores nothing, if a value is invalid or causes a new violation."""
+        if invalid := [f"{key}: {why}" for key, why in problems(values_of(settings)).items()]:
+            raise InvalidRequest(f"the settings were not saved: {'. '.join(invalid)}")
+
+        def job(c: Connection) -> Any:
+            before = {violation for check in self._checks for violation in check(c)}
+            record = write(c)
+            if new := [violation for check in self._checks for violation in check(c) if violation not in before]:
+                raise InvalidRequest(f"the settings were not saved: {'. '.join(new[:5])}")
+            return record
+
+        return await self._db.write(job)
 
     async def get_settings(self, request: Any, ctx: Any) -> Any:
         """What holds there, with the level that each setting comes from."""
@@ -55,7 +73,7 @@ class SettingsApi(SettingsService):  # type: ignore[misc]
                 raise Exists("settings already exist for this scope; update them")
             return _read(c, scope)
 
-        return CreateSettingsResponse(settingsRecord=await self._db.write(job))
+        return CreateSettingsResponse(settingsRecord=await self._save(request.settings, job))
 
     async def update_settings(self, request: Any, ctx: Any) -> Any:
         scope, body = _scope(request.key), request.settings.SerializeToString(deterministic=True)
@@ -76,7 +94,7 @@ class SettingsApi(SettingsService):  # type: ignore[misc]
             )
             return _read(c, scope)
 
-        return UpdateSettingsResponse(settingsRecord=await self._db.write(job))
+        return UpdateSettingsResponse(settingsRecord=await self._save(request.settings, job))
 
 
 def settings_of(c: Connection, org: str, domain: str, project: str) -> Any:

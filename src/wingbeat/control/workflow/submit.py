@@ -26,6 +26,7 @@ from wingbeat.control.rpc.errors import CLIENT, Draining, Exists, InvalidRequest
 from wingbeat.control.rpc.names import check_run_name, new_run_name
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.projects import Projects
+from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.taskactions import root_action, run_annotations
@@ -104,8 +105,10 @@ class Submission:
         id = run.action(ROOT_ACTION)
         wanted = await self._resolve(request)
         recover_from = await self._recovery.source(wanted.run_spec, run)
-        take_over(wanted.run_spec, await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project)))
+        stored = await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project))
+        take_over(wanted.run_spec, stored)
         if images.is_build(wanted.spec.task_template):
+            stored.ClearField("task_resource")  # The builder has its own limits.
             force = wanted.run_spec.overwrite_cache or wanted.run_spec.cache_config.overwrite_cache
             wanted.spec = images.build_task(wanted.spec, self._builder, force=force)
         template = wanted.spec.task_template
@@ -135,12 +138,14 @@ class Submission:
         record = self.record(id, wanted, request.source, at)
         record.input_uri, record.run_output_base = input_uri, base
         seen = as_the_task_sees_them(inputs, start)
+        annotations = run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from)
+        events = add_defaults(annotations, stored, at, pods=self._settings.runs_pods)
         action = root_action(
             id,
             template=template,
             short_name=record.name,
             run_spec=wanted.run_spec,
-            annotations=run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from),
+            annotations=annotations,
             input_uri=input_uri,
             run_output_base=base,
             cache_key=root_cache_key(template, seen),
@@ -158,8 +163,7 @@ class Submission:
             raise exists(run) from None
         ignored = _ignored(wanted.run_spec, self._settings)
         ignored += self._notifier.missing(rules, self._settings.start_command)
-        if ignored:
-            reasons = tuple(Reason(message, at, warning=True) for message in ignored)
+        if reasons := (*events, *(Reason(message, at, warning=True) for message in ignored)):
             await self._records.apply(
                 [ActionEvent(id=id, attempt=1, phase=ActionPhase.QUEUED, occurred_at=at, reasons=reasons)]
             )

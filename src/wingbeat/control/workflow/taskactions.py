@@ -11,6 +11,7 @@ from flyteidl2.task.run_pb2 import CacheLookupScope
 
 from wingbeat.control.data.blobs import inputs_path
 from wingbeat.control.settings import ControlSettings
+from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS, task_defaults
 from wingbeat.resources import (
     ActionId,
     ActionRecord,
@@ -77,6 +78,7 @@ def run_annotations(
 ) -> dict[str, str]:
     """What the run specification says that the custom resource has no field for."""
     annotations = dict(run_spec.annotations.values)
+    annotations.pop(ANNOTATION_TASK_DEFAULTS, None)  # set only by the server
     annotations[ANNOTATION_DEPTH] = "0"
     if run_spec.queue:
         annotations[ANNOTATION_QUEUE] = run_spec.queue
@@ -101,7 +103,8 @@ def run_annotations(
 
 
 def _as_the_run_wants(template: Any, annotations: Mapping[str, str]) -> bytes:
-    """The template, with the service account that was asked for with the run."""
+    """The template, with the run's task defaults and service account."""
+    template = task_defaults(annotations).apply(template)
     if account := annotations.get(ANNOTATION_SERVICE_ACCOUNT):
         own, template = template, TaskTemplate()
         template.CopyFrom(own)

@@ -8,6 +8,7 @@ import msgspec
 from flyteidl2.core import tasks_pb2
 
 from wingbeat.execution import Contract, TaskExecutionContext
+from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS, task_defaults
 from wingbeat.plugins.operators.kinds import Job, Json, Kind
 from wingbeat.plugins.pod import (
     LABEL_ACTION,
@@ -80,6 +81,7 @@ def build_job(
         max_attempts=context.max_attempts,
         pod=part,
         shared_pod=shared_part,
+        defaults=task_defaults(context.action.metadata.annotations),
     )
     spec = kind.build(job)
     metadata = {**pod(Role(container=name))["metadata"], "name": name}
@@ -94,10 +96,11 @@ def _nobodys(context: TaskExecutionContext) -> TaskExecutionContext:
     template.CopyFrom(context.template)
     template.ClearField("id")
     action = context.action
+    kept = {key: value for key, value in action.metadata.annotations.items() if key == ANNOTATION_TASK_DEFAULTS}
     spec = msgspec.structs.replace(action.spec, run_name=_NOBODYS, action_name=_NOBODYS, run_output_base="")
     return msgspec.structs.replace(
         context,
-        action=msgspec.structs.replace(action, metadata=ObjectMeta(name=_NOBODYS), spec=spec),
+        action=msgspec.structs.replace(action, metadata=ObjectMeta(name=_NOBODYS, annotations=kept), spec=spec),
         template=template,
         attempt=1,
         generation=0,

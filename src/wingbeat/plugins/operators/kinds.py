@@ -10,6 +10,7 @@ from google.protobuf.json_format import ParseDict, ParseError
 from google.protobuf.message import Message
 
 from wingbeat.kubernetes import Resource
+from wingbeat.plugins.common.defaults import NO_DEFAULTS, TaskDefaults
 from wingbeat.plugins.pod import Role, Verdict, plain
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
@@ -38,6 +39,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     """The same for what outlives the job: it has nothing of the action."""
     needs: list[Json] = []
     """Objects that have to be there before this one; `build` adds them."""
+    defaults: TaskDefaults = NO_DEFAULTS
 
 
 class Kind(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 from flyteidl2.plugins import spark_pb2
 
 from wingbeat.kubernetes import Resource
+from wingbeat.plugins.common.defaults import TaskDefaults
 from wingbeat.plugins.operators.kinds import (
     Job,
     Json,
@@ -40,6 +43,7 @@ def build(job: Job) -> Json:
     if not (asked.mainApplicationFile or asked.mainClass):
         raise bad("the Spark task specifies neither a main file nor a main class")
     conf = _configuration(asked, job.name)
+    _cap(conf, job.defaults)
     driver = job.pod(
         Role(container=DRIVER, interruptible=False, pod=asked.driverPod if asked.HasField("driverPod") else None)
     )
@@ -101,6 +105,17 @@ def _configuration(asked: spark_pb2.SparkJob, name: str) -> dict[str, str]:
             conf.setdefault(f"spark.kubernetes.{role}.limit.cores", cores)
     conf["spark.kubernetes.executor.podNamePrefix"] = name
     return conf
+
+
+def _cap(conf: dict[str, str], defaults: TaskDefaults) -> None:
+    """Spark sizes its pods from its configuration, so the project's ceilings apply there."""
+    for role in ("driver", "executor"):
+        if "cpu" in defaults.max:
+            for key in (f"spark.kubernetes.{role}.request.cores", f"spark.kubernetes.{role}.limit.cores"):
+                conf[key] = defaults.capped("cpu", conf.get(key) or conf.get(f"spark.{role}.cores", "1"))
+        heap = re.fullmatch(r"(\d+)([bkmgtp])?b?", conf.get(f"spark.{role}.memory", "1g").strip().lower())
+        if heap and 0 < defaults.max_memory < int(heap[1]) * 1024 ** "bkmgtp".index(heap[2] or "m"):
+            conf[f"spark.{role}.memory"] = f"{defaults.max_memory // 2**20}m"
 
 
 def _size(conf: dict[str, str], role: str) -> Json:

@@ -7,13 +7,14 @@ from typing import Any
 
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
+from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.container import data_config
 from wingbeat.plugins.pod.copilot import add_copilot
 from wingbeat.plugins.pod.merge import with_template
 from wingbeat.plugins.pod.names import container_name, label_value, pod_name
 from wingbeat.plugins.pod.placement import place, place_accelerator
 from wingbeat.plugins.pod.pods import LABEL_ACTION
-from wingbeat.plugins.pod.resources import BAD_SPECIFICATION, amount, primary, renamed, secondary
+from wingbeat.plugins.pod.resources import BAD_SPECIFICATION, amount, primary, renamed, secondary, with_defaults
 from wingbeat.plugins.pod.roles import Role, cast
 from wingbeat.plugins.pod.secrets import LABEL_SECRETS, NO_WEBHOOK, secret_annotations
 from wingbeat.plugins.pod.settings import Json, PodSettings
@@ -57,6 +58,7 @@ def build_pod(
         interruptible = interruptible if role.interruptible is None else role.interruptible
     spec = found.spec
     kind = settings.accelerator(_device_class(extended))
+    settings = with_defaults(settings, task_defaults(action.metadata.annotations), kind.resource_name)
     environment = _environment(context, contract)
     variables = argument_variables(context, namespace=namespace)
     own = next(container for container in spec["containers"] if container["name"] == found.primary)

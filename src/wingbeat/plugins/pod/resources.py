@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+import msgspec
 from flyteidl2.core import tasks_pb2
 
+from wingbeat.plugins.common.defaults import TaskDefaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.settings import PodSettings
 from wingbeat.plugins.protocol import PermanentPluginError
@@ -40,6 +42,19 @@ def from_template(entries: Iterable[Any]) -> Quantities:
 def renamed(quantities: Mapping[str, Any], accelerator: str) -> Quantities:
     """With the cluster's name for the generic `gpu`."""
     return {accelerator if name == _GENERIC_GPU else name: str(value) for name, value in quantities.items()}
+
+
+def with_defaults(settings: PodSettings, defaults: TaskDefaults, accelerator: str) -> PodSettings:
+    """Extends a run's defaults and ceilings to the containers that are sized elsewhere, such as a job's workers."""
+    if not (defaults.requests or defaults.max):
+        return settings
+    ceilings = renamed(defaults.max, accelerator)
+    return msgspec.structs.replace(
+        settings,
+        default_cpus=defaults.requests.get("cpu", settings.default_cpus),
+        default_memory=defaults.requests.get("memory", settings.default_memory),
+        limits=settings.limits | {name: _least(name, cap, settings.limits.get(name)) for name, cap in ceilings.items()},
+    )
 
 
 def primary(requests: Quantities, limits: Quantities, settings: PodSettings) -> dict[str, Quantities]:

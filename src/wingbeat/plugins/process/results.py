@@ -21,8 +21,7 @@ from wingbeat.plugins.common.classify import (
     read_error_document,
 )
 from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
-from wingbeat.plugins.process.pods import pod_of
-from wingbeat.plugins.process.specs import memory_limit
+from wingbeat.plugins.process.specs import enforced_memory_limit
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage
@@ -48,7 +47,7 @@ class Results:
         outcome = await self._told_by(files, context, status)
         if outcome is None:
             tail = await self._log_tail(self._log_path(context.id, context.attempt), TAIL_LINES)
-            limit = memory_limit(pod_of(context.template).container) if status.out_of_memory else 0
+            limit = enforced_memory_limit(context) if status.out_of_memory else 0
             outcome = classify_exit(status, memory_limit=limit, tail=tail)
         return ended(context, outcome, status, paths.report if paths.report in files else "")
 

@@ -11,6 +11,7 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
+from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
 from wingbeat.plugins.common.tokens import launch_token as launch_token
@@ -67,7 +68,7 @@ class Specs:
             threads=math.ceil(requests.get(_CPU, limits.get(_CPU, 0))),
             memory=int(requests.get(_MEMORY, limits.get(_MEMORY, 0))),
             gpus=int(requests.get(_GPU, limits.get(_GPU, 0))),
-            memory_limit=memory_limit(container),
+            memory_limit=enforced_memory_limit(context),
             depth=context.depth,
             queue=context.queue,
             run_limit=context.run_limit,
@@ -120,6 +121,12 @@ def check_command(context: TaskExecutionContext) -> None:
         )
     if not [*template.container.command, *template.container.args]:
         raise PermanentPluginError("BadTaskSpecification", f"the task of action {context.id} has no command line")
+
+
+def enforced_memory_limit(context: TaskExecutionContext) -> int:
+    """The task's limit or else the project's maximum, in bytes; 0 without either."""
+    own = memory_limit(pod_of(context.template).container)
+    return own or task_defaults(context.action.metadata.annotations).max_memory
 
 
 def memory_limit(container: Any) -> int:

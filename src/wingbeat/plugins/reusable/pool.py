@@ -21,6 +21,7 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine.line import Line, Place
+from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import RunId
 
 
@@ -47,12 +48,15 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
 def environment_of(context: TaskExecutionContext) -> Environment:
     """What the template of an `actor` task says of where it may run."""
     return _environment(
-        context.action.spec.task_template, context.id.run_id, tuple(sorted(context.environment.items()))
+        context.action.spec.task_template,
+        context.id.run_id,
+        tuple(sorted(context.environment.items())),
+        context.action.metadata.annotations.get(ANNOTATION_TASK_DEFAULTS, ""),
     )
 
 
 @lru_cache(maxsize=512)
-def _environment(data: bytes, run: RunId, variables: tuple[tuple[str, str], ...]) -> Environment:
+def _environment(data: bytes, run: RunId, variables: tuple[tuple[str, str], ...], defaults: str) -> Environment:
     """Remembered, as a fan-out asks for the same thing thousands of times."""
     template = TaskTemplate.FromString(data)
     said, custom = template.reuse_policy, dict(template.custom.items())
@@ -66,6 +70,8 @@ def _environment(data: bytes, run: RunId, variables: tuple[tuple[str, str], ...]
     )
     version = custom.get("version") or template.id.version
     parts = [run.org, run.project, run.domain, policy.name, version, variables]
+    if defaults:  # Workers that were started under other project settings are not reused.
+        parts.append(defaults)
     if said.scope == said.RUN:
         parts.append(run.run)
     return Environment(policy=policy, key=hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:16])
