@@ -17,6 +17,8 @@ COMMANDS = (
     "stop",
     "images",
     "prune",
+    "backup",
+    "restore",
     "reset",
     "doctor",
     "config",

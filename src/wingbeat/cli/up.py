@@ -18,6 +18,7 @@ from typing import Any
 import click
 
 from wingbeat import __version__
+from wingbeat.backup.locations import record_locations
 from wingbeat.cli.disk import check_disk
 from wingbeat.cli.errors import CliError, check_database_driver, command, explained
 from wingbeat.cli.interpreter import TaskPython, look_at
@@ -95,6 +96,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)
+        record_locations(settings)
         folder.announce(info)
         try:
             threading.Thread(target=_greet, args=(settings, folder, info), daemon=True).start()

@@ -1,0 +1,187 @@
+"""Restores a verified backup. Files are staged and rows are loaded in one transaction, so a failure changes nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime as dt
+import os
+import secrets
+import shutil
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO
+
+import msgspec
+import yaml  # type: ignore[import-untyped]
+
+from wingbeat.backup import BackupError
+from wingbeat.backup.archive import CHUNK, Batch, Manifest, members, verify
+from wingbeat.backup.files import STAGING, is_excluded
+from wingbeat.backup.relocation import message_type, rekey_cache, relocate_records, rewritten, update_rows
+from wingbeat.backup.tables import Tables, columns_of, connect, migrations_of
+from wingbeat.database.migrate import load
+from wingbeat.engine import read_state
+from wingbeat.resources import TaskAction
+from wingbeat.server.config.quantities import format_size
+from wingbeat.server.config.settings import CONFIG_NAME
+from wingbeat.server.config.settings_yaml import load_yaml
+from wingbeat.server.local.folder import LAYOUT, DataFolder
+from wingbeat.storage.readonly import set_tree_writable
+from wingbeat.stores.sql.rows import decode_status, encode_status
+from wingbeat.text import read_text
+from wingbeat.uris import Rewriter
+
+
+def check_backup(source: Path) -> tuple[Manifest, int]:
+    """As `verify`, and check that this version can restore it."""
+    manifest, size = verify(source)
+    migrations_of(manifest.migrations, str(source))
+    if manifest.layout > LAYOUT:
+        raise BackupError(f"{source} was created by the newer version {manifest.version}. Upgrade Wingbeat")
+    return manifest, size
+
+
+def restore_backup(source: Path, data_dir: Path, postgresql: str = "") -> Manifest:
+    """Restore into a new or empty folder, and into SQLite or an empty PostgreSQL database. Raises BackupError."""
+    _check_empty(data_dir)
+    manifest, size = check_backup(source)
+    with _staging(data_dir) as staging, connect(postgresql or str(staging / "wingbeat.db")) as tables:
+        if size > shutil.disk_usage(staging).free:
+            raise BackupError(f"{data_dir} needs {format_size(size)}. Free some space, or choose another --data-dir")
+        tables.session.execute("BEGIN")
+        if tables.applied():
+            raise BackupError("the PostgreSQL database already has Wingbeat tables. Create an empty one for --database")
+        storage = str(data_dir / "storage")
+        rewriter = Rewriter(manifest.storage, storage) if manifest.has_storage and manifest.storage != storage else None
+        _unpack(source, manifest, tables, staging, rewriter)
+        tables.migrate(load())
+        if rewriter:
+            relocate_records(tables, rewriter)
+            rekey_cache(tables, rewriter, staging / "storage")
+        if manifest.layout:
+            update_rows(tables, "taskactions", "org project domain run name", status=_without_process)
+            DataFolder(staging).prepare()
+        _update_settings(staging / CONFIG_NAME, manifest, data_dir, postgresql)
+        os.sync()
+        tables.session.commit()
+    return manifest
+
+
+def _check_empty(data_dir: Path) -> None:
+    if data_dir.exists() and {path.name for path in data_dir.iterdir()} - {"lock", "lost+found", STAGING}:
+        raise BackupError(f"the data folder {data_dir} is not empty. Move it away, or choose another --data-dir")
+
+
+@contextlib.contextmanager
+def _staging(data_dir: Path) -> Iterator[Path]:
+    """A folder whose content becomes that of `data_dir`. It is inside, because `data_dir` may be a mount point."""
+    created = [path for path in (data_dir, *data_dir.parents) if not path.exists()]
+    data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    folder, staging = DataFolder(data_dir), data_dir / STAGING
+    if (held := folder.lock()) is None:
+        raise BackupError(f"another process is using {data_dir}. Choose another --data-dir")
+    with held:
+        _check_empty(data_dir)
+        _remove(staging)  # of a restore that was killed
+        try:
+            staging.mkdir(mode=0o700)
+            yield staging
+        except BaseException:
+            _remove(staging)
+            folder.lock_file.unlink()
+            with contextlib.suppress(OSError):
+                for path in created:
+                    path.rmdir()
+            raise
+        with contextlib.suppress(PermissionError):  # a volume may belong to root
+            data_dir.chmod(0o700)
+        for path in list(staging.iterdir()):
+            path.rename(data_dir / path.name)
+        staging.rmdir()
+        os.sync()
+
+
+def _remove(folder: Path) -> None:
+    set_tree_writable(folder, True, files=False)
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def _unpack(source: Path, manifest: Manifest, tables: Tables, staging: Path, rewriter: Rewriter | None) -> None:
+    migrations = migrations_of(manifest.migrations, str(source))
+    tables.migrate(migrations)
+    columns = columns_of(migrations)
+    for table in columns:
+        tables.session.execute(f"DELETE FROM {table}")  # initial rows
+    if manifest.has_storage:
+        (staging / "storage").mkdir(mode=0o700)
+    for member, content in members(source):
+        section, _, name = member.name.partition("/")
+        if section == "database":
+            batch = msgspec.msgpack.decode(content.read(), type=Batch)
+            if sorted(batch.columns) != sorted(columns.get(batch.table, ())) or not batch.columns:
+                raise BackupError(f"{member.name!r} in {source} does not match its schema. Use another backup")
+            tables.insert(batch)
+        elif section == "storage":
+            _extract(member, content, staging / member.name, rewriter)
+        elif section == "data" and not is_excluded(name):
+            member.mode |= 0o700 if member.isdir() else 0o600
+            _extract(member, content, staging / name, None)
+
+
+def _extract(member: tarfile.TarInfo, content: IO[bytes], path: Path, rewriter: Rewriter | None) -> None:
+    if os.path.realpath(path) != str(path):
+        raise BackupError(f"the member {member.name!r} is not allowed: it is behind a link. Use another backup")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if member.issym():
+        path.symlink_to(rewriter.text(member.linkname) if rewriter else member.linkname)
+        return
+    if member.isdir():
+        path.mkdir(exist_ok=True)
+    else:
+        with path.open("xb") as file:
+            if rewriter and (kind := message_type(member.name.partition("/")[2], member.size)):
+                file.write(rewritten(rewriter, kind, content.read()))
+            else:
+                shutil.copyfileobj(content, file, CHUNK)
+    path.chmod(member.mode & 0o777)
+    os.utime(path, (member.mtime, member.mtime))  # retention goes by age
+
+
+def _without_process(encoded: bytes) -> bytes:
+    """A status that refers to no process or container of the original server, which may still be running."""
+    status = decode_status(encoded)
+    state = read_state(TaskAction(status=status))
+    if state.plugin and "token" not in state.plugin:
+        return encoded  # an external job, which is polled as before
+    # The generation is part of container names. A new one also clears what the attempt wrote after the snapshot.
+    state = msgspec.structs.replace(state, ended=None, generation=1000 + secrets.randbelow(10**6))
+    if state.plugin:
+        state = msgspec.structs.replace(state, plugin=None, started_at=None, queued_at=dt.datetime.now(dt.UTC))
+    status.state_json = msgspec.json.encode(
+        msgspec.json.decode(status.state_json or "{}") | {"wingbeat": state}
+    ).decode()
+    return encode_status(status)
+
+
+def _update_settings(path: Path, manifest: Manifest, data_dir: Path, postgresql: str) -> None:
+    """The restored settings must not name the original database or folders."""
+    try:
+        old = dict(load_yaml(read_text(path)) or {}) if path.exists() else {}
+    except (yaml.YAMLError, ValueError, TypeError):
+        old = None  # a typo in this file must not make the backup useless
+    new = Rewriter(manifest.data_dir, str(data_dir)).value(old or {})
+    for name, value in (("database", postgresql), ("storage", "" if manifest.has_storage else manifest.storage)):
+        new.pop(name, None)
+        if value:
+            new[name] = value
+    if new == old:
+        return
+    if path.exists():
+        path.replace(path.with_name(f"{path.name}.original"))
+    path.touch(mode=0o600)
+    text = yaml.safe_dump(new, sort_keys=False) if new else ""
+    if old is None:
+        # Still invalid: starting with defaults could turn off a protection.
+        text += f"restore_error: correct {path.name}.original, copy its other settings here, and delete this line\n"
+    path.write_text(text)

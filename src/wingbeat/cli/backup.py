@@ -1,0 +1,52 @@
+"""`wingbeat backup`."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import rich_click as click
+
+from wingbeat.backup import BackupError
+from wingbeat.backup.locations import last_used
+from wingbeat.cli.errors import CliError, check_database_driver, explained
+from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.server.config.quantities import format_size
+
+
+@click.command()
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@setting_options("data_dir", "database", "storage")
+@click.option("--force", is_flag=True, help="Replace FILE once the new backup is complete.")
+@click.option("--compression", type=click.IntRange(0, 9), default=1, help="Gzip level; 0 is fastest. Default: 1.")
+def backup(file: Path, force: bool, compression: int, **values: Any) -> None:
+    """Write the database, data, logs and keys to FILE. The server may keep running."""
+    from wingbeat.backup.create import create_backup
+
+    settings = settings_of(values)
+    with reported("backup", f"cannot back up to {file}", settings.data_dir):
+        if file.exists() and not (force and file.is_file()):
+            raise BackupError("it already exists. Choose another name, or pass --force to replace a regular file")
+        settings = last_used(settings)
+        check_database_driver(settings.database)
+        manifest = create_backup(settings, file.resolve(), compression=compression)
+    click.echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
+    click.echo("The backup holds the server's keys: keep it private.")
+    if not manifest.has_storage:
+        click.echo(f"Warning: the objects in {manifest.storage} are not included. Back them up separately.", err=True)
+
+
+@contextmanager
+def reported(command: str, failure: str, data_dir: Path) -> Iterator[None]:
+    """Turn errors into CliErrors, and let SIGTERM clean up as Ctrl-C does."""
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        with explained(data_dir):
+            yield
+    except (BackupError, OSError) as error:
+        raise CliError(f"{failure}: {error}", f"wingbeat {command} --help") from error
+    finally:
+        signal.signal(signal.SIGTERM, previous)

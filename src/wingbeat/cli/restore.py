@@ -1,0 +1,50 @@
+"""`wingbeat restore`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import rich_click as click
+
+from wingbeat.cli.backup import reported
+from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
+from wingbeat.cli.options import folder_of, setting_options
+from wingbeat.server.config.quantities import format_size
+
+
+@click.command()
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@setting_options("data_dir")
+@click.option(
+    "--database",
+    envvar="WINGBEAT_DATABASE",
+    default="",
+    metavar="URL",
+    help="An empty PostgreSQL database. Default: SQLite in the data folder.",
+)
+@click.option("--check", is_flag=True, help="Only verify FILE.")
+def restore(file: Path, database: str, check: bool, **values: Any) -> None:
+    """Restore a backup into a new or empty data folder."""
+    from wingbeat.backup.restore import check_backup, restore_backup
+    from wingbeat.backup.tables import sqlite_path
+
+    folder = folder_of(values).path
+    with reported("restore", "nothing was restored", folder):
+        if check:
+            manifest, size = check_backup(file)
+            click.echo(f"{file} is intact: {format_size(size)} from {manifest.created_at:%Y-%m-%d %H:%M} UTC.")
+            return
+        if database and sqlite_path(database):
+            message = "--database and WINGBEAT_DATABASE take a postgresql:// URL here; leave them out for SQLite"
+            raise CliError(message, "wingbeat restore --help", EXIT_USAGE)
+        check_database_driver(database)
+        manifest = restore_backup(file, folder, database)
+    engine = "PostgreSQL" if database else "SQLite"
+    click.echo(f"Restored the backup of {manifest.created_at:%Y-%m-%d %H:%M} UTC to {folder}, with {engine}.")
+    if not manifest.has_storage:
+        click.echo(f"Warning: data is still in {manifest.storage}. Only one server may use it.", err=True)
+    click.echo("Unfinished runs, triggers and apps resume when the server starts.")
+    click.echo("In each client project, run: flyte delete local-cache")
+    if manifest.layout:
+        click.echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder)}")
