@@ -17,6 +17,7 @@ PROGRAMS = (
     "idle",
     "latency",
     "fanout",
+    "auth",
     "libraries",
     "more_libraries",
     "reusable",

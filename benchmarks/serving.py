@@ -48,6 +48,7 @@ class Server:
         self.data = home / "data"
         self.port = free_port()
         self.options = options
+        self.headers: dict[str, str] = {}
         self.flyte = BIN / "flyte"
         kept = {name: value for name, value in os.environ.items() if name in ("PATH", "LANG", "TMPDIR")}
         self.env = {**kept, "PATH": f"{BIN}{os.pathsep}{kept['PATH']}", "HOME": str(home), "DO_NOT_TRACK": "1"}
@@ -148,7 +149,7 @@ class Server:
         """A unary Connect call; `method` is `Service/Method`, with its package."""
         if self._connection is None:
             self._connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
-        self._connection.request("POST", f"/{method}", body, {"Content-Type": content_type})
+        self._connection.request("POST", f"/{method}", body, {"Content-Type": content_type, **self.headers})
         answer = self._connection.getresponse()
         data = answer.read()
         if answer.status != 200:

@@ -32,6 +32,8 @@ SUBMITTERS = 3
 collect_ignore = [] if ON_CLUSTER else ["test_cluster.py", "test_cluster_apps.py"]
 EXTRA = tuple(os.environ.get("CONFORMANCE_OPTIONS", "").split())
 """Options for every server that is started: `--mode spawn` runs the whole suite without zygotes."""
+AUTH = bool(os.environ.get("CONFORMANCE_AUTH"))
+"""Servers get --auth. Clients use TLS: as a runner of the default project to run and deploy, otherwise as an admin."""
 PATIENCE = 4 if ON_CLUSTER else 1
 """Times longer that everything may take."""
 sys.path.insert(0, str(HERE))
@@ -60,7 +62,7 @@ class Server:
         self.data = data
         self.home = home
         port = str(free_port())
-        self.options = ("--port", port, *EXTRA, *options)
+        self.options = ("--port", port, *EXTRA, *(["--auth"] if AUTH else []), *options)
         self._reader: Reader | None = None
         kept = {
             k: v
@@ -98,6 +100,16 @@ class Server:
 
     def up(self) -> None:
         self.run("wingbeat", "up", "--detach", "--data-dir", str(self.data), *self.options)
+        if AUTH:
+            self._log_in()
+
+    def _log_in(self) -> None:
+        for name, role in (("admin", "admin"), ("runner", "default=runner")):
+            if not (self.home / name).exists():
+                options = ("--role", role, "--folder", str(self.home / name), "--data-dir", str(self.data))
+                self.run("wingbeat", "users", "add", name, *options)
+        (self.data / "flyte.yaml").write_text((self.home / "admin" / "config.yaml").read_text())
+        self.env["SSL_CERT_FILE"] = str(self.home / "admin" / "ca-bundle.pem")
 
     def close(self) -> None:
         if self._reader:
@@ -109,7 +121,10 @@ class Server:
         self.run("wingbeat", "stop", "--data-dir", str(self.data), check=False)
 
     def flyte(self, *args: str, **kwargs: Any) -> Result:
-        return self.run("flyte", "--config", str(self.data / "flyte.yaml"), *args, **kwargs)
+        config, runner = self.data / "flyte.yaml", self.home / "runner" / "config.yaml"
+        if runner.exists() and args[0] in ("run", "rerun", "deploy", "serve") and not {"-p", "--project"} & {*args}:
+            config = runner
+        return self.run("flyte", "--config", str(config), *args, **kwargs)
 
     def start(self, program: str, task: str, *args: str, options: tuple[str, ...] = (), **kwargs: Any) -> str:
         """Submit a run; returns its name."""

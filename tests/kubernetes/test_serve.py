@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import re
+import ssl
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable
@@ -18,6 +19,7 @@ import yaml
 from tests.conformance.connector_server import PROGRAMS, connector_server
 
 from wingbeat.kubernetes import Client
+from wingbeat.server.kubernetes.joblogs import parse_line
 from wingbeat.stores.kubernetes import TASKACTIONS
 
 from .node import Node
@@ -34,6 +36,12 @@ def actions() -> str:
 
 
 @pytest.fixture
+def auth() -> str:
+    """With --auth: the scheme of the endpoint for pods."""
+    return ""
+
+
+@pytest.fixture
 def connector_port(unused_tcp_port_factory: Callable[[], int]) -> int:
     """Where the server is told that there is a connector server."""
     return unused_tcp_port_factory()
@@ -45,6 +53,7 @@ async def flyte_command(
     kubeconfig: Path,
     namespace: str,
     actions: str,
+    auth: str,
     tmp_path: Path,
     unused_tcp_port_factory: Callable[[], int],
     connector_port: int,
@@ -54,7 +63,7 @@ async def flyte_command(
     endpoint = f"http://127.0.0.1:{port}"
     options = {
         "storage": tmp_path / "storage",
-        "endpoint": endpoint,
+        "endpoint": f"{auth or 'http'}://127.0.0.1:{port}",
         "namespace": namespace,
         "kubeconfig": kubeconfig,
         "host": "127.0.0.1",
@@ -70,6 +79,7 @@ async def flyte_command(
             [sys.executable, "-m", "wingbeat.cli", "serve", where, *(f"--{k}={v}" for k, v in options.items())],
             stdout=output,
             stderr=output,
+            env={**os.environ, "WINGBEAT_AUTH": str(bool(auth))},
         )
     node = asyncio.create_task(Node(client, namespace).run())
     config = {
@@ -82,6 +92,7 @@ async def flyte_command(
     def run(*arguments: str, folder: Path = HELLO.parent) -> str:
         command = [Path(sys.executable).with_name("flyte"), "--config", tmp_path / "flyte.yaml", *arguments]
         environment = {**os.environ, "NO_COLOR": "1", "COLUMNS": "200"}
+        environment |= {"SSL_CERT_FILE": str(tmp_path / "user" / "ca.pem")} if auth else {}
         done = subprocess.run(command, cwd=folder, capture_output=True, text=True, env=environment, timeout=200)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
@@ -96,6 +107,10 @@ async def flyte_command(
                 except httpx.TransportError:
                     pass
                 await asyncio.sleep(0.1)
+        if auth:
+            add = ["users", "add", "member", "--endpoint", endpoint, "--data-dir", "data", "--folder", "user"]
+            subprocess.run([sys.executable, "-m", "wingbeat.cli", *add], cwd=tmp_path, check=True)
+            (tmp_path / "user" / "config.yaml").replace(tmp_path / "flyte.yaml")
         yield run
     finally:
         node.cancel()
@@ -115,6 +130,24 @@ async def test_a_run_that_fans_out_gives_its_result(
             await asyncio.sleep(0.5)
     found = json.loads(await client.request("GET", TASKACTIONS.path(namespace)))["items"]
     assert bool(found) is (actions == "cluster")
+
+
+@pytest.mark.parametrize("auth", ["http", pytest.param("https", marks=pytest.mark.slow)])
+async def test_with_auth_pods_have_a_credential_until_the_run_ends(flyte_command, tmp_path):
+    authority = str(tmp_path / "user" / "ca.pem")
+    run = ("run", "--name", "inside", "--env", f"SSL_CERT_FILE={authority}", "inside.py", "main", "--folder", tmp_path)
+    await asyncio.to_thread(flyte_command, *run, folder=Path(__file__).parents[1] / "auth" / "programs")
+    async with asyncio.timeout(200), httpx.AsyncClient(verify=ssl.create_default_context(cafile=authority)) as http:
+        while not (tmp_path / "report").exists():
+            await asyncio.sleep(0.1)
+        endpoint = json.loads((tmp_path / "report").read_text())["endpoint"]
+        get_project = partial(http.post, f"{endpoint}/flyteidl2.project.ProjectService/GetProject")
+        assert [(await get_project(json={"id": id})).status_code for id in ("default", "other")] == [200, 403]
+        assert parse_line(f"2026-01-01T00:00:00Z {endpoint}".encode()).text == endpoint.rpartition("/")[0] + "/***"
+        (tmp_path / "go").touch()
+        while (await get_project(json={"id": "default"})).status_code != 401:
+            await asyncio.sleep(0.2)
+    assert "o0=42" in await asyncio.to_thread(flyte_command, "get", "io", "inside")
 
 
 async def test_a_task_of_a_connector_has_its_secret_and_its_log(

@@ -23,6 +23,7 @@ from wingbeat.apps.lifecycle import Deployment, Lifecycle
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.watches import Watches
+from wingbeat.auth import Role, caller
 from wingbeat.control.rpc import listing
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, Overtaken
 from wingbeat.database import Connection, Database
@@ -79,7 +80,7 @@ class AppApi(AppService):  # type: ignore[misc]
             id = await self._db.read(
                 lambda c: find_owner(c, request.ingress.public_url, self._settings.addresses.base_domain)
             )
-            if id is None:
+            if id is None or not caller().may(Role.VIEWER, id.project):
                 raise Missing(f"no app has the address {request.ingress.public_url[:200]!r}; see: flyte get app")
         else:
             id = specs.app_id(request.app_id)
@@ -129,6 +130,7 @@ class AppApi(AppService):  # type: ignore[misc]
             if value:
                 parts.append(f"{column} = ?")
                 params.append(value)
+        listing.restrict(parts, params)
         limit, offset = listing.page(request.request)
         more, bound = _TABLE.where(request.request.filters)
         where, params = " AND ".join([*parts, *more]), [*params, *bound]

@@ -21,7 +21,7 @@ from wingbeat.apps.records import RevisionRecord, everything
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.tails import AppLogsApi
 from wingbeat.apps.watches import Watches
-from wingbeat.auth import caller_name
+from wingbeat.auth import Role, caller, caller_name
 from wingbeat.control import Vault
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.codec import mount
@@ -69,8 +69,9 @@ class AppServing:
         await self.keeper.close(keep=keep)
 
     async def overview(self) -> list[AppView]:
-        """All apps, as people look at them."""
+        """The apps that the caller may see."""
         found = [record for record in await everything(self._db) if not record.deleting]
+        found = [record for record in found if caller().may(Role.VIEWER, record.id.project)]
         return [view(record, await self.keeper.look(record.id), self.settings) for record in found]
 
     async def view(self, app: AppId) -> AppView:

@@ -118,7 +118,12 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         image=container.image,
         argv=tuple(render(container.argv, {"rawoutputdataprefix": folder})),
         env=app_environment(
-            settings.contract, org=app.org, project=app.project, domain=app.domain, variables=container.variables
+            settings.contract,
+            org=app.org,
+            project=app.project,
+            domain=app.domain,
+            name=app.name,
+            variables=container.variables,
         ),
         secrets=_secrets(app, spec.security_context),
         port=port,

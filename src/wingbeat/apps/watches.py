@@ -17,6 +17,7 @@ from wingbeat.apps.addresses import key
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.lifecycle import missing_app
 from wingbeat.apps.records import AppRecord
+from wingbeat.auth import Role, caller
 from wingbeat.database import Database
 
 Render = Callable[[AppRecord], Any]
@@ -36,7 +37,10 @@ class Watches:
     def many(self, *scope: str) -> AsyncGenerator[Any, None]:
         """WatchResponses about all apps of an organisation, or of a project in it, or of a domain of that."""
         where = " AND ".join(f"{column} = ?" for column in ("org", "project", "domain")[: len(scope)])
-        return self._watch(lambda id: key(id)[: len(scope)] == scope, where, scope, None)
+        may = caller().may
+        return self._watch(
+            lambda id: key(id)[: len(scope)] == scope and may(Role.VIEWER, id.project), where, scope, None
+        )
 
     async def _watch(
         self, wanted: Callable[[AppId], bool], where: str, params: tuple[str, ...], only: AppId | None
@@ -54,6 +58,7 @@ class Watches:
             found = await self._db.read(
                 lambda c: records.select(c, f"{where} AND deleting = 0", params, "ORDER BY project, domain, name")
             )
+            found = [record for record in found if wanted(record.id)]
             if only is not None and not found:
                 raise missing_app(only)
             known = {record.id for record in found}

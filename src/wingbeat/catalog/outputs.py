@@ -43,7 +43,11 @@ def _holder(id: ActionId) -> tuple[str, ...]:
 class OutputCatalog:
     """The engine's `Catalog` in the database."""
 
-    def __init__(self, database: Database, storage: Storage, clock: Callable[[], dt.datetime]) -> None:
+    def __init__(
+        self, database: Database, storage: Storage, clock: Callable[[], dt.datetime], *, across_projects: bool = True
+    ) -> None:
+        """Without `across_projects`, a global lookup covers only the domains of the action's project."""
+        self._across_projects = across_projects
         self._database = database
         self._storage = storage
         self._clock = clock
@@ -56,6 +60,8 @@ class OutputCatalog:
         if action.metadata.annotations.get(ANNOTATION_CACHE_OVERWRITE) == "true":
             return CatalogAnswer(CacheStatus.SKIPPED)
         scope, key = scope_of(action), action.spec.cache_key
+        if not self._across_projects and scope == action.id.org:
+            scope = f"{scope}/{action.id.project}"
         if old := action.metadata.annotations.get(ANNOTATION_SDK_KEY):
             await self._rekey(old, key)
 

@@ -6,6 +6,7 @@ import datetime as dt
 import functools
 import http.client
 import json
+import os
 import webbrowser
 from collections.abc import Callable
 from pathlib import Path
@@ -14,10 +15,13 @@ from urllib.parse import urlsplit
 
 import rich_click as click
 
+from wingbeat.auth.owner import owner_headers
 from wingbeat.cli.errors import CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.running import wait_until
 from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.web.gate import is_loopback
+from wingbeat.text import read_text
 
 PATIENCE = 60.0
 """Seconds for an answer."""
@@ -41,6 +45,7 @@ class Server:
                     "wingbeat apps --help",
                 )
             self.endpoint = elsewhere
+            self.headers = _remote_headers(elsewhere, settings.data_dir)
             insecure = ("--insecure",) if elsewhere.startswith("http:") else ()
             self.client: tuple[str | Path, ...] = ("--endpoint", elsewhere, *insecure)
             self.look, self.stop = command("curl", f"{elsewhere}/readyz"), ""
@@ -53,6 +58,7 @@ class Server:
                 command("wingbeat", "up", "--detach", "--data-dir", folder.path),
             )
         self.endpoint = info.endpoint
+        self.headers = owner_headers(folder.path)
         self.client = ("--config", folder.client_config)
         self.look, self.stop = (command("wingbeat", verb, "--data-dir", folder.path) for verb in ("status", "stop"))
 
@@ -77,7 +83,7 @@ class Server:
         kind = http.client.HTTPSConnection if where.scheme == "https" else http.client.HTTPConnection
         connection = kind(where.netloc, timeout=patience)
         try:
-            connection.request("POST", path, json.dumps(ask), {"content-type": "application/json"})
+            connection.request("POST", path, json.dumps(ask), {"content-type": "application/json", **self.headers})
             answer = connection.getresponse()
             value = json.loads(answer.read())
         except (OSError, http.client.HTTPException, ValueError) as error:
@@ -85,8 +91,27 @@ class Server:
         finally:
             connection.close()
         if answer.status != 200:
-            raise CliError(value["error"] if isinstance(value, dict) else str(value), "")
+            raise CliError(str(value.get("error") or value.get("message") if isinstance(value, dict) else value), "")
         return value
+
+
+def _remote_headers(endpoint: str, data_dir: Path) -> dict[str, str]:
+    """The key in WINGBEAT_KEY_FILE. Without one, the owner's token if this runs beside `wingbeat serve`."""
+    local = is_loopback(urlsplit(endpoint).hostname or "")
+    file = os.environ.get("WINGBEAT_KEY_FILE")
+    if not file:
+        return owner_headers(data_dir) if local and DataFolder(data_dir).server() is None else {}
+    if not local and not endpoint.startswith("https:"):
+        raise CliError(
+            f"refusing to send the key to {endpoint} unencrypted; use https:// or unset WINGBEAT_KEY_FILE", ""
+        )
+    try:
+        key = read_text(Path(file), errors="replace").strip()
+    except OSError as error:
+        raise CliError(f"cannot read the key {file} (WINGBEAT_KEY_FILE): {error.strerror}", "") from None
+    if not (key and key.isascii() and key.isprintable()):
+        raise CliError(f"{file} (WINGBEAT_KEY_FILE) must contain one key and nothing else", "")
+    return {"authorization": f"Bearer {key}"}
 
 
 def server_options(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -313,7 +338,7 @@ def logs(server: Server, app: str, follow: bool, replica: str) -> None:
         request.app_id.CopyFrom(id)
     names: set[str] = set()
     try:
-        for response in AppLogsServiceClientSync(server.endpoint).tail_logs(request):
+        for response in AppLogsServiceClientSync(server.endpoint).tail_logs(request, headers=server.headers):
             names |= {each.name for each in response.replicas.replicas}
             for batch in response.batches.logs:
                 before = f"{batch.replica_id.name} | " if len(names) > 1 else ""

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
 
+from wingbeat.auth.owner import owner_headers
 from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, configured_endpoint
 from wingbeat.cli.disk import GOOD_FREE, LEAST_FREE, NETWORK, file_system_type, free_space
 from wingbeat.cli.errors import command, existing
@@ -59,7 +60,7 @@ def _server(settings: Settings) -> Iterator[Finding]:
             "server", Level.FAIL, f"pid {info.pid} at {info.endpoint}: {why}", f"check {info.log or 'its terminal'}"
         )
         return
-    succeeded, why = try_rpc(info.endpoint)
+    succeeded, why = try_rpc(info.endpoint, headers=owner_headers(settings.data_dir))
     if succeeded:
         yield Finding("RPC", Level.OK, "ListProjects succeeded")
     else:
@@ -88,9 +89,9 @@ def _project(settings: Settings) -> Iterator[Finding]:
     if SHADOWING_CONFIG.exists():
         detail = f"flyte reads ./{SHADOWING_CONFIG} instead of {PROJECT_CONFIG}"
         yield Finding("project", Level.WARN, detail, f"rename it, or use flyte --config {PROJECT_CONFIG}")
-    elif endpoint != info.endpoint:
+    elif endpoint != (wanted := configured_endpoint(folder.client_config) if info.client_url else info.endpoint):
         todo = f"to use this server: {command('wingbeat', 'init', '--force', *data_dir_option(folder))}"
-        yield Finding("project", Level.WARN, f"{PROJECT_CONFIG} points to {endpoint}, not {info.endpoint}", todo)
+        yield Finding("project", Level.WARN, f"{PROJECT_CONFIG} points to {endpoint}, not {wanted}", todo)
     else:
         yield Finding("project", Level.OK, f"{PROJECT_CONFIG} points to this server")
 

@@ -7,6 +7,9 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped]
 
+from wingbeat.auth.owner import TOKEN_FILE
+from wingbeat.server.config.settings import Settings
+
 PROJECT_CONFIG = Path(".flyte", "config.yaml")
 SHADOWING_CONFIG = Path("config.yaml")
 """The SDK prefers a file of this name to `PROJECT_CONFIG`, whatever it contains."""
@@ -25,3 +28,15 @@ def configured_endpoint(path: Path) -> str:
     """The endpoint that a client configuration file names; empty when it names none."""
     admin = read_config(path).get("admin")
     return str(admin.get("endpoint") or "") if isinstance(admin, dict) else ""
+
+
+def owner_login(settings: Settings, endpoint: str) -> dict[str, Any] | None:
+    """The `admin` section for the owner of a server with `auth`, whose plain address is `endpoint`."""
+    if not settings.auth:
+        return None
+    token = settings.data_dir / TOKEN_FILE
+    admin = {"authType": "ExternalCommand", "command": ["cat", str(token)], "disableKeyring": True}
+    if settings.tls not in ("", "local"):
+        return {**admin, "endpoint": settings.client_url}
+    authority = token.with_name("authority.pem")
+    return {**admin, "endpoint": endpoint.replace("http:", "https:", 1), "caCertFilePath": str(authority)}

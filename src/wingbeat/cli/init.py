@@ -9,7 +9,7 @@ from typing import Any
 import rich_click as click
 import yaml  # type: ignore[import-untyped]
 
-from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, read_config
+from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, owner_login, read_config
 from wingbeat.cli.errors import CliError, command, existing, explained
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import endpoint_url
@@ -31,7 +31,7 @@ def init(force: bool, **values: Any) -> None:
         wanted = (running and read_config(folder.client_config)) or _for_next_start(settings, folder)
     if values["project"]:
         wanted["task"]["project"] = settings.project
-    if values["port"] and settings.port:
+    if values["port"] and settings.port and wanted["admin"].get("insecure"):
         wanted["admin"]["endpoint"] = endpoint_url(settings.host, settings.port)
     target, endpoint = PROJECT_CONFIG.absolute(), wanted["admin"]["endpoint"]
     if read_config(target) == wanted and not force:
@@ -58,7 +58,9 @@ def _for_next_start(settings: Settings, folder: DataFolder) -> dict[str, Any]:
         with listen_near(settings.host, DEFAULT_PORT) as listener:
             port = int(listener.getsockname()[1])
     endpoint = endpoint_url(settings.host, port)
-    return client_settings(endpoint, org=DEFAULT_ORG, project=settings.project, domain=settings.domains[0])
+    wanted = client_settings(endpoint, org=DEFAULT_ORG, project=settings.project, domain=settings.domains[0])
+    wanted["admin"] = owner_login(settings.model_copy(update={"port": port}), endpoint) or wanted["admin"]
+    return wanted
 
 
 def _write(target: Path, text: str) -> None:

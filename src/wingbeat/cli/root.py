@@ -14,6 +14,7 @@ COMMANDS = (
     "status",
     "apps",
     "why",
+    "users",
     "stop",
     "images",
     "prune",

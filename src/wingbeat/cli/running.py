@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import textwrap
 import time
 from collections.abc import Callable
 from urllib.parse import urlsplit
@@ -28,15 +29,18 @@ def readiness(endpoint: str, timeout: float = 5.0) -> tuple[bool, str]:
     return _probe(endpoint, "/readyz", None, timeout)
 
 
-def try_rpc(endpoint: str, timeout: float = 10.0) -> tuple[bool, str]:
+def try_rpc(endpoint: str, timeout: float = 10.0, headers: dict[str, str] | None = None) -> tuple[bool, str]:
     """Whether the RPC behind `flyte get project` succeeds, and the error if not. `/readyz` bypasses the RPC stack."""
-    return _probe(endpoint, "/flyteidl2.project.ProjectService/ListProjects", b'{"limit": 1}', timeout)
+    return _probe(endpoint, "/flyteidl2.project.ProjectService/ListProjects", b'{"limit": 1}', timeout, headers)
 
 
-def _probe(endpoint: str, path: str, body: bytes | None, timeout: float) -> tuple[bool, str]:
+def _probe(
+    endpoint: str, path: str, body: bytes | None, timeout: float, headers: dict[str, str] | None = None
+) -> tuple[bool, str]:
     connection = http.client.HTTPConnection(urlsplit(endpoint).netloc, timeout=timeout)
     try:
-        connection.request("POST" if body else "GET", path, body, {"Content-Type": "application/json"} if body else {})
+        headers = {"Content-Type": "application/json", **(headers or {})} if body else {}
+        connection.request("POST" if body else "GET", path, body, headers)
         answer = connection.getresponse()
         text = answer.read(4096).decode(errors="replace").strip()
         return answer.status == 200, "" if answer.status == 200 else text or f"HTTP {answer.status}"
@@ -73,6 +77,8 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
         "Task Python": f"{info.python}{versions}",
         "Client config": str(folder.client_config),
     }
+    if info.client_url:
+        lines["Team endpoint"] = f"{info.client_url} (uploads on port {folder.kept_port('transfer/port')})"
     if info.app_proxy:
         lines["App proxy"] = info.app_proxy
     if info.retention:
@@ -83,6 +89,9 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
     init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)
     rows = [f"  {click.style(f'{name:<{width}}', bold=True)}  {value}" for name, value in lines.items()]
+    if info.client_url:
+        add = command("wingbeat", "users", "add", "NAME", *data_dir_option(folder))
+        rows += ["", textwrap.fill(info.trust_boundary, 100), "", "Add a user:", f"  {add}"]
     return "\n".join(
         [*rows, "", "Run a first workflow:", f"  {first}", "", "Set up your own project, in its folder:", f"  {init}"]
     )

@@ -37,6 +37,7 @@ def status(output: str, **values: Any) -> None:
             "reason": why,
             "pid": info.pid,
             "endpoint": info.endpoint,
+            "client_url": info.client_url,
             "version": info.version,
             "seconds": round(time.time() - info.started_at, 1),
             "data_dir": str(folder.path),

@@ -19,6 +19,7 @@ import click
 
 from wingbeat import __version__
 from wingbeat.backup.locations import record_locations
+from wingbeat.cli.client_config import owner_login
 from wingbeat.cli.disk import check_disk
 from wingbeat.cli.errors import CliError, check_database_driver, command, explained
 from wingbeat.cli.interpreter import TaskPython, look_at
@@ -79,7 +80,13 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         port = int(listener.getsockname()[1])
         settings = settings.model_copy(update={"port": port})
         endpoint = endpoint_url(settings.host, port)
-        folder.write_client_config(endpoint, org=DEFAULT_ORG, project=settings.project, domain=settings.domains[0])
+        folder.write_client_config(
+            endpoint,
+            org=DEFAULT_ORG,
+            project=settings.project,
+            domain=settings.domains[0],
+            admin=owner_login(settings, endpoint),
+        )
         folder.write_example()
         info = ServerInfo(
             pid=os.getpid(),
@@ -93,6 +100,8 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             log=os.environ.pop(_LOG_VARIABLE, ""),
             app_proxy=app_proxy(),
             retention=settings.retention,
+            client_url=settings.client_url if settings.auth else "",
+            trust_boundary=_trust_boundary() if settings.auth else "",
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)
@@ -119,7 +128,14 @@ def _greet(settings: Settings, folder: DataFolder, info: ServerInfo) -> None:
 def _check_host(settings: Settings) -> None:
     from wingbeat.server.web.gate import Gate
 
-    Gate(allow_remote=settings.allow_remote).check_host(settings.host)
+    settings.check_auth()
+    Gate(allow_remote=settings.allow_remote or settings.auth).check_host(settings.host)
+
+
+def _trust_boundary() -> str:
+    from wingbeat.server.local.confinement import trust_boundary
+
+    return trust_boundary()
 
 
 def _check_images(settings: Settings) -> None:
@@ -164,7 +180,7 @@ def _check_python(settings: Settings) -> TaskPython:
 
 def _warn_of_private_storage(settings: Settings) -> None:
     folder = settings.storage_uri.removeprefix("file://").removeprefix("local://")
-    if (settings.allow_remote or settings.allow_other_users) and "://" not in folder:
+    if (settings.auth or settings.allow_remote or settings.allow_other_users) and "://" not in folder:
         click.echo(
             f"Warning: other users or machines may connect, but data is stored in the folder {folder}. "
             "Clients without access to it see empty Dirs, cannot open Files or DataFrames, and cannot pass "

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import rich_click as click
 
+from wingbeat.auth.owner import owner_headers
 from wingbeat.cli.errors import CliError, command, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.story import Story, tell
@@ -35,7 +36,14 @@ def why(action: str, domain: str, output: str, **values: Any) -> None:
         )
     run, _, name = action.partition("/")
     try:
-        story = _ask(info.endpoint, settings.project, domain or settings.domains[0], run, name or "a0")
+        story = _ask(
+            info.endpoint,
+            owner_headers(folder.path),
+            settings.project,
+            domain or settings.domains[0],
+            run,
+            name or "a0",
+        )
     except CliError as error:
         raise CliError(error.message, _here(folder, error.next_command), error.exit_code) from None
     story = msgspec.structs.replace(story, next=_here(folder, story.next))
@@ -51,7 +59,7 @@ def _here(folder: DataFolder, line: str) -> str:
     return f"{pasted(line)} {shlex.join(['--data-dir', str(folder.path)])}"
 
 
-def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Story:
+def _ask(endpoint: str, headers: dict[str, str], project: str, domain: str, run: str, action: str) -> Story:
     from connectrpc.code import Code
     from connectrpc.errors import ConnectError
     from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
@@ -63,7 +71,7 @@ def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Sto
     id = RunIdentifier(project=project, domain=domain, name=run)
 
     def fetch(action_id: Any) -> Any:
-        return client.get_action_details(GetActionDetailsRequest(action_id=action_id)).details
+        return client.get_action_details(GetActionDetailsRequest(action_id=action_id), headers=headers).details
 
     try:
         details = fetch(ActionIdentifier(run=id, name=action))
@@ -72,7 +80,8 @@ def _ask(endpoint: str, project: str, domain: str, run: str, action: str) -> Sto
         token = ""
         while True:
             page = client.list_actions(
-                ListActionsRequest(run_id=id, request=ListRequest(limit=PAGE, token=token, filters=[below]))
+                ListActionsRequest(run_id=id, request=ListRequest(limit=PAGE, token=token, filters=[below])),
+                headers=headers,
             )
             children.extend(page.actions)
             token = page.token

@@ -54,6 +54,8 @@ class RecordQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     org: str = ""
     project: str = ""
+    projects: tuple[str, ...] | None = None
+    """Only of these projects; None: any."""
     domain: str = ""
     run: str = ""
     parent: str | None = None
@@ -134,6 +136,9 @@ def where(query: RecordQuery) -> tuple[str, list[Any]]:
         if value := getattr(query, column):
             parts.append(f"{column} = ?")
             params.append(value)
+    if query.projects is not None:
+        parts.append(f"project IN ({', '.join('?' * len(query.projects)) or 'NULL'})")
+        params.extend(query.projects)
     if query.parent == "":
         # Literal text, so that the partial indices of runs are used.
         parts.append("parent = ''")

@@ -19,6 +19,7 @@ from wingbeat.engine.facts import TaskFacts
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.engine.status import LONGEST_PAST, action_phase, add_history, set_condition, shortened, show_phase
 from wingbeat.engine.timeouts import Timeout, next_limit, overdue
+from wingbeat.execution.credentials import redact
 from wingbeat.plugins import UNCHARGED, Transition
 from wingbeat.resources import (
     ActionEvent,
@@ -152,8 +153,8 @@ def decide_transition(
         said = transition.error
         error = msgspec.structs.replace(
             said,
-            message=shortened(said.message),
-            traceback=shortened(said.traceback),
+            message=shortened(redact(said.message)),
+            traceback=shortened(redact(said.traceback)),
             code=shortened(said.code, LONGEST_PAST),
         )
         transition = msgspec.structs.replace(transition, error=error)

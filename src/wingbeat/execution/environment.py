@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from wingbeat.execution.credentials import Workload
 from wingbeat.execution.discovery import PATTERN_VARIABLE, host_pattern, path_pattern
 from wingbeat.resources import ActionId
 
@@ -31,12 +32,13 @@ class Contract(msgspec.Struct, frozen=True):
     """The SDK limits itself to 100 enqueues a second unless told otherwise (`_F_MAX_QPS`)."""
     extra: dict[str, str] = {}
     """Further variables; they are written down with each launch, so no secrets."""
+    signing_key: bytes = b""
+    """On a cluster with authentication: signs the credentials of pods."""
 
 
-def _environment(
-    contract: Contract, org: str, project: str, domain: str, variables: Mapping[str, str]
-) -> dict[str, str]:
+def _environment(contract: Contract, workload: Workload, variables: Mapping[str, str]) -> dict[str, str]:
     """`variables` with those of the contract, which win, and some defaults, which do not."""
+    org, project, domain = workload.org, workload.project, workload.domain
     env = {
         "PYTHONUNBUFFERED": "1",
         "FSSPEC_FILE": '{"auto_mkdir": true}',
@@ -49,8 +51,8 @@ def _environment(
         env[name] = ",".join(filter(None, (env.get(name, ""), LOOPBACK)))
     env.update(
         {
-            "_U_EP_OVERRIDE": contract.endpoint,
-            "_U_INSECURE": "true",
+            "_U_EP_OVERRIDE": workload.endpoint(contract.endpoint, contract.signing_key),
+            "_U_INSECURE": "false" if contract.signing_key and contract.endpoint.startswith("https:") else "true",
             "_U_ORG_NAME": org,
             "_U_USE_ACTIONS": "1",
             "FLYTE_INTERNAL_EXECUTION_PROJECT": project,
@@ -65,10 +67,10 @@ def _environment(
 
 
 def app_environment(
-    contract: Contract, *, org: str, project: str, domain: str, variables: Mapping[str, str]
+    contract: Contract, *, org: str, project: str, domain: str, variables: Mapping[str, str], name: str = ""
 ) -> dict[str, str]:
     """The variables of a replica of an app. Reserved ones win over `variables`, the app's own."""
-    return _environment(contract, org, project, domain, variables)
+    return _environment(contract, Workload("app", org, project, domain, name), variables)
 
 
 def task_environment(
@@ -81,7 +83,9 @@ def task_environment(
     task_variables: Mapping[str, str],
 ) -> dict[str, str]:
     """The variables of one attempt. Reserved ones win over those of the run, which win over the task's own."""
-    env = _environment(contract, id.org, id.project, id.domain, {**task_variables, **run_variables})
+    env = _environment(
+        contract, Workload("run", id.org, id.project, id.domain, id.run), {**task_variables, **run_variables}
+    )
     env.update(
         {
             "_U_RUN_BASE": run_output_base,

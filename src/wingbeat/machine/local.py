@@ -25,6 +25,7 @@ from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
 from wingbeat.machine import host, limits, logs, variables
 from wingbeat.machine.budget import Budget, BudgetSettings, size
+from wingbeat.machine.confinement import CREDENTIAL_VARIABLE, Confinement
 from wingbeat.machine.facts import TOKEN, Exit, Facts, all_tokens
 from wingbeat.machine.kill import Killer
 from wingbeat.machine.launches import (
@@ -115,6 +116,8 @@ class LocalMachine:
         zygotes. With no server for `orphan_seconds`, a zygote without children ends; one without launches for
         `zygote_idle` seconds too, except that of `interpreter`. `pass_env` names more of the server's variables to
         pass to launches. For `auto_preload`, see preloading.py."""
+        self.confinement: Confinement | None = None
+        """Set before `start`."""
         self._host_env = variables.host_variables(pass_env)
         self._sockets = PrivateFolder(runtime_dir)
         self._scratch = Scratch(marker)
@@ -435,7 +438,8 @@ class LocalMachine:
                 argv=spec.argv,
                 env=env,
                 imports=imports,
-                masked=spec.masked,
+                masked=(*spec.masked, CREDENTIAL_VARIABLE) if CREDENTIAL_VARIABLE in env else spec.masked,
+                hide=self.confinement.mounts(spec, launch.facts.folder) if self.confinement else None,
                 interpreter=spec.interpreter,
                 attempt=spec.attempt,
                 log_path=spec.log_path,
@@ -478,7 +482,8 @@ class LocalMachine:
             defaults["TMPDIR"] = str(self._scratch.create(spec.token))
         if spec.threads:
             defaults |= dict.fromkeys(variables.THREADS, str(min(spec.threads, math.ceil(self._budget.settings.cpus))))
-        return environment(launch, self._marker, defaults)
+        env = environment(launch, self._marker, defaults)
+        return env | self.confinement.variables(spec) if self.confinement else env
 
     def _wait_again(self, launch: Launch, error: OSError) -> None:
         """Back into the queue, until `_watch_memory` has another look."""

@@ -20,6 +20,7 @@ from typing import Any
 _NEW_MOUNTS, _NEW_USER = 0x00020000, 0x10000000
 _BIND, _MOVE, _RECURSIVE, _UNBINDABLE, _PRIVATE = 0x1000, 0x2000, 0x4000, 0x20000, 0x40000
 _DETACH = 2
+_CAPABILITY_VERSION = 0x20080522
 _PIVOT_ROOT = {"x86_64": 155, "aarch64": 41}
 
 _RESTRICTIONS = (
@@ -91,6 +92,40 @@ def enter(
             with open(handle, "wb") as opened:
                 opened.write(content)
     os.chdir(work)
+
+
+def hide(hidden: list[str], visible: list[str]) -> None:
+    """After `enter`: cover the `hidden` files and folders, except for the `visible` folders. Raises OSError."""
+    libc = ctypes.CDLL(None, use_errno=True)
+
+    def mount(source: str, target: str, kind: bytes | None, flags: int, options: bytes | None = None) -> None:
+        result = libc.mount(os.fsencode(source), os.fsencode(target), kind, ctypes.c_ulong(flags), options)
+        _check(result, f"mounting {target}")
+
+    work = os.getcwd()
+    handles = {path: os.open(path, os.O_RDONLY) for path in visible if os.path.isdir(path)}
+    for path in hidden:
+        if os.path.isdir(path):
+            mount("tmpfs", path, b"tmpfs", 0, b"mode=0700,size=1m")
+        elif os.path.exists(path):
+            mount(os.devnull, path, None, _BIND)
+    for path, handle in handles.items():
+        os.makedirs(path, exist_ok=True)
+        mount(f"/proc/self/fd/{handle}", path, None, _BIND | _RECURSIVE)
+        os.close(handle)
+    os.chdir(work)  # The old working folder leads back through `..`.
+    if os.getuid():
+        # A fork keeps the capabilities of its new user namespace, with which it could unmount all of this.
+        header, nothing = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()
+        _check(libc.capset(header, nothing), "dropping capabilities")
+
+
+def in_other_user_namespace(pid: int) -> bool:
+    """Whether the process may be one that `enter` has confined. True if it is gone."""
+    try:
+        return os.readlink(f"/proc/{pid}/ns/user") != os.readlink("/proc/self/ns/user")
+    except OSError:
+        return True
 
 
 def _deepest(path: str) -> str:

@@ -36,6 +36,7 @@ from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
 
 if TYPE_CHECKING:
+    from wingbeat.server.access.service import Access
     from wingbeat.server.tracing import Tracing
 
 log = structlog.get_logger("wingbeat.server")
@@ -56,6 +57,7 @@ class Assembly(ABC):
         self.supervisor = Supervisor()
         self.checks: dict[str, Check] = {}
         self.tracing: Tracing | None = None
+        self.access: Access | None = None
         # A back end's own arguments for DataServer, ControlPlane and run_pages.
         self.data_options: dict[str, Any] = {}
         self.control_options: dict[str, Any] = {}
@@ -106,10 +108,12 @@ class Assembly(ABC):
         settings = self.settings
         if settings.ignored:
             log.warning(f"ignoring settings that `wingbeat {self.command}` does not use", settings=settings.ignored)
+        settings.check_auth()
+        urls = (self.endpoint, settings.client_url) if settings.auth else (self.endpoint,)
         gate = Gate(
-            allow_remote=settings.allow_remote or not self.has_control_plane,
-            allow_other_users=settings.allow_other_users,
-            extra_hosts=(urlsplit(self.endpoint).netloc, *settings.allow_host),
+            allow_remote=settings.allow_remote or settings.auth or not self.has_control_plane,
+            allow_other_users=settings.allow_other_users or settings.auth,
+            extra_hosts=(*(urlsplit(url).netloc for url in urls), *settings.allow_host),
         )
         gate.check_host(settings.host)
         await self._stack.enter_async_context(self.supervisor)
@@ -125,9 +129,17 @@ class Assembly(ABC):
         await self.start_engine()
         self._stack.push_async_callback(self.supervisor.resign)
         services, pages = await self._start_control_plane() if self.has_control_plane else ([], [])
-        application = Application(services, [*health_pages(self.checks), *pages])
+        build = self.access.application if self.access else Application
+        application = build(services, [*health_pages(self.checks), *pages])
         publish(self.controller, application, REGISTRY)
-        http = HttpServer(application, host=settings.host, port=settings.port or 0, listener=self.listener, gate=gate)
+        http = HttpServer(
+            application,
+            host=settings.host,
+            port=settings.port or 0,
+            listener=self.listener,
+            gate=gate,
+            certificate=self.access.certificate_file if self.access else None,
+        )
         await http.start()
         self._stack.push_async_callback(http.stop)
         log.info("ready", endpoint=self.endpoint, port=settings.port)
@@ -144,9 +156,13 @@ class Assembly(ABC):
         self.checks["storage"] = self.storage.check
         if self.has_control_plane:
             await self.storage.check()
-            self.data_server = DataServer(
-                data / "transfer", settings.storage_uri, allow_hosts=settings.allow_host, **self.data_options
-            )
+            options = {"allow_hosts": settings.allow_host, **self.data_options}
+            if settings.auth:
+                from wingbeat.server.access.service import Access
+
+                self.access = Access(settings, self.endpoint, self.database, self.storage.base_uri)
+                options |= self.access.data_options
+            self.data_server = DataServer(data / "transfer", settings.storage_uri, **options)
             await self.data_server.start()
             self._stack.push_async_callback(self.data_server.stop)
 
@@ -156,7 +172,7 @@ class Assembly(ABC):
         if self.tracing:
             options["trace"] = self.tracing.reconcile
         if self.has_control_plane:
-            options["catalog"] = OutputCatalog(self.database, self.storage, utc_now)
+            options["catalog"] = OutputCatalog(self.database, self.storage, utc_now, across_projects=not self.access)
             options["announce"] = self.control.webhooks.announce
         return options
 
@@ -164,7 +180,7 @@ class Assembly(ABC):
         settings = self.settings
         chosen = ControlSettings(
             endpoint=self.endpoint,
-            public_url=settings.public_url,
+            public_url=settings.client_url if settings.auth else settings.public_url,
             run_base=self.storage.join("runs"),
             raw_data_prefix=self.storage.raw_data_prefix,
             default_project=settings.project,
@@ -182,7 +198,8 @@ class Assembly(ABC):
             "logs": self.logs,
             **self.control_options,
         }
-        return ControlPlane(self.store, self.database, self.storage, self.data_server.signer, chosen, **options)
+        links = self.access.links(self.data_server) if self.access else self.data_server.signer
+        return ControlPlane(self.store, self.database, self.storage, links, chosen, **options)
 
     async def _start_control_plane(self) -> tuple[list[Any], list[Any]]:
         """Start the services, retention and apps. Returns the RPC services and the other routes."""

@@ -35,7 +35,11 @@ class DataServer:
         port: int = 0,
         url: str = "",
         allow_hosts: tuple[str, ...] = (),
+        certificate: Path | None = None,
     ) -> None:
+        self._certificate = certificate
+        self.port = 0
+        """Where it listens, once started."""
         self._folder = folder
         self._storage_uri = storage_uri
         self._host = host
@@ -67,6 +71,7 @@ class DataServer:
         if self._port and port != self._port:
             await self.stop()
             raise StorageUnavailable(f"the data process cannot listen on port {self._port}: it is in use")
+        self.port = port
         if str(port) != kept:
             port_file.write_text(f"{port}\n")
         host = f"[{self._host}]" if ":" in self._host else self._host
@@ -109,6 +114,7 @@ class DataServer:
     async def _launch(self, port: int) -> int:
         arguments = ["--folder", str(self._folder), "--storage", self._storage_uri, "--host", self._host]
         arguments += ["--port", str(port), *(f"--allow-host={name}" for name in self._allow_hosts)]
+        arguments += ["--certificate", str(self._certificate)] if self._certificate else []
         # -P: the folder that the user happens to be in holds no modules of ours. A session of its own: a Ctrl-C in the
         # terminal is for the server, which decides.
         process = await asyncio.create_subprocess_exec(

@@ -16,6 +16,7 @@ import os
 import re
 import signal
 import socket
+import ssl
 import sys
 import threading
 from collections.abc import Iterator
@@ -31,6 +32,7 @@ from wingbeat.storage.opening import open_storage
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageFull, StorageUnavailable
 from wingbeat.storage.signing import AGAIN, BadToken, Grant, Signer
 from wingbeat.storage.transfer import Interrupted, digest_of, open_file, reading, receive, renew, storing
+from wingbeat.tls import HANDSHAKE, ServerCertificate
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _CONNECTIONS = 128
@@ -38,6 +40,7 @@ _TRANSFERS = 24
 """Uploads at the same time, each with 2 MiB of buffers; further ones wait."""
 _IDLE = 60.0
 """Seconds without a byte from a client before its connection is closed."""
+_HANDSHAKE = 10.0
 _LINGER = 64 << 20
 """Bytes of a refused upload that are read on, so that the client gets to see the refusal."""
 _OS_ERRORS: dict[int | None, tuple[HTTPStatus, str]] = {
@@ -75,6 +78,8 @@ class DataHTTPServer(ThreadingHTTPServer):
     daemon_threads = True
     block_on_close = False
     request_queue_size = 128
+    certificate: ServerCertificate | None = None
+    """With one, it accepts TLS as well."""
 
     def __init__(
         self, address: tuple[str, int], storage: Storage, signer: Signer, folder: Path, hosts: list[str]
@@ -105,12 +110,18 @@ class DataHTTPServer(ThreadingHTTPServer):
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
         try:
+            if self.certificate is not None:
+                request.settimeout(_HANDSHAKE)
+                if request.recv(1, socket.MSG_PEEK) == HANDSHAKE:
+                    request = self.certificate.context().wrap_socket(request, server_side=True)
             super().process_request_thread(request, client_address)
+        except OSError:
+            request.close()
         finally:
             self._connections.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        if not isinstance(sys.exception(), (ConnectionError, TimeoutError)):
+        if not isinstance(sys.exception(), (ConnectionError, TimeoutError, ssl.SSLError)):
             super().handle_error(request, client_address)
 
     @contextmanager
@@ -170,7 +181,7 @@ class DataHandler(BaseHTTPRequestHandler):
                 self._refuse(HTTPStatus.INSUFFICIENT_STORAGE, str(error))
             except StorageUnavailable as error:
                 self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-            except (Interrupted, ConnectionError, TimeoutError):
+            except (Interrupted, ConnectionError, TimeoutError, ssl.SSLError):
                 self.close_connection = True
             except OSError as error:
                 if self._answered:
@@ -335,12 +346,14 @@ def main() -> None:
     parser.add_argument("--host", default="127.0.0.1")
     parser.add_argument("--port", type=int, default=0)
     parser.add_argument("--allow-host", action="append", default=[], help="an additional host name to accept")
+    parser.add_argument("--certificate", type=Path, help="a PEM file with the TLS certificate chain and its key")
     options = parser.parse_args()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     address = (options.host, options.port)
     storage = open_storage(options.storage)
     signer = Signer.load(options.folder / "signing.key")
     server = DataHTTPServer(address, storage, signer, options.folder, options.allow_host)
+    server.certificate = ServerCertificate(options.certificate) if options.certificate else None
 
     def until_input_ends() -> None:
         # Not sys.stdin: this thread would hold its lock at the end, which Python takes for a deadlock and aborts.

@@ -12,6 +12,7 @@ from wingbeat.apps.backend import ReplicaLogLine
 from wingbeat.apps.changes import Changes
 from wingbeat.apps.knative.objects import PODS
 from wingbeat.apps.knative.sight import PROXY
+from wingbeat.execution.credentials import redact
 from wingbeat.kubernetes import ApiError, Client, Unreachable
 from wingbeat.plugins.pod import Pod
 
@@ -117,4 +118,4 @@ def _parse(replica: str, line: bytes) -> ReplicaLogLine:
         at = dt.datetime.fromisoformat(stamp[:26].rstrip("Z") + "+00:00")
     except ValueError:
         at, text = dt.datetime.fromtimestamp(0, dt.UTC), f"{stamp} {text}"
-    return ReplicaLogLine(replica, at, text)
+    return ReplicaLogLine(replica, at, redact(text))

@@ -175,6 +175,7 @@ class TaskApi(TaskService):  # type: ignore[misc]
             )
         else:
             parts, params = ["org = ?"], [normalize_org(request.org)]
+        listing.restrict(parts, params)
         scope, scope_params = " AND ".join(parts), list(params)
         more, bound = _TABLE.where(request.request.filters)
         for known in request.known_filters:

@@ -259,6 +259,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
     async def list_triggers(self, request: Any, ctx: Any) -> Any:
         limit, offset = listing.page(request.request)
         parts, params = _scope(request)
+        listing.restrict(parts, params)
         more, bound = _TABLE.where(request.request.filters)
         order = _TABLE.order(request.request, "active DESC, updated_at DESC", "task_name, name")
         where = " AND ".join([*parts, "deleted = 0", *more])

@@ -108,3 +108,14 @@ def mount(application: type[Any], service: Any, interceptors: tuple[Any, ...]) -
     codecs = (ProtobufCodec(), JsonCodec())
     app._codecs = {codec.name(): codec for codec in codecs}
     return app
+
+
+def paths_of(app: Any) -> list[str]:
+    """The URL paths of a mounted service."""
+    return list(app._endpoints(app._service))
+
+
+def intercept(app: Any, interceptor: Any) -> None:
+    """Add an innermost interceptor to a mounted service, before its first request."""
+    assert app._resolved_endpoints is None
+    app._interceptors = (*app._interceptors, interceptor)

@@ -20,6 +20,7 @@ from connectrpc.request import RequestContext
 from prometheus_client import Counter, Histogram
 
 from wingbeat import stores
+from wingbeat.auth import Denied, Unauthenticated
 from wingbeat.database import BadQuery, DatabaseUnavailable, RecordNotFound
 from wingbeat.storage import ObjectMissing, OutsideStorage
 
@@ -84,6 +85,8 @@ class Unsupported(ControlError):
 
 
 CODES: tuple[tuple[type[BaseException], Code], ...] = (
+    (Unauthenticated, Code.UNAUTHENTICATED),
+    (Denied, Code.PERMISSION_DENIED),
     (InvalidRequest, Code.INVALID_ARGUMENT),
     (Missing, Code.NOT_FOUND),
     (Exists, Code.ALREADY_EXISTS),

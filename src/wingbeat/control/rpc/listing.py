@@ -11,6 +11,7 @@ from flyteidl2.common.list_pb2 import Sort
 from flyteidl2.task.common_pb2 import TriggerAutomationSpecType
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
+from wingbeat.auth import caller
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import COLUMNS, Filter, FilterFunction, Order, RecordQuery
 from wingbeat.database.times import to_micros
@@ -29,6 +30,13 @@ def page(request: Any) -> tuple[int, int]:
             f"limit {limit} is too large: the maximum page size is {MAX_LIMIT}; paginate with the token"
         )
     return limit, read_token(request.token)
+
+
+def restrict(parts: list[str], params: list[Any], column: str = "project") -> None:
+    """Add a condition that leaves only the projects that the caller may see."""
+    if (projects := caller().projects) is not None:
+        parts.append(f"{column} IN ({', '.join('?' * len(projects)) or 'NULL'})")
+        params.extend(projects)
 
 
 def read_token(token: str) -> int:
@@ -89,6 +97,7 @@ def record_query(request: Any, default_order: tuple[Order, ...], **scope: Any) -
         if column not in COLUMNS:
             raise InvalidRequest(f"unknown field {column!r}; available: {', '.join(sorted(COLUMNS))}")
     return RecordQuery(
+        projects=caller().projects,
         filters=tuple(filters),
         labels=tuple(labels),
         has_labels=tuple(has_labels),

@@ -18,9 +18,10 @@ from flyteidl2.project.project_service_pb2 import (
     UpdateProjectResponse,
 )
 
+from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow
-from wingbeat.control.rpc.listing import read_token
+from wingbeat.control.rpc.listing import read_token, restrict
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.stored_settings import Check
 from wingbeat.database import Connection, Database
@@ -65,6 +66,7 @@ class Projects:
             known = await self._db.read(
                 lambda c: c.query("SELECT id FROM projects WHERE org = ? ORDER BY id LIMIT 10", (org,))
             )
+            known = [row for row in known if caller().may(Role.VIEWER, row[0])]
             there = f"available: {', '.join(r[0] for r in known)}" if known else f"organization {org} has none"
             raise Missing(
                 f"project {project!r} not found ({there}); create it with: flyte create project --id {project} --name "
@@ -157,6 +159,7 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
     async def list_projects(self, request: Any, ctx: Any) -> Any:
         """Archived ones are hidden unless a filter speaks of the state."""
         parts, params = ["org = ?"], [normalize_org(request.org)]
+        restrict(parts, params, "id")
         speaks_of_state = False
         for text in filter(None, request.filters.split("+")):
             field, part, values = _parse_filter(text)

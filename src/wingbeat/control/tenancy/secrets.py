@@ -24,6 +24,7 @@ from flyteidl2.secret.payload_pb2 import (
 )
 from flyteidl2.secret.secret_connect import SecretService
 
+from wingbeat.auth import caller
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing
@@ -188,9 +189,12 @@ class SecretApi(SecretService):  # type: ignore[misc]
 
     async def list_secrets(self, request: Any, ctx: Any) -> Any:
         limit, offset = max(request.limit, 0) or 1_000_000, read_token(request.token)
-        rows = await self._keeper.list(
-            normalize_org(request.organization), request.project, request.domain, limit=limit + 1, offset=offset
-        )
+        scope = normalize_org(request.organization), request.project, request.domain
+        if (projects := caller().projects) is None:
+            rows = await self._keeper.list(*scope, limit=limit + 1, offset=offset)
+        else:
+            every = await self._keeper.list(*scope, limit=1_000_000, offset=0)
+            rows = [row for row in every if projects and row.key[1] in ("", *projects)][offset : offset + limit + 1]
         token = str(offset + limit) if len(rows) > limit else ""
         return ListSecretsResponse(secrets=[_message(row) for row in rows[:limit]], token=token)
 

@@ -28,7 +28,7 @@ from flyteidl2.workflow.run_service_pb2 import (
     WatchRunsResponse,
 )
 
-from wingbeat.auth import caller_name
+from wingbeat.auth import caller, caller_name
 from wingbeat.control.data.images import tell_failed_build
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import listing, wire
@@ -188,7 +188,7 @@ class RunApi(RunService):  # type: ignore[misc]
 
     async def watch_runs(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
         """The newest runs, then each that is new or changes. Without end."""
-        scope = _run_scope(request)
+        scope = {**_run_scope(request), "projects": caller().projects}
         with self._feed.everywhere(_in_scope(scope)) as changes:
             for record in await self._records.list(
                 RecordQuery(parent="", order_by=RUN_ORDER, limit=WATCH_RUNS_SNAPSHOT, **scope)
@@ -295,6 +295,8 @@ def _in_scope(scope: dict[str, Any]) -> Predicate:
     task: TaskId | None = scope.get("task")
 
     def wants(record: ActionRecord) -> bool:
+        if scope["projects"] is not None and record.id.project not in scope["projects"]:
+            return False
         if record.parent or any(
             scope.get(p) not in (None, "", getattr(record.id, p)) for p in ("org", "project", "domain")
         ):

@@ -182,13 +182,15 @@ def run_child(
         if not claim(request["folder"]):
             os._exit(0)
         env = request["env"]
-        if request.get("secret_files") or request.get("view"):
+        if request.get("secret_files") or request.get("view") or request.get("hide"):
             files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
             seen.enter(
                 os.path.join(request["folder"], "view"),
                 files=(SECRETS_FOLDER, files) if files else None,
                 folders=request["view"],
             )
+            if request.get("hide"):
+                seen.hide(**request["hide"])
         if redirect is not None and not enter_redirect(zygote.redirecting, redirect) and is_sdk and not fresh:
             zygote.redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if is_sdk and not fresh:

@@ -17,7 +17,7 @@ import sys
 import time
 from typing import Any
 
-from .. import host, redirect
+from .. import host, redirect, seen
 from ..host import become_subreaper
 from .caches import cache_entry_points, cache_protocol_members
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
@@ -68,6 +68,8 @@ class Zygote:
         self.configuration = configuration
         self.sdk: Sdk | None = None
         self.why = configuration.get("why", "")
+        self.confines = False
+        """It hides files from its children, so they must not be able to ask it for launches."""
         if configuration["mode"] == "fork":
             try:
                 self.sdk = Sdk(configuration["preload"])
@@ -213,8 +215,8 @@ class Zygote:
             client, _ = listener.accept()
         except OSError:
             return
-        _, uid = host.peer(client)
-        if uid != os.getuid():
+        pid, uid = host.peer(client)
+        if uid != os.getuid() or (self.confines and seen.in_other_user_namespace(pid or 0)):
             client.close()
             return
         client.setblocking(False)
@@ -363,6 +365,7 @@ class Zygote:
         return {}
 
     def do_launch(self, request: dict[str, Any]) -> dict[str, Any]:
+        self.confines |= bool(request.get("hide"))
         token = request["token"]
         known = self.children.get(token)
         if known is not None:

@@ -258,7 +258,8 @@ class Worker:
 
     async def serve(self, ready: Callable[[], None]) -> int:
         """Until the SDK's connection is lost for good; the server ends this process otherwise."""
-        self.controller = await self.rusty.create_controller(endpoint=os.environ["_U_EP_OVERRIDE"], insecure=True)
+        insecure = os.environ.get("_U_INSECURE") != "false"
+        self.controller = await self.rusty.create_controller(endpoint=os.environ["_U_EP_OVERRIDE"], insecure=insecure)
         if self.path.isdigit():
             host = os.environ["WINGBEAT_WORKER_HOST"]
             server = await asyncio.start_server(self.client, host, int(self.path), limit=1 << 26)

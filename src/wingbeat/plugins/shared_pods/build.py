@@ -9,7 +9,8 @@ from typing import Any
 import msgspec
 
 import wingbeat.plugins.reusable
-from wingbeat.execution import TaskExecutionContext, render
+from wingbeat.execution import Contract, TaskExecutionContext, render
+from wingbeat.execution.credentials import Workload
 from wingbeat.execution.variables import argument_variables
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
@@ -43,7 +44,14 @@ _OF_TASKS = {f"FLYTE_INTERNAL_{name}" for name in ("TASK_NAME", "NAME", "TASK_VE
 
 
 def shared_pod(
-    body: Json, context: TaskExecutionContext, *, name: str, pool: str, policy: Policy, key_digest: str
+    body: Json,
+    context: TaskExecutionContext,
+    *,
+    name: str,
+    pool: str,
+    policy: Policy,
+    key_digest: str,
+    contract: Contract | None = None,
 ) -> Json:
     """`body` is the pod of `context` alone. It has no owner, since it outlives every action: the engine deletes it, and
     without an engine it ends by itself."""
@@ -59,6 +67,10 @@ def shared_pod(
     if container["name"].startswith(of_action.name or context.id.object_name):
         container["name"] = annotations[PRIMARY] = CONTAINER
     told = {"WINGBEAT_TOKEN": TOKEN, "WINGBEAT_WORKER_KEY": key_digest}
+    if contract is not None and contract.signing_key:
+        # It serves many runs, so its credential ends with the pod.
+        holder = Workload("pod", context.id.org, context.id.project, context.id.domain, name)
+        told["_U_EP_OVERRIDE"] = holder.endpoint(contract.endpoint, contract.signing_key)
     container["env"] = [
         *(each for each in container["env"] if each["name"] not in {*ACTION_VARIABLES, *_OF_TASKS, *told}),
         *({"name": variable, "value": value} for variable, value in told.items()),

@@ -148,6 +148,7 @@ class PodWorkers(WarmProcesses[End]):
                     pool=key,
                     policy=pool.policy,
                     key_digest=hashlib.sha256(await self._show(name)).hexdigest(),
+                    contract=self._cluster.contract,
                 )
                 await self._cluster.client.request("POST", PODS.path(self._cluster.namespace), body=body)
             except ApiError as error:

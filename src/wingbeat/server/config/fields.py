@@ -138,9 +138,16 @@ class ControlPlaneFields:
     database: str = Field(
         "", description="A PostgreSQL URL, or the path of an SQLite file. Default: in the data folder."
     )
-    allow_remote: bool = Field(
-        False, description="Accept remote clients. There is no authentication: any client can run code."
+    allow_remote: bool = Field(False, description="Accept remote clients without --auth. Any client can then run code.")
+    auth: bool = Field(False, description="Require authentication, enable TLS and accept remote clients.")
+    tls: str = Field(
+        "",
+        description="With --auth: a PEM certificate file, `proxy` behind a proxy that terminates TLS, or `local` for "
+        "the server's own CA. Default: local.",
     )
+    tls_key: str = Field("", description="Private key file for --tls, if it is not in the certificate file.")
+    data_port: Port = Field(0, description="Port for uploads and downloads by clients. 0: the previous or a free one.")
+    data_endpoint: str = Field("", description="URL of the data port for clients. Default: on the endpoint's host.")
     allow_host: Hosts = Field((), description="Additional host names to accept in the Host header. Repeatable.")
     public_url: Url = Field(
         "", description="External URL of this server, used in the links it sends. Default: the listen address."
@@ -319,8 +326,6 @@ class KubernetesFields:
 
 class ServeFields:
     database_actions: bool = Field(False, description="Store TaskActions in the database, not as custom resources.")
-    data_port: Port = Field(8091, description="Port for uploads and downloads by clients.")
-    data_endpoint: str = Field("", description="URL of the data port for clients. Default: on the endpoint's host.")
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
 
 
@@ -340,7 +345,10 @@ NAMES = {
     "controller": _names(CommonFields, KubernetesFields, ControllerFields),
 }
 """The settings that each command uses."""
-DEFAULTS: dict[str, dict[str, Any]] = {"serve": {"port": 8090}, "controller": {"host": "0.0.0.0", "port": 8081}}
+DEFAULTS: dict[str, dict[str, Any]] = {
+    "serve": {"port": 8090, "data_port": 8091},
+    "controller": {"host": "0.0.0.0", "port": 8081},
+}
 REQUIRED = {"serve": ("storage", "endpoint", "data_dir"), "controller": ("storage", "endpoint")}
 
 

@@ -50,6 +50,7 @@ class Settings(AllFields, BaseSettings):
 
     _origins: dict[str, str] = PrivateAttr(default_factory=dict)
     _ignored: list[str] = PrivateAttr(default_factory=list)
+    _config_file: Path | None = PrivateAttr(default=None)
 
     @classmethod
     def settings_customise_sources(
@@ -101,6 +102,37 @@ class Settings(AllFields, BaseSettings):
     def data_url(self) -> str:
         host = urlsplit(self.endpoint).hostname or ""
         return self.data_endpoint or f"http://{f'[{host}]' if ':' in host else host}:{self.data_port}"
+
+    @property
+    def config_file(self) -> Path | None:
+        """The settings file, if one was named."""
+        return self._config_file
+
+    @property
+    def client_url(self) -> str:
+        """Where users reach a server with `auth`."""
+        if self.public_url or self.endpoint:
+            return self.public_url or f"https://{urlsplit(self.endpoint).netloc}"
+        host = socket.gethostname().lower() if self.host in ("", "0.0.0.0", "::") else self.host
+        return f"https://{f'[{host}]' if ':' in host else host}:{self.port}"
+
+    @property
+    def tls_files(self) -> list[Path]:
+        """The given certificate and key."""
+        given = () if self.tls in ("", "local", "proxy") else (self.tls, self.tls_key)
+        return [Path(path).expanduser() for path in given if path]
+
+    def check_auth(self) -> None:
+        """Raises SettingsError for combinations that would be less secure than they look."""
+        if (self.tls or self.tls_key) and not self.auth:
+            raise SettingsError("--tls and --tls-key need --auth")
+        if self.tls_key and not self.tls_files:
+            raise SettingsError("--tls-key needs the certificate too: --tls FILE")
+        if self.tls == "proxy" and not self.public_url:
+            raise SettingsError("--tls proxy needs the address of the proxy: --public-url https://HOST")
+        for name in ("public_url", "data_endpoint"):
+            if self.auth and (url := getattr(self, name)) and not url.startswith("https://"):
+                raise SettingsError(f"with --auth, {flag(name)} must start with https://, but it is {url}")
 
     @property
     def database_location(self) -> str:
@@ -200,6 +232,7 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
         raise SettingsError("; ".join(_explain(item, origins) for item in error.errors())) from None
     settings._origins.update(origins)
     settings._ignored.extend(ignored)
+    settings._config_file = config and config.expanduser()
     return settings
 
 

@@ -107,6 +107,7 @@ class ClusterEngine:
         announce: Announce | None = None,
         trace: Trace | None = None,
         supervisor: Supervisor | None = None,
+        signing_key: bytes = b"",
     ) -> None:
         """Without `secrets` a webhook puts them into pods."""
         self._client = client
@@ -118,7 +119,7 @@ class ClusterEngine:
             client,
             storage,
             namespace=settings.namespace,
-            contract=Contract(endpoint=settings.endpoint, apps_namespace=settings.namespace),
+            contract=Contract(endpoint=settings.endpoint, apps_namespace=settings.namespace, signing_key=signing_key),
             settings=settings.pod_settings,
             secrets=secrets,
         )

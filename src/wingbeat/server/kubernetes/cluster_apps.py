@@ -23,6 +23,7 @@ def cluster_apps(
     raw_data_prefix: str,
     *,
     url: str,
+    signing_key: bytes = b"",
 ) -> AppServing:
     """Everything that serves apps, not started. `url`: what their names are below, as clients reach them; empty: as
     Knative itself says."""
@@ -34,7 +35,10 @@ def cluster_apps(
         control.vault,
         AppSettings(
             contract=Contract(
-                endpoint=settings.endpoint, apps_namespace=settings.namespace, extra=pods.default_env_vars
+                endpoint=settings.endpoint,
+                apps_namespace=settings.namespace,
+                extra=pods.default_env_vars,
+                signing_key=signing_key,
             ),
             addresses=Addresses.below(url),
             raw_data_prefix=raw_data_prefix,

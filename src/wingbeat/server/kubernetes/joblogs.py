@@ -9,6 +9,7 @@ import datetime as dt
 from collections.abc import AsyncIterator, Sequence
 
 from wingbeat.control import LogLine
+from wingbeat.execution.credentials import redact
 from wingbeat.resources import ActionId, RunId
 from wingbeat.storage import ObjectMissing, Storage
 
@@ -55,7 +56,7 @@ class JobLogs:
 
 def parse_line(line: bytes) -> LogLine:
     """A line as the kubelet gives it: a time with nanoseconds, a blank, the text."""
-    stamp, _, text = line.decode(errors="replace").partition(" ")
+    stamp, _, text = redact(line.decode(errors="replace")).partition(" ")
     try:
         at = dt.datetime.fromisoformat(stamp[:26].rstrip("Z") + "+00:00")
     except ValueError:

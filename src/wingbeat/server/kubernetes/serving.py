@@ -23,6 +23,7 @@ from wingbeat.server.kubernetes.cluster_apps import cluster_apps
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.podlogs import PodLogs
 from wingbeat.server.kubernetes.webhook import secrets_webhook
+from wingbeat.server.kubernetes.workloads import workload_checks
 from wingbeat.storage import Storage, open_storage
 from wingbeat.stores.kubernetes import KubernetesStore, RecordReceiver
 from wingbeat.supervisor import Supervisor
@@ -30,6 +31,7 @@ from wingbeat.supervisor import Supervisor
 
 class _OnKubernetes(Assembly):
     store: ClusterStore
+    signing_key = b""
 
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings, settings.endpoint)
@@ -54,7 +56,9 @@ class _OnKubernetes(Assembly):
 
     async def build_apps(self) -> AppServing:
         parts = self.settings, self.client, self.database, self.control
-        return cluster_apps(*parts, self.storage.raw_data_prefix, url=self.settings.apps_url)
+        return cluster_apps(
+            *parts, self.storage.raw_data_prefix, url=self.settings.apps_url, signing_key=self.signing_key
+        )
 
     async def wait(self, stop: asyncio.Event) -> None:
         await self.engine.run(stop)
@@ -69,6 +73,10 @@ class ClusterServer(_OnKubernetes):
     async def open_backend(self) -> None:
         await self._connect()
         namespace = self.settings.namespace
+        if self.access:
+            self.signing_key = self.access.workloads.key
+            self.access.workloads.checks = workload_checks(self.database, self.client, namespace)
+            log.warning("runners of every project can use all Secrets and service accounts", namespace=namespace)
         self.logs = PodLogs(self.client, namespace, self.job_logs)
         self._secrets = ClusterSecrets(self.client, namespace)
         self.control_options = {"secrets": ClusterKeeper(self._secrets)}
@@ -80,7 +88,7 @@ class ClusterServer(_OnKubernetes):
             self._stack.push_async_callback(in_cluster.close)
 
     async def start_engine(self) -> None:
-        await self._build_engine(self.storage, secrets=self._secrets)
+        await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key)
         if self.engine.shared is not None:
             self.logs.shared_place = self.engine.shared.place
 

@@ -30,6 +30,7 @@ from wingbeat.server.assembly import Assembly
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.local.apps import app_serving, ingress, resolves
+from wingbeat.server.local.confinement import confine
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.images import build_variables, care_for
 from wingbeat.server.runtime import (
@@ -58,7 +59,11 @@ class Server(Assembly):
     def __init__(self, settings: Settings, listener: socket.socket) -> None:
         super().__init__(settings, f"http://{seen_from_here(settings.host)}:{settings.port}", listener)
         self.folder = DataFolder(settings.data_dir)
-        self.data_options = {"host": seen_from_here(settings.host).strip("[]")}
+        self.data_options = {
+            "host": seen_from_here(settings.host).strip("[]"),
+            "port": settings.data_port,
+            "url": settings.data_endpoint,
+        }
         self.page_options = {"data_folder": str(settings.data_dir), "first_command": self.folder.first_command}
 
     async def open_backend(self) -> None:
@@ -96,6 +101,8 @@ class Server(Assembly):
             zygote_idle=settings.zygote_idle,
             interpreter=str(settings.python),
         )
+        if self.access:
+            confine(self.machine, self.access.workloads, settings, self.folder)
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
         self._places, self._task_places = self._environments(self.folder.server())

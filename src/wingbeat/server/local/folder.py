@@ -7,6 +7,7 @@ port          the port to take again, because live tasks and clients know it
 apps-port     the same for apps, and apps-internal-port for those who call them from this computer
 server.json   who holds the lock; stale when nobody does
 flyte.yaml    the clients' configuration
+auth/         with --auth: the owner's token, the TLS certificate and the local CA
 example/      a first workflow to run; yours to change
 server.log    what a server in the background writes
 stop.json     how the one who stops the server wants it done
@@ -79,6 +80,9 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The proxy in front of its apps; empty for a server of an older version."""
     retention: str = ""
     """What it deletes by itself, in words."""
+    client_url: str = ""
+    """Where users reach it; empty without authentication."""
+    trust_boundary: str = ""
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""
@@ -233,9 +237,12 @@ class DataFolder:
         if self.kept_port(name) != port:
             self._write(name, f"{port}\n")
 
-    def write_client_config(self, endpoint: str, *, org: str, project: str, domain: str) -> None:
+    def write_client_config(
+        self, endpoint: str, *, org: str, project: str, domain: str, admin: dict[str, Any] | None = None
+    ) -> None:
         """`flyte --config` of it works as it stands. Mode 0600."""
         content = client_settings(endpoint, org=org, project=project, domain=domain)
+        content["admin"] = admin or content["admin"]
         head = "# Written by `wingbeat up` each time it starts. Use: flyte --config <this file> ...\n"
         self._write("flyte.yaml", head + yaml.safe_dump(content))
 

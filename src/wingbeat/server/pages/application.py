@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from connectrpc.code import Code
 
 from wingbeat.apps import AppId
+from wingbeat.auth import Role, caller
 from wingbeat.control import LogLinks, LogSource
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import DatabaseUnavailable, Records
@@ -150,6 +151,9 @@ class Pages:
 
     async def _project(self, request: Request, domain: str, project: str, rest: list[str]) -> Answer | Stream:
         site = self._site
+        # With escaped slashes, these segments can name another project than the decoded path that was authorized.
+        if not caller().may(Role.VIEWER, project):
+            raise Problem(403, "Permission denied", f"Ask an admin for a role in project {project}.")
         match rest:
             case [] | ["runs" | "tracked-runs"]:
                 return page_answer(await lists.runs_page(site, request, domain, project))

@@ -6,6 +6,9 @@ import asyncio
 import datetime as dt
 from collections.abc import Sequence
 
+import msgspec
+
+from wingbeat.auth import caller
 from wingbeat.database import Filter, FilterFunction, RecordQuery
 from wingbeat.resources import ActionRecord, TaskId
 from wingbeat.server.pages import words
@@ -60,6 +63,7 @@ def _none(total: int, command: str) -> Html:
 
 
 async def _runs(site: Site, question: RecordQuery) -> tuple[list[ActionRecord], int]:
+    question = msgspec.structs.replace(question, projects=caller().projects)
     found, total = await asyncio.gather(site.records.list(question), site.records.count(question))
     return found, total
 

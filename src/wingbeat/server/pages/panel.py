@@ -10,6 +10,7 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from google.protobuf.message import DecodeError
 
+from wingbeat.auth import Role, caller
 from wingbeat.control import LogLine
 from wingbeat.database import DatabaseUnavailable, RecordNotFound
 from wingbeat.resources import ActionPhase, ActionRecord, ActionType, AttemptRecord, ErrorInfo
@@ -129,7 +130,7 @@ async def _condition(site: Site, record: ActionRecord) -> Child:
 
 def _how_to_answer(site: Site, record: ActionRecord) -> Html:
     command = tag("code", "flyte signal condition --help")
-    if site.answer_path is None:
+    if site.answer_path is None or not caller().may(Role.RUNNER, record.id.project):
         return tag("p", "Waiting for a signal: see ", command, ".")
     return tag(
         "p", "Waiting for a signal: ", tag("a", "send it", href=site.answer_path(record.id)), ", or see ", command, "."

@@ -13,6 +13,7 @@ import msgspec
 from wingbeat.apps import AppId, Share
 from wingbeat.apps.keys import ALL
 from wingbeat.apps.service import AppServing
+from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing
 from wingbeat.database.times import from_micros
 from wingbeat.resources import DEFAULT_ORG
@@ -47,6 +48,7 @@ def app_verbs(serving: AppServing) -> list[tuple[str, ASGIApp]]:
             {"app": key.app.name, "project": key.app.project, "domain": key.app.domain, "name": key.name,
              "created_by": key.created_by, "created_at": from_micros(key.created_at)}
             for key in await serving.keys.list()
+            if caller().may(Role.ADMIN, key.app.project)
         ]  # fmt: skip
 
     async def add_key(ask: Ask) -> Any:
@@ -84,7 +86,8 @@ def app_verbs(serving: AppServing) -> list[tuple[str, ASGIApp]]:
         except ControlError as error:
             return await send_json(send, 404 if isinstance(error, Missing) else 409, {"error": str(error)})
 
-    return [(PREFIX, answer)]
+    # Each verb is listed, so that one without an access rule is noticed.
+    return [(PREFIX, answer), *((f"{PREFIX}/{verb}", answer) for verb in verbs)]
 
 
 async def read_body(receive: Receive) -> bytes:

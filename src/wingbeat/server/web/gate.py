@@ -164,7 +164,7 @@ class Gate:
         if not is_loopback(host) and not self._allow_remote:
             raise ListenRefused(
                 f"refusing to listen on {host}: there is no authentication, so anyone who can reach it could run code "
-                "as you. Listen on 127.0.0.1, or pass --allow-remote if the network restricts access"
+                "as you. Listen on 127.0.0.1, pass --auth, or pass --allow-remote if the network restricts access"
             )
 
     def refuse_connection(self, peer: Any, local: Any) -> str:

@@ -13,6 +13,7 @@ import logging
 import socket
 import ssl
 import sys
+from pathlib import Path
 from typing import Any, cast
 
 from hypercorn.app_wrappers import ASGIWrapper
@@ -23,8 +24,10 @@ from uvicorn.config import Config as UvicornConfig
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
+from wingbeat.server.web.acceptor import Acceptor
 from wingbeat.server.web.asgi import Application
 from wingbeat.server.web.gate import Gate
+from wingbeat.tls import ServerCertificate
 
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 KEEP_ALIVE_SECONDS = 120
@@ -102,7 +105,8 @@ def _keep_alive(sock: Any) -> None:
 
 
 class HttpServer:
-    """Serves `app` at host and port. Port 0 takes a free one; a `listener` that listens there already is used."""
+    """Serves `app` at host and port. Port 0 takes a free one; a `listener` that listens there already is used.
+    With `tls` it accepts only TLS; with `certificate`, both TLS and plain HTTP."""
 
     def __init__(
         self,
@@ -113,7 +117,10 @@ class HttpServer:
         gate: Gate | None = None,
         listener: socket.socket | None = None,
         tls: ssl.SSLContext | None = None,
+        certificate: Path | None = None,
     ) -> None:
+        # HTTP/1.1 is faster here, so only clients that offer nothing else (gRPC) get HTTP/2.
+        self._certificate = ServerCertificate(certificate, ("http/1.1", "h2")) if certificate else None
         self.app = app
         self.gate = gate or Gate()
         self.fresh: set[_Connection] = set()
@@ -121,7 +128,7 @@ class HttpServer:
         self._port = port
         self._listener = listener
         self._tls = tls
-        self._server: asyncio.Server | None = None
+        self._server: asyncio.Server | Acceptor | None = None
         self._http1 = UvicornConfig(
             app=app,
             http="httptools",
@@ -151,15 +158,8 @@ class HttpServer:
         self.gate.check_host(self._host)
         self._http1.load()
         logging.getLogger("uvicorn.error").setLevel(logging.WARNING)
-        loop = asyncio.get_running_loop()
         try:
-            self._server = await loop.create_server(
-                lambda: _Connection(self),
-                **({"sock": self._listener} if self._listener else {"host": self._host, "port": self._port}),
-                backlog=BACKLOG,
-                ssl=self._tls,
-                start_serving=False,
-            )
+            self._server = await self._bind()
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 raise PortTaken(self._port) from None
@@ -169,6 +169,16 @@ class HttpServer:
         self.app.gate = self.gate
         await self._server.start_serving()
         return host, port
+
+    async def _bind(self) -> asyncio.Server | Acceptor:
+        if self._certificate is not None:
+            family = socket.AF_INET6 if ":" in self._host else socket.AF_INET
+            listener = self._listener or socket.create_server((self._host, self._port), family=family, backlog=BACKLOG)
+            return Acceptor(listener, lambda: _Connection(self), self._certificate)
+        where: dict[str, Any] = {"sock": self._listener} if self._listener else {"host": self._host, "port": self._port}
+        return await asyncio.get_running_loop().create_server(
+            lambda: _Connection(self), **where, backlog=BACKLOG, ssl=self._tls, start_serving=False
+        )
 
     def http1(self, transport: asyncio.Transport, data: bytes, state: dict[str, Any]) -> None:
         protocol = HttpToolsProtocol(self._http1, self._http1_state, state)

@@ -1,0 +1,172 @@
+"""Authenticates every request, applies the route rules, and ends streams whose caller has lost access."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+from connectrpc.code import Code
+
+from wingbeat.auth import Denied, Principal, Unauthenticated
+from wingbeat.auth.audit import AuditLog
+from wingbeat.auth.authenticator import Authenticator, Credentials
+from wingbeat.auth.rules import RPC_RULES, Rule
+from wingbeat.auth.throttle import Throttled
+from wingbeat.database import DatabaseUnavailable
+from wingbeat.execution.credentials import PREFIX
+from wingbeat.server.access.connection import Client, current_client, read_client
+from wingbeat.server.access.routes import find_rule
+from wingbeat.server.web.asgi import TEXT, Dispatch, Message, Receive, Scope, Send, buffered, refuse, respond
+from wingbeat.stores import Unavailable
+
+log = logging.getLogger(__name__)
+
+ANONYMOUS = Principal("")
+RECHECK_SECONDS = 2.0
+"""How soon a stream notices an expiry, or a revocation on another replica."""
+REFUSALS: dict[type[Exception], tuple[int, Code]] = {
+    Unauthenticated: (401, Code.UNAUTHENTICATED),
+    Denied: (403, Code.PERMISSION_DENIED),
+    Throttled: (429, Code.RESOURCE_EXHAUSTED),
+    DatabaseUnavailable: (503, Code.UNAVAILABLE),
+    Unavailable: (503, Code.UNAVAILABLE),
+}
+NEEDS_TLS = "this server accepts credentials only over TLS; use its https:// address"
+_UNAUDITED = ("/wingbeat/users/list", "/wingbeat/users/audit")
+
+
+class _App(msgspec.Struct):
+    project: str = ""
+    name: str = ""
+
+
+class Guard:
+    """`admit` is for `Application`. RPCs name their project in the message, so `RpcGuard` checks their roles.
+
+    Append to `authenticators` to add a way to sign in. `login_url` tells where to redirect a request that is not
+    authenticated; empty answers 401."""
+
+    def __init__(self, authenticators: list[Authenticator], audit: AuditLog, *, behind_proxy: bool = False) -> None:
+        self.authenticators = authenticators
+        self.login_url: Callable[[Scope], str] = lambda scope: ""
+        self._audit = audit
+        self._behind_proxy = behind_proxy
+        self._reading: dict[asyncio.Task[Any], tuple[Client, Principal]] = {}
+        self._changed = asyncio.Event()
+
+    async def authenticate(self, credentials: Credentials) -> Principal:
+        """Raises Unauthenticated and Throttled."""
+        for authenticator in self.authenticators:
+            if (principal := await authenticator(credentials)) is not None:
+                return principal
+        problem = "the credential is not valid" if credentials.bearer else "this server requires authentication"
+        raise Unauthenticated(f"{problem}; an admin creates a client configuration with: wingbeat users add NAME")
+
+    async def admit(self, scope: Scope, receive: Receive, send: Send, dispatch: Dispatch) -> None:
+        client = read_client(scope, behind_proxy=self._behind_proxy)
+        current_client.set(client)
+        path = scope["path"]
+        is_rpc = path.startswith("/flyteidl2.")
+        rule, project = (RPC_RULES.get(path), "") if is_rpc else find_rule(path)
+        if rule is not None and rule.public:
+            return await dispatch(ANONYMOUS, scope, receive, send)
+        try:
+            if not client.private and not client.credentials.bearer.startswith(PREFIX):
+                raise Denied(NEEDS_TLS)
+            principal = await self.authenticate(client.credentials)
+            if rule is not None and not is_rpc:
+                body, receive = await buffered(receive)
+                project = _project_of_app(body) if rule.fields else project
+                if rule.changes and path not in _UNAUDITED:
+                    send = self._audited(send, principal, client, path, project, body)
+                _check(rule, principal, project, path)
+        except tuple(REFUSALS) as error:
+            return await self._refuse(error, scope, receive, send)
+        if rule is None:
+            # The SDK falls back to older services when it gets `unimplemented`.
+            status, code = (501, Code.UNIMPLEMENTED) if is_rpc else (404, Code.NOT_FOUND)
+            return await refuse(scope, receive, send, status, code, f"this server does not serve {path[:200]}")
+        if rule.changes:
+            return await dispatch(principal, scope, receive, send)  # Never interrupted halfway.
+        task = asyncio.current_task()
+        assert task is not None
+        self._reading[task] = client, principal
+        try:
+            return await dispatch(principal, scope, receive, send)
+        except asyncio.CancelledError:
+            if client.ended is None:
+                raise
+            with contextlib.suppress(Exception):  # The response may not have started.
+                await send({"type": "http.response.body", "body": b""})
+        finally:
+            self._reading.pop(task, None)
+
+    async def _refuse(self, error: Exception, scope: Scope, receive: Receive, send: Send) -> None:
+        status, code = next(answer for kind, answer in REFUSALS.items() if isinstance(error, kind))
+        if status == 401 and (url := self.login_url(scope)):
+            return await respond(send, 303, b"", TEXT, (b"location", url.encode()))
+
+        async def challenge(message: Message) -> None:
+            if message.get("status") == 401:
+                message["headers"].append((b"www-authenticate", b"Bearer"))
+            await send(message)
+
+        return await refuse(scope, receive, challenge, status, code, str(error))
+
+    def _audited(self, send: Send, principal: Principal, client: Client, path: str, project: str, body: bytes) -> Send:
+        async def record_and_send(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                outcome = {200: "ok", 403: "denied"}.get(message["status"], "failed")
+                operation, target = path.removeprefix("/wingbeat/"), body.decode(errors="replace")
+                address = client.credentials.address
+                await self._audit.record(principal.name, address, operation, outcome, project=project, target=target)
+            await send(message)
+
+        return record_and_send
+
+    def recheck(self) -> None:
+        """Call when a credential or a role was removed."""
+        self._changed.set()
+
+    async def watch(self) -> None:
+        """The loop that authenticates open streams again."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(RECHECK_SECONDS):
+                    await self._changed.wait()
+            self._changed.clear()
+            for task, (client, principal) in list(self._reading.items()):
+                client.ended = await self._lost_access(client, principal)
+                if client.ended is not None and self._reading.pop(task, None) is not None:
+                    task.cancel()
+
+    async def _lost_access(self, client: Client, before: Principal) -> Exception | None:
+        try:
+            now = await self.authenticate(client.credentials)
+        except (Unauthenticated, Throttled) as error:
+            return error
+        except Exception as error:
+            # An outage of the database or the identity provider is not a revocation.
+            log.warning("could not check the credential of %s again: %s", before.name, error)
+            return None
+        if all(now.may(role, project) for project, role in before.roles.items()):
+            return None
+        return Unauthenticated(f"the roles of {before.name} have changed; repeat the request")
+
+
+def _check(rule: Rule, principal: Principal, project: str, path: str) -> None:
+    if rule.role is not None and not rule.filtered:
+        principal.require(rule.role, project, path[:200])
+
+
+def _project_of_app(body: bytes) -> str:
+    """Empty unless the body names one app: a key without an app opens the apps of all projects."""
+    try:
+        app = msgspec.json.decode(body, type=_App)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return ""
+    return app.project if app.name else ""

@@ -1,0 +1,131 @@
+"""Everything that `--auth` adds to a server."""
+
+from __future__ import annotations
+
+import copy
+import datetime as dt
+import logging
+import socket
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from flyteidl2.auth.auth_service_connect import AuthMetadataServiceASGIApplication
+
+from wingbeat.apps.local.certificates import CertificateError
+from wingbeat.auth.audit import AuditLog
+from wingbeat.auth.keys import KeyLogin
+from wingbeat.auth.locations import Locations
+from wingbeat.auth.owner import TOKEN_FILE, OwnerLogin
+from wingbeat.auth.throttle import Throttle
+from wingbeat.auth.users import Users
+from wingbeat.auth.workloads import Workloads
+from wingbeat.control import Vault
+from wingbeat.control.rpc.codec import intercept, mount
+from wingbeat.control.rpc.errors import ErrorInterceptor
+from wingbeat.control.rpc.identity import process_user
+from wingbeat.database import Database
+from wingbeat.resources import DEFAULT_ORG
+from wingbeat.server.access.certificate import Certificate
+from wingbeat.server.access.connection import current_client
+from wingbeat.server.access.guard import Guard
+from wingbeat.server.access.oauth import TOKEN_PATH, AuthMetadataApi, TokenEndpoint
+from wingbeat.server.access.routes import without_rule
+from wingbeat.server.access.rpc import RpcGuard
+from wingbeat.server.access.user_verbs import user_verbs
+from wingbeat.server.config.settings import Settings, SettingsError
+from wingbeat.server.web.asgi import Application, ASGIApp
+from wingbeat.storage import DataServer, Signer
+from wingbeat.storage.server import LOOPBACK
+from wingbeat.supervisor import supervise
+
+
+class Access:
+    """`endpoint` is the server's URL for tasks. Raises SettingsError."""
+
+    def __init__(self, settings: Settings, endpoint: str, database: Database, storage_root: str) -> None:
+        self.settings = settings
+        self.vault = Vault(database, settings.data_dir / "secrets.key")
+        self.users = Users(database)
+        self.audit = AuditLog(database)
+        self.throttle = Throttle()
+        self.keys = KeyLogin(self.users, self.vault.derive("access tokens"), self.throttle, self.audit)
+        self.workloads = Workloads(self.vault.derive("workload tokens"))
+        self.locations = Locations(storage_root, settings.domains)
+        owner = OwnerLogin(settings.data_dir, process_user())
+        self.guard = Guard(
+            [self.workloads.authenticate, self.keys.authenticate, owner.authenticate],
+            self.audit,
+            behind_proxy=settings.tls == "proxy",
+        )
+        urls = (endpoint, settings.client_url, settings.data_endpoint, *(f"//{name}" for name in settings.allow_host))
+        self.host_names = (*LOOPBACK, socket.gethostname().lower(), *filter(None, (urlsplit(u).hostname for u in urls)))
+        self.certificate = None if settings.tls == "proxy" else self._load_certificate()
+
+    def _load_certificate(self) -> Certificate:
+        folder = self.settings.data_dir / TOKEN_FILE.parent
+        certificate = Certificate(folder, self.settings.tls_files, self.host_names)
+        try:
+            certificate.refresh()
+        except CertificateError as error:
+            raise SettingsError(str(error)) from None
+        return certificate
+
+    @property
+    def certificate_file(self) -> Path | None:
+        return self.certificate.path if self.certificate else None
+
+    @property
+    def data_options(self) -> dict[str, Any]:
+        """Arguments of `DataServer`."""
+        return {"host": self.settings.host, "allow_hosts": self.host_names, "certificate": self.certificate_file}
+
+    def links(self, data_server: DataServer) -> ClientLinks:
+        return ClientLinks(self.settings, data_server)
+
+    def application(self, services: list[Any], routes: list[tuple[str, ASGIApp]]) -> Application:
+        """Add the login and user routes, put everything behind the guard, and start the background loops."""
+        settings = self.settings
+        metadata = AuthMetadataApi(settings.public_url if settings.tls == "proxy" else "")
+        services = [*services, mount(AuthMetadataServiceASGIApplication, metadata, (ErrorInterceptor(),))]
+        for service in services:
+            intercept(service, RpcGuard(self.locations, self.audit))
+        defaults = {
+            "endpoint": settings.client_url,
+            "authority": self.certificate.authority if self.certificate else "",
+            "org": DEFAULT_ORG,
+            "project": settings.project,
+            "domain": settings.domains[0],
+        }
+        routes = [
+            *routes,
+            (TOKEN_PATH, TokenEndpoint(self.keys)),
+            *user_verbs(self.users, self.audit, defaults, self.guard.recheck),
+        ]
+        if missing := without_rule(services, (prefix for prefix, _ in routes)):
+            logging.getLogger(__name__).warning("refusing routes that have no access rule: %s", ", ".join(missing))
+        supervise("stream authentication", self.guard.watch)
+        if self.certificate:
+            supervise("certificate renewal", self.certificate.keep_current)
+        return Application(services, routes, admit=self.guard.admit)
+
+
+class ClientLinks:
+    """Signed URLs at the address where the current caller reaches the data process."""
+
+    def __init__(self, settings: Settings, data_server: DataServer) -> None:
+        self._external = settings.data_endpoint.rstrip("/") or (settings.public_url if settings.tls == "proxy" else "")
+        self._server = data_server
+
+    def signer(self) -> Signer:
+        client, signer = current_client.get(), copy.copy(self._server.signer)
+        host = urlsplit(f"//{client.host}").hostname or ""
+        address = f"{f'[{host}]' if ':' in host else host}:{self._server.port}"
+        signer.base_url = f"http://{address}" if client.internal else self._external or f"https://{address}"
+        return signer
+
+    def upload_url(self, uri: str, md5: bytes, expires: dt.timedelta) -> str:
+        return self.signer().upload_url(uri, md5, expires)
+
+    def download_url(self, uri: str, expires: dt.timedelta) -> str:
+        return self.signer().download_url(uri, expires)

@@ -1,0 +1,35 @@
+"""`serve --auth`: how long the credentials of pods are valid."""
+
+from __future__ import annotations
+
+from wingbeat.apps import AppId, records
+from wingbeat.auth.workloads import IsRunning
+from wingbeat.database import Database, get_record
+from wingbeat.execution.credentials import Workload
+from wingbeat.kubernetes import ApiError, Client, Unreachable
+from wingbeat.resources import ROOT_ACTION, ActionId
+from wingbeat.server.kubernetes.podlogs import PODS
+from wingbeat.stores import Unavailable
+
+
+def workload_checks(database: Database, client: Client, namespace: str) -> dict[str, IsRunning]:
+    async def run(workload: Workload) -> bool:
+        id = ActionId(workload.org, workload.project, workload.domain, workload.name, ROOT_ACTION)
+        root = await database.read(lambda c: get_record(c, id))
+        return root is not None and not root.phase.terminal
+
+    async def app(workload: Workload) -> bool:
+        id = AppId(workload.org, workload.project, workload.domain, workload.name)
+        record = await database.read(lambda c: records.find(c, id))
+        return record is not None and record.running and not record.deleting
+
+    async def pod(workload: Workload) -> bool:
+        try:
+            await client.request("GET", PODS.path(namespace, workload.name))
+        except (ApiError, Unreachable) as error:
+            if isinstance(error, ApiError) and error.status == 404:
+                return False
+            raise Unavailable(f"cannot check the credential of pod {workload.name}: {error}") from error
+        return True
+
+    return {"run": run, "app": app, "pod": pod}

@@ -1,0 +1,126 @@
+"""Every route with every kind of caller. Requests and expected roles are derived without reading the rules."""
+
+import importlib
+import re
+import sys
+
+import pytest
+from flyteidl2.cacheservice.v2.cacheservice_connect import CacheService, CacheServiceASGIApplication
+from google.protobuf import descriptor_pool
+
+import wingbeat.server.access.service
+import wingbeat.server.assembly  # noqa: F401
+from wingbeat.auth.rules import RPC_RULES
+from wingbeat.server.access.routes import ROUTE_RULES, without_rule
+
+from .conftest import bearer
+
+# Register the descriptors of the services that the server imports.
+for module in [name for name in sys.modules if re.fullmatch(r"flyteidl2\..*_connect", name)]:
+    importlib.import_module(module.removesuffix("_connect") + "_pb2")
+
+LEVELS = ["anonymous", "outsider", "viewer", "runner", "admin", "server admin"]
+INVALID = ["anonymous", "expired", "revoked"]
+PROJECT = "probed"
+NEEDS = {  # The first match counts.
+    r"AuthMetadataService/|^/(healthz|readyz|oauth2/|signal/|favicon|v2/static/)": "anonymous",
+    r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2)?$|/apps/(list|keys)$": "outsider",
+    r"/(UpdateStatus|Lease)$|^/metrics|^/wingbeat/(prune|users/)": "server admin",
+    r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",
+    r"Service/(Get|List|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
+    r"Service/|^/wingbeat/apps/": "runner",
+}
+
+
+@pytest.fixture(scope="module")
+def callers(team):
+    team.rpc(team.owner, "project.ProjectService/CreateProject", project={"id": PROJECT})
+    name, revoked = team.user({"*": "admin"})
+    team.users("revoke", name=name)
+    return {
+        "anonymous": "",
+        "expired": team.user({"*": "admin"}, expires_in=1e-6)[1],
+        "revoked": revoked,
+        "outsider": team.user({"other": "admin"})[1],
+        **{role: team.user({PROJECT: role})[1] for role in ("viewer", "runner", "admin")},
+        "server admin": team.user({"*": "admin"})[1],
+    }
+
+
+def expected(route):
+    needed = next((level for pattern, level in NEEDS.items() if re.search(pattern, route)), None)
+    assert needed, f"add {route} to NEEDS"
+    result = {who: "allowed" if LEVELS.index(who) >= LEVELS.index(needed) else "denied" for who in LEVELS}
+    return result | dict.fromkeys(INVALID, "allowed" if needed == "anonymous" else "unauthenticated")
+
+
+def naming_the_project(message, choice, depth=0):
+    """JSON for `message` with PROJECT in every identifier. `choice` selects among the fields of each oneof."""
+    own = {"ProjectIdentifier": "name", "Project": "id", "GetProjectRequest": "id"}.get(message.name)
+    if own:
+        return {own: PROJECT}
+    body = {}
+    for field in message.fields:
+        if field.name == "project" and not field.message_type:
+            body["project"] = PROJECT
+        elif field.message_type and depth < 3 and field.name not in ("artifact", "triggers", "updates"):
+            inner = naming_the_project(field.message_type, choice, depth + 1)
+            if inner and (field.name == "names" or field.has_presence):
+                body[field.name] = inner if field.has_presence else [inner]
+    for oneof in message.oneofs:
+        names = [field.name for field in oneof.fields if field.name in body]
+        body = {k: v for k, v in body.items() if k not in names or k == names[choice % len(names)]}
+    return body
+
+
+def outcome(team, key, method, body):
+    name = f"{method.containing_service.full_name.removeprefix('flyteidl2.')}/{method.name}"
+    if method.server_streaming:
+        with team.stream(key, name, **body) as answer:
+            text = next(answer.iter_bytes()).decode(errors="replace")
+    else:
+        text = str(team.rpc(key, name, **body).get("code"))
+    assert "the body is not" not in text and "internal" not in text.split('"'), text
+    return "denied" if "permission_denied" in text else "unauthenticated" if "unauthenticated" in text else "allowed"
+
+
+@pytest.fixture(scope="module")
+def stopped_app(team, callers):
+    """Without an app, watching the project's apps is silent until the first heartbeat."""
+    spec = {"container": {"command": ["true"]}, "desiredState": "DESIRED_STATE_STOPPED"}
+    app = {"metadata": {"id": {"project": PROJECT, "domain": "development", "name": "idle"}}, "spec": spec}
+    assert "app" in team.rpc(team.owner, "app.AppService/Create", app=app)
+
+
+@pytest.mark.parametrize("route", RPC_RULES)
+def test_rpc(team, callers, stopped_app, route):
+    method = descriptor_pool.Default().FindMethodByName(route[1:].replace("/", "."))
+    bodies = [naming_the_project(method.input_type, choice) for choice in range(4)]
+    for body in {str(body): body for body in bodies}.values():
+        assert {who: outcome(team, key, method, body) for who, key in callers.items()} == expected(route), body
+
+
+@pytest.mark.parametrize("route", ROUTE_RULES)
+def test_other_route(team, callers, route):
+    path = re.sub(r"\{\w+\}", "runs", route.replace("{project}", PROJECT))
+    body = {"project": PROJECT, "domain": "development", "name": "none"} if route.startswith("/wingbeat/") else None
+    seen = {}
+    for who, key in callers.items():
+        status = team.http.request("POST" if body else "GET", path, json=body, headers=bearer(key)).status_code
+        assert status < 500
+        seen[who] = {401: "unauthenticated", 403: "denied"}.get(status, "allowed")
+    assert seen == expected(route)
+
+
+def test_every_mounted_route_has_a_rule(team):
+    assert [line for line in (team.data / "server.log").read_text().splitlines() if "no access rule" in line] == []
+
+
+def test_a_route_without_a_rule_is_reported_and_refused(team):
+    service = CacheServiceASGIApplication(type("Cache", (CacheService,), {})())
+    missing = without_rule([service], ["/healthz", "/wingbeat/apps", "/wingbeat/apps/new"])
+    assert f"{service.path}/Get" in missing
+    assert [path for path in missing if "Cache" not in path] == ["/wingbeat/apps/new"]
+    # The handler of /metrics would answer this path too.
+    assert team.http.get("/metrics/more", headers=bearer(team.owner)).status_code == 404
+    assert team.http.get("/metrics/more").status_code == 401
