@@ -10,8 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import click
 import msgspec
+import rich_click as click
 
 from wingbeat.auth.users import User, key_id
 from wingbeat.cli.apps import Server, on_server, server_options
