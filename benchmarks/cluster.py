@@ -147,6 +147,8 @@ async def _requests(
     informer = rig.controller.informer
     runs = PluginPhase.RUNNING.wire_name
     await _seen(informer, lambda: (it := informer.get(parent.id)) is not None and it.status.plugin_phase == runs)
+    # Otherwise the last writes of earlier rounds would be counted.
+    await _seen(informer, lambda: all(settled(each) for each in informer.items() if each.terminal))
     before = rig.client.requests.copy()
 
     async def create(number: int) -> None:
