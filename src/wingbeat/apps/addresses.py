@@ -70,7 +70,10 @@ def claim_more(c: Connection, app: AppId, label: str, addresses: Iterable[str], 
 
 def find_owner(c: Connection, url: str, base_domain: str) -> AppId | None:
     """The app that a URL leads to."""
-    parts = urlsplit(url if "://" in url else f"//{url}")
+    try:
+        parts = urlsplit(url if "://" in url else f"//{url}")
+    except ValueError:
+        return None
     host = (parts.hostname or "").removesuffix(f".{base_domain}")
     path = "/".join(parts.path.split("/")[:5])
     for address in (path, host):

@@ -246,6 +246,8 @@ def _plain_container(container: Any) -> _Container:
     names = type(container.resources).ResourceName
     resources = {}
     for entry in (*container.resources.requests, *container.resources.limits):
+        if entry.name not in names.values():
+            raise InvalidRequest(f"the app asks for the unknown resource {entry.name}; use CPU, memory, GPU or storage")
         resources[names.Name(entry.name).lower()] = entry.value
     return _Container(
         image=container.image,

@@ -25,6 +25,7 @@ import psycopg
 from wingbeat.database.group import RESYNC, GroupDatabase, Session
 from wingbeat.database.migrate import load, migrate
 from wingbeat.database.protocol import DatabaseUnavailable
+from wingbeat.database.queries import BadQuery
 from wingbeat.resources import ActionId, RunId
 
 log = logging.getLogger(__name__)
@@ -202,6 +203,8 @@ class PostgresqlSession(Session):
             return None
         state = error.sqlstate or ""
         text = str(error).strip()
+        if isinstance(error, psycopg.DataError | psycopg.errors.ProgramLimitExceeded):
+            return BadQuery(f"PostgreSQL cannot take a value of this request: {text.splitlines()[0]}")
         if state.startswith("53"):
             return DatabaseUnavailable(f"PostgreSQL is out of disk, memory or connections: {text}")
         if state.startswith(("08", "57", "58")) or (isinstance(error, psycopg.OperationalError) and not state):

@@ -34,7 +34,7 @@ def describe_type(type: Any) -> str:
     """A type in a person's words, e.g. `list of integer`."""
     kind = type.WhichOneof("type")
     if kind == "simple":
-        name = str(SimpleType.Name(type.simple)).lower()
+        name = str(SimpleType.Name(type.simple)).lower() if type.simple in SimpleType.values() else "an unknown type"
         return {"struct": "struct (a dataclass or model)"}.get(name, name)
     if kind == "collection_type":
         return f"list of {describe_type(type.collection_type)}"
