@@ -157,3 +157,25 @@ def test_changes_and_refusals_are_audited_without_their_contents(team, member):
     ]
     everything = team.wingbeat("users", "audit", "--limit", "10000").out
     assert "CreateSecret" in everything and "not for the log" not in everything and key not in everything
+
+
+def test_names_cannot_lead_to_the_logs_of_another_project(team, member):
+    for run in (id_in("default", domain="../other/development"), id_in("default", org="local/other")):
+        action = {"actionId": {"run": run, "name": "a0"}, "parentActionName": "a0", "trace": {}}
+        assert team.rpc(member, "actions.ActionsService/Enqueue", action=action).get("code") == "invalid_argument"
+    replica = {"appId": id_in("default"), "name": str(team.data / "server")}
+    with team.stream(member, "app.AppLogsService/TailLogs", replicaId=replica) as logs:
+        assert b"invalid_argument" in next(logs.iter_bytes())
+
+
+def test_only_runners_see_the_link_that_answers_a_condition(team, member):
+    run = id_in("default", name="asking")
+    waiting = {"taskTemplate": {"type": "python", "container": {"args": ["sleep", "100"]}}}
+    team.rpc(member, "workflow.RunService/CreateRun", runId=run, taskSpec=waiting)
+    condition = {"name": "approve", "type": {"simple": "BOOLEAN"}}
+    action = {"actionId": {"run": run, "name": "c"}, "parentActionName": "a0", "condition": condition}
+    assert team.rpc(member, "actions.ActionsService/Enqueue", action=action) == {}
+    page = "/v2/domain/development/project/default/runs/asking?i=c"
+    keys = member, team.user({"default": "viewer"})[1]
+    assert ["/signal/" in team.http.get(page, headers=bearer(key)).text for key in keys] == [True, False]
+    team.rpc(member, "workflow.RunService/AbortRun", runId=run)

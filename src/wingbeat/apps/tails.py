@@ -48,6 +48,8 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
         name = request.replica_id.name if one else ""
         if one and not name:
             raise InvalidRequest("the replica has no name")
+        if "/" in name:
+            raise InvalidRequest(f"the replica name {name[:80]!r} is not valid: it must not contain '/'")
         await self._lifecycle.get(app)
         if self._open >= MAX_STREAMS:
             raise ConnectError(

@@ -179,6 +179,9 @@ class Enqueuer:
         """A trace is over when it is told of; only its record is kept. One that failed may come again, with a better
         end: the SDK runs what failed for a passing reason again in the next attempt."""
         trace = request.trace
+        # Nothing checks that its run exists, and these names become the path of its log.
+        if any("/" in part or part in (".", "..") for part in (id.org, id.project, id.domain, id.run)):
+            raise InvalidRequest(f"the run identifier of trace {id} is not valid: its parts must not be paths")
         number = trace.phase or ActionPhase.SUCCEEDED
         if number not in TERMINAL_PHASES:
             raise InvalidRequest(f"trace {id} was reported in a non-terminal phase ({number})")
