@@ -95,3 +95,15 @@ print(ctypes.CDLL(None).umount2({bytes(data)!r}, 2), os.listdir(".."), repr(open
     command = ["unshare", "--map-user=1000", "--map-group=1000", sys.executable, "-c", program]
     done = subprocess.run(command, cwd=data / "work", capture_output=True, text=True)
     assert done.stdout == "-1 ['work'] ''\n", done.stderr
+
+
+def test_an_app_has_a_credential_until_it_is_stopped(team, tmp_path):
+    script = f'echo "$_U_EP_OVERRIDE" > {tmp_path}/new; mv {tmp_path}/new {tmp_path}/endpoint; exec sleep 100'
+    spec = {"container": {"command": ["sh", "-c", script]}, "autoscaling": {"replicas": {"min": 1, "max": 1}}}
+    id = {"project": "other", "domain": "development", "name": "caller"}
+    team.rpc(team.owner, "app.AppService/Create", app={"metadata": {"id": id}, "spec": spec})
+    assert wait_until((tmp_path / "endpoint").exists, 60), team.log_tail()
+    token = (tmp_path / "endpoint").read_text().strip().rpartition("/")[2]
+    assert team.rpc(token, "auth.IdentityService/UserInfo")["subject"] == "app:other/development/caller"
+    team.wingbeat("apps", "stop", "other/development/caller")
+    assert wait_until(lambda: team.rpc(token, "auth.IdentityService/UserInfo").get("code") == "unauthenticated", 60)

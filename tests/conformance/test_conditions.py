@@ -6,6 +6,7 @@ import threading
 import urllib.request
 
 import pytest
+from tests.conformance.browsing import opener
 
 PAUSED = "PAUSED"
 
@@ -78,7 +79,7 @@ def test_a_webhook_is_told_where_to_answer_and_answers(server):
                 data=b'{"value": "approved"}',
                 headers={"content-type": "application/json"},
             )
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+            with opener(server, logged_in=False).open(request) as answer:
                 assert answer.status == 200
             self.send_response(204)
             self.end_headers()

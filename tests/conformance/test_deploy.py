@@ -3,6 +3,7 @@
 import getpass
 
 import pytest
+from tests.conformance.conftest import AUTH
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +32,8 @@ def test_a_deployed_task_runs_by_its_version_with_its_defaults(server, deployed)
 
 def test_the_list_of_tasks_says_who_deployed_them(server, deployed):
     """The table has a narrow column made of the mail address, so that has to be there."""
-    assert f"'email': '{getpass.getuser()}'" in server.flyte("--output-format", "json", "get", "task").flat
+    user = "runner" if AUTH else getpass.getuser()
+    assert f"'email': '{user}'" in server.flyte("--output-format", "json", "get", "task").flat
 
 
 def test_deployed_tasks_are_listed_and_shown(server, deployed):

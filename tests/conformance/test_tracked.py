@@ -1,7 +1,8 @@
 """Runs that the SDK runs in its own process (`flyte run --tracked`) and tells the server of."""
 
 import re
-import urllib.request
+
+from tests.conformance.browsing import opener
 
 TRACKED = ("run", "--tracked", "--tracked-strict", "--name")
 """Strict: the command fails when the server refuses anything."""
@@ -20,7 +21,7 @@ def test_a_tracked_run_is_read_back_and_shown_at_the_link_that_the_cli_prints(se
     (link,) = re.findall(
         r"http\S+/tracked-runs/local-hello", re.sub(r"[\s│]+", "", result.text).replace("http", " http")
     )
-    with urllib.request.urlopen(link) as page:
+    with opener(server).open(link) as page:
         assert "local-hello" in page.read().decode()
 
 
