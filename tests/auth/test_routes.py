@@ -23,7 +23,7 @@ LEVELS = ["anonymous", "outsider", "viewer", "runner", "admin", "server admin"]
 INVALID = ["anonymous", "expired", "revoked"]
 PROJECT = "probed"
 NEEDS = {  # The first match counts.
-    r"AuthMetadataService/|^/(healthz|readyz|oauth2/|signal/|favicon|v2/static/)": "anonymous",
+    r"AuthMetadataService/|^/(healthz|readyz|oauth2/|log(in|out)|signal/|favicon|v2/static/)": "anonymous",
     r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2)?$|/apps/(list|keys)$": "outsider",
     r"/(UpdateStatus|Lease)$|^/metrics|^/wingbeat/(prune|users/)": "server admin",
     r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",

@@ -18,7 +18,7 @@ from .made import START, P
 RUNS = "/v2/domain/development/project/shop/runs"
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data: 'self'; "
-    "frame-src 'self'; base-uri 'none'; form-action 'none'"
+    "frame-src 'self'; base-uri 'none'; form-action 'self'"
 )
 
 
@@ -284,7 +284,7 @@ async def test_every_answer_forbids_what_it_does_not_need(served: Served) -> Non
     for path in ("/", run, f"{run}/panel", f"{run}/branch", f"{run}/report", f"{run}/logs.txt", *assets):
         headers = (await served.http.get(path)).headers
         assert headers["x-content-type-options"] == "nosniff"
-        assert headers["referrer-policy"] == "no-referrer"
+        assert headers["referrer-policy"] == "same-origin"
         assert "default-src 'none'" in headers["content-security-policy"]
     assert not re.search(r"<style|<script(?![^>]* src=)|\son\w+=|\sstyle=", page)
 

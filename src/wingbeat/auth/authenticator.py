@@ -9,6 +9,14 @@ import msgspec
 from wingbeat.auth.principal import Principal
 
 
+class LoginFailed(Exception):
+    """A single sign-on attempt did not succeed. `code` is an OAuth 2.0 error code."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
 class Credentials(msgspec.Struct, frozen=True):
     """What a request presents."""
 

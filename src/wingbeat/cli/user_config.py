@@ -19,11 +19,14 @@ _ACTIVATE = """\
 # Source this file in bash or zsh. It works wherever you copy its folder.
 _wingbeat=$(CDPATH= cd -- "$(dirname -- "${{BASH_SOURCE:-$0}}")" >/dev/null && pwd)
 export FLYTECTL_CONFIG="$_wingbeat/config.yaml"
-export FLYTE_ADMIN_CLIENTSECRETLOCATION="$_wingbeat/key"
-export WINGBEAT_KEY_FILE="$_wingbeat/key"
-export WINGBEAT_ENDPOINT={endpoint}
+{key}export WINGBEAT_ENDPOINT={endpoint}
 {trust}unset _wingbeat
 """
+_KEY = """\
+export FLYTE_ADMIN_CLIENTSECRETLOCATION="$_wingbeat/key"
+export WINGBEAT_KEY_FILE="$_wingbeat/key"
+"""
+_NO_KEY = "unset FLYTE_ADMIN_CLIENTSECRETLOCATION WINGBEAT_KEY_FILE\n"
 _TRUST = """\
 export FLYTE_ADMIN_CACERTFILEPATH="$_wingbeat/ca.pem"
 # The SDK ignores caCertFilePath for logins and uploads.
@@ -32,7 +35,8 @@ export SSL_CERT_FILE="$_wingbeat/ca-bundle.pem"
 
 
 def write_user_config(folder: Path, name: str, issued: dict[str, Any]) -> None:
-    """`issued` is the server's answer for a new key, and `folder` is absolute and empty. Raises OSError."""
+    """`issued` is the server's answer for a new key, and `folder` is absolute and empty. Without a `name`, the
+    configuration uses single sign-on. Raises OSError."""
     endpoint, authority = issued["endpoint"], issued["authority"]
     config = client_settings(endpoint, org=issued["org"], project=issued["project"], domain=issued["domain"])
     config["admin"] = {
@@ -43,16 +47,21 @@ def write_user_config(folder: Path, name: str, issued: dict[str, Any]) -> None:
         # The SDK caches tokens by endpoint, so a second configuration would act as the first one's user.
         "disableKeyring": True,
     }
-    activate = _ACTIVATE.format(endpoint=shlex.quote(endpoint), trust=_TRUST if authority else "")
-    files = {"key": issued["key"], "activate": activate}
+    if not name:
+        config["admin"] = {"endpoint": endpoint}
+    activate = _ACTIVATE.format(
+        key=_KEY if name else _NO_KEY, endpoint=shlex.quote(endpoint), trust=_TRUST if authority else ""
+    )
+    files = {"activate": activate, **({"key": issued["key"]} if name else {})}
     if authority:
         config["admin"]["caCertFilePath"] = str(folder / "ca.pem")
         files |= {"ca.pem": authority, "ca-bundle.pem": authority + _public_authorities()}
-    if ":" not in (host := urlsplit(endpoint).netloc.removesuffix(":443")):
+    if name and ":" not in (host := urlsplit(endpoint).netloc.removesuffix(":443")):
         files["api-key"] = base64.b64encode(f"{host}:{name}:{issued['key']}:{issued['org']}".encode()).decode()
     files["config.yaml"] = yaml.safe_dump(config)
+    mode = 0o600 if name else 0o644
     for file, text in files.items():
-        with open(os.open(folder / file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as opened:
+        with open(os.open(folder / file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as opened:
             opened.write(text)
 
 

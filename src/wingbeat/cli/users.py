@@ -94,7 +94,8 @@ def _list(server: Server, output: str) -> None:
         click.echo(f"{user.name}: {_describe(user.roles)}")
         for key in user.keys:
             expiry = f"{key.expires_at:%Y-%m-%d %H:%M} UTC" if key.expires_at else "never"
-            click.echo(f"  key {key.id}  {key.state:<7}  created {key.created_at:%Y-%m-%d}  expires {expiry}")
+            kind = "session" if ":" in user.name else "key"
+            click.echo(f"  {kind} {key.id}  {key.state:<7}  created {key.created_at:%Y-%m-%d}  expires {expiry}")
 
 
 @users.command()
@@ -150,6 +151,21 @@ def _issue(server: Server, verb: str, name: str, folder: Path | None, **request:
     )
 
 
+@users.command("sso-config")
+@click.option("--folder", type=click.Path(path_type=Path), default="wingbeat-sso", help="New folder for it.")
+@on_server
+def sso_config(server: Server, folder: Path) -> None:
+    """Write the client configuration for everyone who uses single sign-on."""
+    defaults = _ask(server, "sso-config")
+    try:
+        folder.mkdir(parents=True)
+        write_user_config(folder.absolute(), "", defaults)
+    except OSError as error:
+        raise CliError(f"cannot create {folder}: {error.strerror}; name a new folder with --folder", "") from None
+    activate = shlex.quote(str(folder / "activate"))
+    click.echo(f"Share the folder {folder}; it holds no secret. To log in:\n  source {activate}\n  flyte whoami")
+
+
 @users.command("set-role")
 @click.argument("name")
 @click.argument("roles", nargs=-1, required=True, metavar="[PROJECT=]ROLE...", callback=_roles)
@@ -167,9 +183,9 @@ def set_role(server: Server, name: str, roles: dict[str, str]) -> None:
 @click.argument("key", default="", metavar="[KEY_ID]")
 @on_server
 def revoke(server: Server, name: str, key: str) -> None:
-    """Revoke one key of a user, or all of them. Their open streams end; their runs continue."""
+    """Revoke one key or SSO session of a user, or all of them. Their open streams end; their runs continue."""
     count = _ask(server, "revoke", name=name, key=key_id(key) or key)
-    click.echo(f"Revoked {count} {'key' if count == 1 else 'keys'} of {name}.")
+    click.echo(f"Revoked {count} {'session' if ':' in name else 'key'}{'s' * (count != 1)} of {name}.")
 
 
 @users.command()

@@ -14,6 +14,10 @@ ROUTE_RULES: dict[str, Rule] = {
     "/healthz": PUBLIC,
     "/readyz": PUBLIC,
     "/oauth2/token": PUBLIC,
+    "/oauth2/device": PUBLIC,
+    "/login": PUBLIC,
+    "/login/{step}": PUBLIC,
+    "/logout": PUBLIC,
     "/signal/{token}": PUBLIC,  # The signed URL is the credential.
     "/favicon.ico": PUBLIC,
     "/v2/static/{file}": PUBLIC,

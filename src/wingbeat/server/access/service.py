@@ -14,9 +14,11 @@ from flyteidl2.auth.auth_service_connect import AuthMetadataServiceASGIApplicati
 
 from wingbeat.apps.local.certificates import CertificateError
 from wingbeat.auth.audit import AuditLog
+from wingbeat.auth.groups import GroupRoles
 from wingbeat.auth.keys import KeyLogin
 from wingbeat.auth.locations import Locations
 from wingbeat.auth.owner import TOKEN_FILE, OwnerLogin
+from wingbeat.auth.sessions import Sessions
 from wingbeat.auth.throttle import Throttle
 from wingbeat.auth.users import Users
 from wingbeat.auth.workloads import Workloads
@@ -29,7 +31,8 @@ from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.access.certificate import Certificate
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import Guard
-from wingbeat.server.access.oauth import TOKEN_PATH, AuthMetadataApi, TokenEndpoint
+from wingbeat.server.access.login import BrowserLogin
+from wingbeat.server.access.oauth import DEVICE_PATH, TOKEN_PATH, AuthMetadataApi, TokenEndpoint
 from wingbeat.server.access.routes import without_rule
 from wingbeat.server.access.rpc import RpcGuard
 from wingbeat.server.access.user_verbs import user_verbs
@@ -52,9 +55,15 @@ class Access:
         self.keys = KeyLogin(self.users, self.vault.derive("access tokens"), self.throttle, self.audit)
         self.workloads = Workloads(self.vault.derive("workload tokens"))
         self.locations = Locations(storage_root, settings.domains)
+        self.sessions = Sessions(database, self.users, GroupRoles(settings.oidc_roles), settings.session_ttl)
+        self.sso = None
+        if settings.oidc_issuer:
+            from wingbeat.server.access.sso import SingleSignOn
+
+            self.sso = SingleSignOn(settings, self.sessions, self.throttle, self.audit)
         owner = OwnerLogin(settings.data_dir, process_user())
         self.guard = Guard(
-            [self.workloads.authenticate, self.keys.authenticate, owner.authenticate],
+            [self.workloads.authenticate, self.keys.authenticate, owner.authenticate, self.sessions.authenticate],
             self.audit,
             behind_proxy=settings.tls == "proxy",
         )
@@ -86,21 +95,26 @@ class Access:
     def application(self, services: list[Any], routes: list[tuple[str, ASGIApp]]) -> Application:
         """Add the login and user routes, put everything behind the guard, and start the background loops."""
         settings = self.settings
-        metadata = AuthMetadataApi(settings.public_url if settings.tls == "proxy" else "")
+        metadata = AuthMetadataApi(settings.public_url if settings.tls == "proxy" else "", sso=self.sso is not None)
         services = [*services, mount(AuthMetadataServiceASGIApplication, metadata, (ErrorInterceptor(),))]
         for service in services:
             intercept(service, RpcGuard(self.locations, self.audit))
         defaults = {
             "endpoint": settings.client_url,
             "authority": self.certificate.authority if self.certificate else "",
+            "issuer": settings.oidc_issuer,
             "org": DEFAULT_ORG,
             "project": settings.project,
             "domain": settings.domains[0],
         }
+        key = self.vault.derive("pending logins")
+        login = BrowserLogin(settings.client_url, self.keys, self.sessions, self.sso, key, self.guard.recheck)
+        self.guard.login_url = login.url_for
         routes = [
             *routes,
-            (TOKEN_PATH, TokenEndpoint(self.keys)),
-            *user_verbs(self.users, self.audit, defaults, self.guard.recheck),
+            *((path, TokenEndpoint(self.keys, self.sso)) for path in (TOKEN_PATH, DEVICE_PATH)),
+            *((path, login) for path in ("/login", "/logout")),
+            *user_verbs(self.users, self.sessions, self.audit, defaults, self.guard.recheck),
         ]
         if missing := without_rule(services, (prefix for prefix, _ in routes)):
             logging.getLogger(__name__).warning("refusing routes that have no access rule: %s", ", ".join(missing))

@@ -10,7 +10,8 @@ import msgspec
 
 from wingbeat.auth import Role
 from wingbeat.auth.audit import AuditLog
-from wingbeat.auth.users import UserError, Users, key_id
+from wingbeat.auth.sessions import Sessions
+from wingbeat.auth.users import User, UserError, Users, key_id
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.server.web.app_verbs import read_body, send_json
 from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send
@@ -37,7 +38,7 @@ class Request(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def user_verbs(
-    users: Users, audit: AuditLog, defaults: Mapping[str, str], changed: Callable[[], None]
+    users: Users, sessions: Sessions, audit: AuditLog, defaults: Mapping[str, str], changed: Callable[[], None]
 ) -> list[tuple[str, ASGIApp]]:
     """`defaults` are the endpoint, authority, org, project and domain of a client configuration."""
 
@@ -52,12 +53,21 @@ def user_verbs(
         roles = {project: str(role) for project, role in principal.roles.items()}
         return {**defaults, "project": project, "key": key, "id": key_id(key), "roles": roles}
 
+    async def everyone(request: Request) -> list[User]:
+        return [*await users.all(), *await sessions.external_users()]
+
+    async def sso_config(request: Request) -> Mapping[str, str]:
+        if not defaults["issuer"]:
+            raise UserError("this server has no single sign-on; start it with --oidc-issuer")
+        return defaults
+
     verbs: dict[str, Callable[[Request], Awaitable[Any]]] = {
-        "list": lambda r: users.all(),
+        "list": everyone,
+        "sso-config": sso_config,
         "add": lambda r: issued(users.add(r.name, r.granted or {defaults["project"]: Role.RUNNER}, r.expires_at)),
         "add-key": lambda r: issued(users.add_key(r.name, r.expires_at)),
         "set-role": lambda r: users.set_roles(r.name, r.granted),
-        "revoke": lambda r: users.revoke(r.name, r.key),
+        "revoke": lambda r: (sessions if ":" in r.name else users).revoke(r.name, r.key),
         "remove": lambda r: users.remove(r.name),
         "audit": lambda r: audit.entries(actor=r.name, project=r.project, limit=r.limit),
     }

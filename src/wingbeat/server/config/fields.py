@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, field_validator
 from pydantic_settings import NoDecode
 
+from wingbeat.auth.groups import GroupRoles
 from wingbeat.installation import extra_command
 from wingbeat.server.config import quantities
 
@@ -48,7 +49,7 @@ Hosts = Annotated[Names, AfterValidator(lambda names: tuple(" ".join(names).repl
 Pair = Annotated[str, _matching(r"[^=]+=[^=]+", "expected comma-separated pairs such as `spark=my-spark`")]
 Pairs = Annotated[tuple[Pair, ...], NoDecode, BeforeValidator(_split)]
 Port = Annotated[int, Field(ge=0, le=65535)]
-Folder = Annotated[Path, AfterValidator(lambda path: path.expanduser().resolve())]
+Resolved = Annotated[Path, AfterValidator(lambda path: path.expanduser().resolve())]
 Level = Annotated[
     Literal["debug", "info", "warning", "error", "critical"],
     BeforeValidator(lambda level: "warning" if str(level).lower() == "warn" else level),
@@ -134,7 +135,7 @@ class CommonFields:
 
 
 class ControlPlaneFields:
-    data_dir: Folder = Field(default_factory=default_data_dir, description="Folder for all server state.")
+    data_dir: Resolved = Field(default_factory=default_data_dir, description="Folder for all server state.")
     database: str = Field(
         "", description="A PostgreSQL URL, or the path of an SQLite file. Default: in the data folder."
     )
@@ -146,6 +147,14 @@ class ControlPlaneFields:
         "the server's own CA. Default: local.",
     )
     tls_key: str = Field("", description="Private key file for --tls, if it is not in the certificate file.")
+    session_ttl: Seconds = Field(43200.0, ge=60, le=366 * 86400, description="Lifetime of a browser or SSO login.")
+    oidc_issuer: Url = Field("", description="Issuer URL of an OpenID Connect provider, for single sign-on.")
+    oidc_client_id: str = Field("", description="Wingbeat's client ID at the provider.")
+    oidc_secret_file: Resolved | None = Field(None, description="File with that client's secret, if it has one.")
+    oidc_roles: Annotated[Names, _checked(GroupRoles)] = Field((), description="Roles: GROUP=[PROJECT:]ROLE,...")
+    oidc_scopes: Names = Field(("openid", "profile", "email"), description="Scopes to request.")
+    oidc_user_claim: str = Field("email", description="Claim with the user's name.")
+    oidc_groups_claim: str = Field("groups", description="Claim with the user's groups.")
     data_port: Port = Field(0, description="Port for uploads and downloads by clients. 0: the previous or a free one.")
     data_endpoint: str = Field("", description="URL of the data port for clients. Default: on the endpoint's host.")
     allow_host: Hosts = Field((), description="Additional host names to accept in the Host header. Repeatable.")

@@ -130,6 +130,15 @@ class Settings(AllFields, BaseSettings):
             raise SettingsError("--tls-key needs the certificate too: --tls FILE")
         if self.tls == "proxy" and not self.public_url:
             raise SettingsError("--tls proxy needs the address of the proxy: --public-url https://HOST")
+        sso = ("oidc_issuer", "oidc_client_id", "oidc_roles")
+        missing = [flag(name) for name in ("auth", *sso) if not getattr(self, name)]
+        if missing and any(getattr(self, name) for name in sso):
+            raise SettingsError(f"single sign-on also needs {' and '.join(missing)}")
+        if (issuer := urlsplit(self.oidc_issuer)).scheme == "http" and issuer.hostname not in (
+            "localhost",
+            "127.0.0.1",
+        ):
+            raise SettingsError(f"--oidc-issuer must start with https://, but it is {self.oidc_issuer}")
         for name in ("public_url", "data_endpoint"):
             if self.auth and (url := getattr(self, name)) and not url.startswith("https://"):
                 raise SettingsError(f"with --auth, {flag(name)} must start with https://, but it is {url}")

@@ -8,7 +8,7 @@ from typing import Any, get_args, get_origin
 import yaml  # type: ignore[import-untyped]
 from pydantic.fields import FieldInfo
 
-PAIR_LISTS = ("queues", "plugin_for", "log_links", "deliveries")
+PAIR_LISTS = ("queues", "plugin_for", "log_links", "deliveries", "oidc_roles")
 """Lists of NAME=VALUE, which may also be written as mappings."""
 
 

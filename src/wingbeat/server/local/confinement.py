@@ -57,7 +57,7 @@ def confine(machine: LocalMachine, workloads: Workloads, settings: Settings, fol
     if sandbox_problem():
         machine.confinement = Confinement(credential)
         return
-    hidden = [folder.path, *settings.tls_files, *filter(None, [settings.config_file])]
+    hidden = [folder.path, *settings.tls_files, *filter(None, [settings.config_file, settings.oidc_secret_file])]
     if settings.database and "://" not in settings.database:
         hidden += [Path(settings.database + suffix) for suffix in ("", "-wal", "-shm")]
     images = folder.path / "images"

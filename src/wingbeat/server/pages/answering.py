@@ -19,7 +19,7 @@ from wingbeat.server.pages.responses import PAGE_POLICY, Answer, text_answer, wa
 from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send
 
 MAX_ANSWER_BYTES = 1024 * 1024
-FORM_POLICY = PAGE_POLICY.replace("form-action 'none'", "form-action 'self'")
+FORM_POLICY = PAGE_POLICY
 _STATUS = ((Missing, 404), (InvalidRequest, 400), (NotNow, 409))
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import TypeAlias
 from urllib.parse import quote, urlencode
 
-VOID_ELEMENTS = frozenset({"br", "hr", "link", "meta"})
+VOID_ELEMENTS = frozenset({"br", "hr", "input", "link", "meta"})
 _ADDRESSES = frozenset({"href", "src"})
 _NAME = re.compile(r"[a-z][a-z0-9-]*\Z")
 

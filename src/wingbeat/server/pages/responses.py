@@ -14,7 +14,7 @@ from wingbeat.server.web.asgi import Scope, Send
 
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data: 'self'; "
-    "frame-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    "frame-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
 REPORT_POLICY = (
     "sandbox allow-scripts; default-src 'none'; script-src 'unsafe-inline' 'unsafe-eval' data: blob:; "
@@ -83,7 +83,7 @@ def headers(content_type: str, policy: str, *more: tuple[bytes, bytes], cache: s
         (b"content-type", content_type.encode()),
         (b"content-security-policy", policy.encode()),
         (b"x-content-type-options", b"nosniff"),
-        (b"referrer-policy", b"no-referrer"),
+        (b"referrer-policy", b"same-origin"),  # With no-referrer, forms send `Origin: null`, which is refused.
         (b"cross-origin-resource-policy", b"same-origin"),
         (b"cache-control", cache.encode()),
         *more,

@@ -5,11 +5,13 @@ from __future__ import annotations
 import datetime as dt
 import hashlib
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from wingbeat.auth import caller
 from wingbeat.control import LogLinks, LogSource
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Records
@@ -32,6 +34,7 @@ class Asset(msgspec.Struct, frozen=True):
     """With a digest of the content, so that browsers may keep it for ever."""
 
 
+@cache
 def _load() -> dict[str, Asset]:
     found = {}
     for file in sorted(STATIC.iterdir()):
@@ -103,19 +106,30 @@ def page_title(title: str) -> str:
     return visible(f"{title} · Wingbeat")
 
 
-def document(site: Site, title: str, crumbs: list[tuple[str, str]], *main: Child, **data: str | int | None) -> Html:
-    """A whole page. `crumbs` are (text, address) from the home page down; `data` are data attributes of the main part,
-    which the script reads."""
-    head = tag(
+def page_head(title: str, *, script: bool = True) -> Html:
+    assets = _load()
+    return tag(
         "head",
         tag("meta", charset="utf-8"),
         tag("meta", name="viewport", content="width=device-width, initial-scale=1"),
         tag("meta", name="color-scheme", content="light dark"),
         tag("title", page_title(title)),
-        tag("link", rel="icon", href=site.assets["icon.svg"].address, type="image/svg+xml"),
-        tag("link", rel="stylesheet", href=site.assets["pages.css"].address),
-        tag("script", type="module", src=site.assets["pages.js"].address),
+        tag("link", rel="icon", href=assets["icon.svg"].address, type="image/svg+xml"),
+        tag("link", rel="stylesheet", href=assets["pages.css"].address),
+        tag("script", type="module", src=assets["pages.js"].address) if script else None,
     )
+
+
+def _account() -> Html | None:
+    name = caller().name
+    return (
+        tag("form", name, tag("button", "Log out"), method="post", action="/logout", class_="account") if name else None
+    )
+
+
+def document(site: Site, title: str, crumbs: list[tuple[str, str]], *main: Child, **data: str | int | None) -> Html:
+    """A whole page. `crumbs` are (text, address) from the home page down; `data` are data attributes of the main part,
+    which the script reads."""
     trail = tag(
         "nav",
         tag("ol", [tag("li", tag("a", text, href=address)) for text, address in [("Wingbeat", "/"), *crumbs]]),
@@ -125,7 +139,7 @@ def document(site: Site, title: str, crumbs: list[tuple[str, str]], *main: Child
     body = tag(
         "body",
         tag("a", "Skip to the content", href="#main", class_="skip"),
-        tag("header", trail, status, class_="top"),
+        tag("header", trail, status, _account(), class_="top"),
         tag("main", join(*main), id="main", **{f"data_{k}": v for k, v in data.items()}),
     )
-    return join(Html("<!doctype html>\n"), tag("html", head, body, lang="en"))
+    return join(Html("<!doctype html>\n"), tag("html", page_head(title), body, lang="en"))

@@ -1,0 +1,86 @@
+"""Single sign-on for the SDK. Grants are relayed to the identity provider, and end in a session of this server.
+
+The SDK knows one token endpoint, which built-in users need too. Relaying also works with opaque access tokens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from wingbeat.auth import Denied
+from wingbeat.auth.audit import AuditLog
+from wingbeat.auth.authenticator import LoginFailed
+from wingbeat.auth.oidc import Identity, Provider
+from wingbeat.auth.sessions import Sessions
+from wingbeat.auth.throttle import Throttle
+from wingbeat.server.access.connection import current_client
+from wingbeat.server.config.settings import Settings, SettingsError
+from wingbeat.text import read_text
+
+DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
+_NOT_REFUSALS = ("authorization_pending", "slow_down", "temporarily_unavailable")
+
+
+class SingleSignOn:
+    """Its methods raise LoginFailed and Throttled."""
+
+    def __init__(self, settings: Settings, sessions: Sessions, throttle: Throttle, audit: AuditLog) -> None:
+        """Raises SettingsError."""
+        path = settings.oidc_secret_file
+        try:
+            secret = read_text(path).strip() if path else ""
+        except (OSError, UnicodeError) as error:
+            raise SettingsError(f"cannot read --oidc-secret-file {path}: {error}") from None
+        self.provider = Provider(
+            settings.oidc_issuer,
+            settings.oidc_client_id,
+            secret,
+            scope=" ".join(dict.fromkeys(("openid", *settings.oidc_scopes))),
+            user_claim=settings.oidc_user_claim,
+            groups_claim=settings.oidc_groups_claim,
+        )
+        self.sessions, self._throttle, self._audit = sessions, throttle, audit
+        self._device_codes = Throttle()
+
+    async def device_authorization(self) -> dict[str, Any]:
+        """Anyone can ask for a code, so each request counts toward a rate limit."""
+        address = current_client.get().credentials.address
+        self._device_codes.check(address)
+        self._device_codes.failed(address)
+        return await self.provider.device_authorization()
+
+    async def client(self, id: str, secret: str) -> str:
+        return await self._log_in(lambda: self.provider.client(id, secret))
+
+    async def user(self, form: Mapping[str, str], redirect_uri: str) -> str:
+        """A session token. PKCE and a fixed `redirect_uri` keep others from redeeming a leaked code through us."""
+        kind = form.get("grant_type", "")
+        needed = {"authorization_code": ("code", "code_verifier"), DEVICE_GRANT: ("device_code",)}.get(kind)
+        if needed is None:
+            raise LoginFailed("unsupported_grant_type", "use PKCE, the device flow or client credentials")
+        if not all(map(form.get, needed)):
+            raise LoginFailed("invalid_request", f"this grant needs {' and '.join(needed)}")
+        grant = {name: form[name] for name in ("grant_type", *needed)}
+        if kind != DEVICE_GRANT:
+            grant["redirect_uri"] = redirect_uri
+        return await self._log_in(lambda: self.provider.user(grant))
+
+    async def _log_in(self, identify: Callable[[], Awaitable[Identity]]) -> str:
+        address = current_client.get().credentials.address
+        self._throttle.check(address)
+        try:
+            identity = await identify()
+        except LoginFailed as error:
+            if error.code not in _NOT_REFUSALS:
+                self._throttle.failed(address)
+                await self._audit.record("", address, "login", "denied", target=str(error))
+            raise
+        try:
+            token = await self.sessions.start(identity.name, groups=identity.groups)
+        except Denied as error:
+            await self._audit.record(identity.name, address, "login", "denied", target=str(error))
+            # Not `access_denied`, for which the SDK hides the description.
+            raise LoginFailed("invalid_grant", str(error)) from None
+        await self._audit.record(identity.name, address, "login", "ok")
+        return token
