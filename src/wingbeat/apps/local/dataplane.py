@@ -47,6 +47,10 @@ class Ingress(msgspec.Struct, frozen=True, kw_only=True):
     """Seconds in which a client has to finish the headers of a request."""
     workers: int = 1
     """Envoy's worker threads."""
+    auth_socket: str = ""
+    """With `--auth`: where the server checks requests that have no app key. See `forward_auth`."""
+    authority_folder: str = ""
+    """The folder of the certificate authority, if not the data plane's own."""
 
     @property
     def tls(self) -> bool:

@@ -23,6 +23,7 @@ ROUTE_RULES: dict[str, Rule] = {
     "/v2/static/{file}": PUBLIC,
     "/metrics": viewer(),
     "/": AUTHENTICATED,
+    "/app-login": AUTHENTICATED,
     "/v2": AUTHENTICATED,
     "/v2/domain/{domain}/project/{project}": viewer(),
     "/v2/domain/{domain}/project/{project}/{path}": viewer(),

@@ -28,6 +28,7 @@ from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.server.access import app_login
 from wingbeat.server.access.certificate import Certificate
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import Guard
@@ -67,6 +68,7 @@ class Access:
             self.audit,
             behind_proxy=settings.tls == "proxy",
         )
+        self.apps = app_login.AppLogin(settings.client_url, self.guard, self.sessions, self.vault.derive("app logins"))
         urls = (endpoint, settings.client_url, settings.data_endpoint, *(f"//{name}" for name in settings.allow_host))
         self.host_names = (*LOOPBACK, socket.gethostname().lower(), *filter(None, (urlsplit(u).hostname for u in urls)))
         self.certificate = None if settings.tls == "proxy" else self._load_certificate()
@@ -114,6 +116,7 @@ class Access:
             *routes,
             *((path, TokenEndpoint(self.keys, self.sso)) for path in (TOKEN_PATH, DEVICE_PATH)),
             *((path, login) for path in ("/login", "/logout")),
+            (app_login.PATH, self.apps),
             *user_verbs(self.users, self.sessions, self.audit, defaults, self.guard.recheck),
         ]
         if missing := without_rule(services, (prefix for prefix, _ in routes)):

@@ -274,7 +274,7 @@ class MachineFields:
     )
     apps_auth: Literal["auto", "on", "off"] = Field(
         "auto",
-        description="Whether apps with `requires_auth` require an API key. auto: only if they are reachable from "
+        description="Whether `requires_auth` is enforced. auto: with --auth, or if apps are reachable from "
         "other machines.",
     )
     apps_certificate: str = Field(

@@ -8,11 +8,13 @@ import os
 import signal
 import socket
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import structlog
 
+from wingbeat.apps.local.forward_auth import listening
 from wingbeat.apps.service import AppServing
 from wingbeat.control import Builder
 from wingbeat.database import Records
@@ -156,6 +158,9 @@ class Server(Assembly):
         self.background("first zygote", self._warm)
 
     async def build_apps(self) -> AppServing:
+        if self.access:
+            check = partial(self.access.apps.check, self._ingress.port)
+            await self._stack.enter_async_context(listening(Path(self._ingress.auth_socket), check))
         parts = self.settings, self.folder, self._ingress, self._contract, self.database, self.control, self.machine
         return app_serving(*parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving)
 

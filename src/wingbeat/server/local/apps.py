@@ -7,10 +7,13 @@ import math
 import socket
 from functools import partial
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import structlog
+from msgspec.structs import replace
 
 from wingbeat.apps import AppId
+from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.backend import LocalBackend, LocalSettings
 from wingbeat.apps.local.dataplane import Ingress, machine_names
 from wingbeat.apps.local.launcher import LaunchSettings
@@ -18,6 +21,7 @@ from wingbeat.apps.local.planes import data_plane, left_in
 from wingbeat.apps.local.ports import claim, free_port
 from wingbeat.apps.service import AppServing
 from wingbeat.apps.settings import Addresses, AppSettings
+from wingbeat.auth.owner import TOKEN_FILE
 from wingbeat.control import ControlPlane, Vault
 from wingbeat.control.rpc.errors import Missing
 from wingbeat.control.rpc.identity import process_user
@@ -64,7 +68,7 @@ def ingress(settings: Settings, folder: DataFolder) -> Ingress:
     internal = _port(folder, INTERNAL_PORT, "127.0.0.1", public + 1, held, taken=public)
     folder.keep_port(public, PUBLIC_PORT)
     folder.keep_port(internal, INTERNAL_PORT)
-    return Ingress(
+    where = Ingress(
         host=host,
         port=public,
         internal_port=internal,
@@ -77,6 +81,24 @@ def ingress(settings: Settings, folder: DataFolder) -> Ingress:
         trusted_proxies=settings.apps_trusted_proxies,
         workers=settings.apps_workers or math.ceil(BudgetSettings.of_this_computer().cpus),
     )
+    return _with_logins(where, settings, folder) if settings.auth else where
+
+
+def _with_logins(where: Ingress, settings: Settings, folder: DataFolder) -> Ingress:
+    """Apps share the server's users, host name and CA and, if other machines reach them, default to its TLS."""
+    if not (where.tls or is_loopback(where.host) or settings.tls == "proxy" or where.trusted_proxies):
+        certificate, key, *_ = *(path.absolute() for path in settings.tls_files), None, None
+        where = replace(where, certificate=certificate, key=key, authority=certificate is None)
+    return replace(
+        where,
+        names=(*where.names, _public_host(settings)),
+        auth_socket=str(folder.runtime_dir / forward_auth.SOCKET),
+        authority_folder=str(folder.path / TOKEN_FILE.parent),
+    )
+
+
+def _public_host(settings: Settings) -> str:
+    return seen_from_here(urlsplit(settings.client_url).hostname or "")
 
 
 def _file(path: str) -> Path | None:
@@ -150,6 +172,9 @@ def app_serving(
     backend = LocalBackend(
         machine, plane, AppSecrets(control.vault), LocalSettings(root=data / "apps" / "replicas", launch=launch)
     )
+    shown, remote = addresses(where, by_host=by_host), not is_loopback(where.host)
+    if settings.auth and remote:
+        shown = replace(shown, host=_public_host(settings), by_host=by_host and where.base_domain != "localhost")
     return AppServing(
         database,
         backend,
@@ -157,11 +182,11 @@ def app_serving(
         control.vault,
         AppSettings(
             contract=contract,
-            addresses=addresses(where, by_host=by_host),
+            addresses=shown,
             raw_data_prefix=raw_data_prefix,
             user=process_user(),
             own_names=tuple(sorted(machine_names(where))),
             custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
-            requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and not is_loopback(where.host)),
+            requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and (remote or settings.auth)),
         ),
     )

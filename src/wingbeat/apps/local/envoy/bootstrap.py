@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.activator import REFUSED
 from wingbeat.apps.local.envoy.parts import HOP, ROUTER, Json, breakers, connection_manager, from_file, protocol, typed
 
@@ -56,20 +57,25 @@ def bootstrap(files: str, sockets: str) -> Json:
         },
         "static_resources": {
             "listeners": [_hop()],
-            "clusters": [_activator(f"{sockets}/{ACTIVATOR_SOCKET}"), _woken(h2=False), _woken(h2=True)],
+            "clusters": [
+                _socket("activator", f"{sockets}/{ACTIVATOR_SOCKET}", h2=True),
+                _socket("auth", f"{sockets}/{forward_auth.SOCKET}", h2=False),
+                _woken(h2=False),
+                _woken(h2=True),
+            ],
         },
     }
 
 
-def _activator(path: str) -> Json:
+def _socket(name: str, path: str, *, h2: bool) -> Json:
     return {
-        "name": "activator",
+        "name": name,
         "type": "STATIC",
         "connect_timeout": "1s",
-        "typed_extension_protocol_options": protocol(h2=True),
+        "typed_extension_protocol_options": protocol(h2=h2),
         "circuit_breakers": breakers(),
         "load_assignment": {
-            "cluster_name": "activator",
+            "cluster_name": name,
             "endpoints": [{"lb_endpoints": [{"endpoint": {"address": {"pipe": {"path": path}}}}]}],
         },
     }

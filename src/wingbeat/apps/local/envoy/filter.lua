@@ -2,6 +2,7 @@
 --   keys    SHA-256 digests (hex) of the keys that the app's public addresses ask for, as a table of digest -> name
 --   prefix  the path that the app is reached under; places on its own host that it names are moved there
 --   sticky  set where several revisions share the requests, and who comes again shall reach the same one
+--   app     PROJECT/DOMAIN/NAME, if the server has logins
 --   astray  set where no app is
 
 local bit = require("bit")
@@ -110,8 +111,64 @@ local function check(handle, keys, prefix)
       return true
     end
   end
-  refuse(handle)
   return false
+end
+
+-- Logins: see forward_auth.py --
+
+local SESSION, SERVER = "@SESSION@=", "@SERVER@"
+
+local function starts(text, prefix) return text:sub(1, #prefix) == prefix end
+
+-- Removes the server's cookies from a request, and returns the app session among them.
+local function take_session(headers)
+  local kept, session = {}, nil
+  for index = 1, headers:getNumValues("cookie") do
+    for cookie in headers:getAtIndex("cookie", index - 1):gmatch("[^;%s][^;]*") do
+      if starts(cookie, SESSION) then
+        session = session or cookie:sub(#SESSION + 1)
+      elseif not starts(cookie, SERVER) then
+        kept[#kept + 1] = cookie
+      end
+    end
+  end
+  headers:remove("cookie")
+  if #kept > 0 then headers:add("cookie", table.concat(kept, "; ")) end
+  return session
+end
+
+-- An app's response must not replace the web UI's session.
+local function drop_server_cookies(headers)
+  local cookies = {}
+  for index = 1, headers:getNumValues("set-cookie") do cookies[index] = headers:getAtIndex("set-cookie", index - 1) end
+  headers:remove("set-cookie")
+  for _, cookie in ipairs(cookies) do
+    if not starts(cookie, SERVER) then headers:add("set-cookie", cookie) end
+  end
+end
+
+-- Returns only if the server admits the request.
+local function ask_server(handle, app, keys, prefix, session)
+  local headers = handle:headers()
+  local bearer = (headers:get("authorization") or ""):match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(wb%l_%S+)$")
+  if bearer then headers:remove("authorization") end
+  local answer, text = handle:httpCall("auth", {
+    [":method"] = "GET", [":path"] = "/", [":authority"] = "auth",
+    ["x-auth-app"] = app,
+    ["x-auth-scheme"] = headers:get("x-forwarded-proto"),
+    ["x-auth-client"] = handle:streamInfo():downstreamRemoteAddress():match("^%[?(.-)%]?:%d+$"),
+    ["x-auth-host"] = headers:get(":authority"),
+    ["x-auth-target"] = headers:get(":path"),
+    ["x-auth-prefix"] = prefix,
+    ["x-auth-bearer"] = bearer,
+    ["x-auth-session"] = session,
+    ["x-auth-accept"] = headers:get("accept"),
+    ["x-auth-keys"] = next(keys) and "yes",
+  }, nil, @TIMEOUT@ * 1000)
+  if answer[":status"] == "200" then return know(handle, answer["x-flyte-user"]) end
+  if starts(answer[":status"], "5") then answer, text = {[":status"] = "503"}, [==[@UNAVAILABLE@]==] end
+  answer["connection"], answer["transfer-encoding"] = nil, nil
+  handle:respond(answer, text or "")
 end
 
 -- Paths --
@@ -182,17 +239,23 @@ end
 function envoy_on_request(handle)
   local context = handle:filterContext()
   if context:get("astray") then return lead_back(handle) end
-  local keys, prefix = context:get("keys"), context:get("prefix")
-  if keys and not check(handle, keys, prefix) then return end
+  local keys, prefix, app, sticky = context:get("keys"), context:get("prefix"), context:get("app"), context:get("sticky")
+  local session = app and take_session(handle:headers())
+  if keys and not check(handle, keys, prefix) then
+    if not app then return refuse(handle) end
+    -- Envoy ignores errors in a script and forwards the request.
+    if not pcall(ask_server, handle, app, keys, prefix, session) then return refuse(handle) end
+  end
   if prefix then
     handle:streamInfo():dynamicMetadata():set("wingbeat", "host", handle:headers():get(":authority"))
   end
-  if context:get("sticky") then meet(handle) end
+  if sticky then meet(handle) end
 end
 
 function envoy_on_response(handle)
   local context = handle:filterContext()
   local prefix = context:get("prefix")
+  if context:get("app") then drop_server_cookies(handle:headers()) end
   if prefix then move(handle, prefix) end
   if context:get("sticky") then remember(handle, prefix) end
 end

@@ -11,10 +11,12 @@ from pathlib import Path
 
 from wingbeat.apps.local.dataplane import STICKY_COOKIE
 from wingbeat.apps.local.envoy.parts import Json, typed
+from wingbeat.apps.local.forward_auth import APP_COOKIE, SERVER_COOKIES, TIMEOUT, UNAVAILABLE
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE
 
 NAME = "envoy.filters.http.lua"
 WORDS = {"@PAGE@": KEY_PAGE, "@COOKIE@": KEY_COOKIE, "@STICKY@": STICKY_COOKIE, "@NEEDED@": KEY_NEEDED}
+WORDS |= {"@SESSION@": APP_COOKIE, "@SERVER@": SERVER_COOKIES, "@UNAVAILABLE@": UNAVAILABLE, "@TIMEOUT@": str(TIMEOUT)}
 
 
 def _script() -> str:
@@ -58,10 +60,12 @@ ASTRAY = _told({"astray": True})
 ASTRAY["typed_per_filter_config"][DISCARD_BODY["name"]] = typed("extensions.filters.http.lua.v3.LuaPerRoute")
 
 
-def filtered(*, keys: Mapping[str, str] | None, prefix: str, sticky: bool) -> Json:
+def filtered(*, keys: Mapping[str, str] | None, prefix: str, sticky: bool, app: str = "") -> Json:
     """The part of a route that applies it; empty when there is nothing to do. Without any key nobody is let in.
-    `sticky`: who comes again reaches the same of several revisions."""
+    `sticky`: who comes again reaches the same of several revisions. `app` is set if the server has logins."""
     context: Json = {"prefix": prefix} if prefix else {}
+    if app:
+        context["app"] = app
     if sticky:
         context["sticky"] = True
     if keys is not None:

@@ -79,7 +79,7 @@ class EnvoyDataPlane:
         """Clusters that no route leads to any more, and since when."""
         self._written: set[Target] = set()
         """Whose endpoints this server has told."""
-        self._certificates = Certificates(folder)
+        self._certificates = Certificates(Path(ingress.authority_folder or folder))
         self._certificate: tuple[str, str] | None = None
         self._callback: Callable[[AppId], None] = lambda app: None
         self._lock = asyncio.Lock()

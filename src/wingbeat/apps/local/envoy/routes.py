@@ -153,8 +153,11 @@ def _routes(
         action["hash_policy"] = [{"cookie": {"name": STICKY_COOKIE, "ttl": "0s", "path": bare or "/"}}]
     keys = route.keys if door.public and route.requires_auth else None
     limited = needs_limiter(ingress, route)
-    common = filtered(keys=keys, prefix=bare, sticky=route.sticky and (limited or "weighted_clusters" in action))
-    more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys else []
+    app = f"{route.app.project}/{route.app.domain}/{route.app.name}" if ingress.auth_socket else ""
+    common = filtered(
+        app=app, keys=keys, prefix=bare, sticky=route.sticky and (limited or "weighted_clusters" in action)
+    )
+    more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys is not None else []
     if bare:
         action["prefix_rewrite"] = "/"
         # Elsewhere `host` says it all, and each header that is written costs a hundredth of a request.

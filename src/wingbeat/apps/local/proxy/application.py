@@ -17,9 +17,11 @@ from ipaddress import ip_address, ip_network
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote_to_bytes
 
+from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
 from wingbeat.apps.local.forwarding import stripped_headers
 from wingbeat.apps.local.proxy.directory import Directory, Found, Refused
+from wingbeat.apps.local.proxy.logins import take_bearer, take_session, without_server_cookies
 from wingbeat.apps.local.proxy.upstream import BODYLESS_STATUSES, Headers, Http1, Http2, Reset, is_bodyless
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE, NOBODY, stopped_text
 
@@ -104,9 +106,27 @@ class Application:
         if found.prefix and path == found.prefix and is_page:
             target = f"{scope['scheme']}://{host}{found.prefix}/".encode() + query
             await exchange.say(301, "", (b"location", target))
-        user = b""
+        user, session = b"", ""
+        if self._ingress.auth_socket:
+            headers, session = take_session(headers)
         if self._public and route.requires_auth:
             headers, user = await self._let_in(exchange, found, headers, is_page, scope["scheme"] == "https")
+            if not user:
+                headers, bearer = take_bearer(headers)
+                forwarded = sent.get(b"x-forwarded-for", b"").decode("latin-1").rpartition(",")[2].strip()
+                request = forward_auth.AuthRequest(
+                    app=f"{route.app.project}/{route.app.domain}/{route.app.name}",
+                    scheme=scope["scheme"],
+                    client=forwarded or scope["client"][0],
+                    host=host,
+                    target=path + query.decode("latin-1"),
+                    prefix=found.prefix,
+                    bearer=bearer,
+                    session=session,
+                    accept="text/html" if is_page else "",
+                    keys="yes" if route.keys else "",
+                )
+                user = await self._ask_server(exchange, request)
         target = (path.removeprefix(found.prefix) or "/").encode("latin-1") + query
         limits = route.timeouts
         lasting = b"text/event-stream" in sent.get(b"accept", b"") or sent.get(b"content-type", b"").startswith(
@@ -124,6 +144,15 @@ class Application:
             await exchange.say(504, "The app did not respond in time.\n")
         finally:
             traffic.count(-1)
+
+    async def _ask_server(self, exchange: _Exchange, request: forward_auth.AuthRequest) -> bytes:
+        """The verified user. Raises Answered if there is none."""
+        response = await forward_auth.ask(self._ingress.auth_socket, request)
+        headers = dict(_end_to_end([(name.encode(), value.encode()) for name, value in response.headers.items()]))
+        if response.status != 200:
+            kind = headers.pop(b"content-type", b"text/plain")
+            await exchange.say(response.status, response.text, *headers.items(), kind=kind)
+        return headers[b"x-flyte-user"]
 
     async def _let_in(
         self, exchange: _Exchange, found: Found, headers: Headers, is_page: bool, encrypted: bool
@@ -144,6 +173,8 @@ class Application:
             others = b"; ".join(part for part in cookies if part not in own)
             kept = [item for item in headers if item[0] != b"cookie"]
             return kept + ([(b"cookie", others)] if others else []), name
+        if self._ingress.auth_socket:
+            return headers, b""
         challenge = [(b"www-authenticate", b"Bearer"), (b"cache-control", b"no-store")]
         if is_page:
             await exchange.say(401, KEY_PAGE, *challenge, kind=b"text/html; charset=utf-8")
@@ -353,7 +384,7 @@ class _Exchange:
                 if self._status in BODYLESS_STATUSES:
                     # Some HTTP/2 clients would treat the missing body as a truncated one.
                     headers = [item for item in headers if item[0] != b"content-length"]
-                headers += self._cookies
+                headers = without_server_cookies(headers) + self._cookies
                 if found.prefix:
                     headers = moved(headers, found.prefix, dict(self._scope["headers"]).get(b"host", b""))
                 kind = dict(headers).get(b"content-type", b"")

@@ -40,7 +40,7 @@ class ProxyDataPlane:
         self._log = logger
         self._max_held = max_held
         self._process = OutlivingProcess(folder / "process.json", folder / "proxy.log", marker)
-        self._certificates = Certificates(folder)
+        self._certificates = Certificates(Path(ingress.authority_folder or folder))
         self._certificate: tuple[str, str] | None = None
         self._routes: list[Route] | None = None
         self._ports: dict[tuple[AppId, int], tuple[int, ...]] = {}

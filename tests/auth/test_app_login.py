@@ -1,0 +1,121 @@
+"""Apps with `requires_auth` admit the server's users, behind Envoy and behind the fallback proxy."""
+
+import re
+import sys
+
+import httpx
+import pytest
+from tests.server.support import until
+
+from wingbeat.apps.local.forward_auth import APP_COOKIE
+from wingbeat.auth.sessions import SESSION_COOKIE
+from wingbeat.server.local.folder import DataFolder
+
+from .conftest import Team, bearer
+
+ECHO = """
+import http.server, json, os
+
+class Echo(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        size = len(self.rfile.read(int(self.headers.get("content-length", 0))))
+        seen = {name.lower(): ",".join(self.headers.get_all(name)) for name in self.headers}
+        self.send_response(200)
+        self.send_header("set-cookie", "__Host-wingbeat-session=replaced; Secure; Path=/")
+        self.send_header("set-cookie", "own=1")
+        self.end_headers()
+        self.wfile.write(json.dumps(dict(seen, path=self.path, size=size)).encode())
+
+    do_POST = do_GET
+
+http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Echo).serve_forever()
+"""
+HTML = {"accept": "text/html"}
+
+
+@pytest.fixture(scope="module", params=["envoy", pytest.param("fallback", marks=pytest.mark.slow)])
+def team(request, tmp_path_factory):
+    root = tmp_path_factory.mktemp("apps")
+    server = Team(root, "--apps-certificate", "local")
+    if request.param == "fallback":
+        (root / "site").mkdir()
+        (root / "site" / "sitecustomize.py").write_text("import sys\nsys.modules['envoy'] = None\n")
+        server.env["PYTHONPATH"] = str(root / "site")
+    server.up()
+    try:
+        server.trust(server.data / "auth" / "authority.pem")
+        server.rpc(server.owner, "project.ProjectService/CreateProject", project={"id": "other"})
+        server.apps = f"https://127.0.0.1:{DataFolder(server.data).kept_port('apps-port')}/_app/default/development"
+        for name in ("closed", "keyed", "open"):
+            spec = {
+                "container": {"command": [sys.executable, "-S", "-c", ECHO], "ports": [{"containerPort": 8080}]},
+                "securityContext": {"allowAnonymous": name == "open"},
+            }
+            id = {"project": "default", "domain": "development", "name": name}
+            assert "app" in server.rpc(
+                server.owner, "app.AppService/Create", app={"metadata": {"id": id}, "spec": spec}
+            )
+            until(lambda id=id: "STATUS_ACTIVE" in str(server.rpc(server.owner, "app.AppService/Get", appId=id)))
+        assert ("apps_without_envoy" in (server.data / "server.log").read_text()) == (request.param == "fallback")
+        yield server
+    finally:
+        server.stop()
+
+
+@pytest.fixture
+def http(team):
+    with httpx.Client(base_url=team.apps, verify=team.tls, timeout=60) as client:
+        yield client
+
+
+def test_a_viewer_is_admitted_under_the_verified_name_until_revoked(team, http):
+    name, key = team.user({"default": "viewer"})
+    forged = {"x-flyte-user": "admin", "x_flyte_user": "admin", "x-auth-app": "other/development/x"}
+    seen = http.post("/closed/", headers=bearer(key) | forged, content=bytes(5_000_000)).json()
+    assert (seen["x-flyte-user"], seen["size"]) == (name, 5_000_000)
+    assert key not in str(seen) and "x_flyte_user" not in seen
+    assert http.get("/closed/", headers=forged).status_code == 401
+    assert http.get("/closed/", headers=bearer(team.user({"other": "admin"})[1]) | forged).status_code == 403
+    team.users("revoke", name=name)
+    assert http.get("/closed/", headers=bearer(key)).status_code == 401
+
+
+def test_a_browser_logs_in_at_the_web_ui_and_the_app_sees_no_session(team, http):
+    name, key = team.user({"default": "viewer"})
+    login = http.get("/closed/page?a=b", headers=HTML, follow_redirects=True).url
+    assert (login.port, login.path) == (team.port, "/login")
+    seen = http.post(login, data={"key": key, "next": login.params["next"]}, follow_redirects=True).json()
+    assert (seen["x-flyte-user"], seen["path"], seen.get("cookie")) == (name, "/page?a=b", None)
+    seen = http.get("/closed/", headers=bearer("the-apps-own")).json()
+    assert (seen["cookie"], seen["authorization"]) == ("own=1", "Bearer the-apps-own")
+    assert http.get("/keyed/", headers={"cookie": f"{APP_COOKIE}={http.cookies[APP_COOKIE]}"}).status_code == 401
+    http.post(login.join("/logout"))
+    assert http.get("/closed/").status_code == 401
+
+
+@pytest.mark.parametrize("by_host", [False, True])
+def test_an_open_app_neither_receives_nor_sets_the_session_cookie(team, http, by_host):
+    headers = [("cookie", f"a=1; {SESSION_COOKIE}=secret"), ("cookie", f"{SESSION_COOKIE}=secret; b=2")]
+    headers += [("host", "open-default-development.localhost")] * by_host
+    response = http.get(http.base_url.join("/") if by_host else "/open/", headers=headers)
+    assert (response.json()["cookie"], response.headers["set-cookie"]) == ("a=1; b=2", "own=1")
+
+
+def test_no_ticket_is_issued_for_another_port(http):
+    assert http.get("/closed/", headers=HTML | {"host": "127.0.0.1:1"}).status_code == 401
+    request = httpx.URL(http.get("/closed/", headers=HTML).headers["location"]).query.decode()
+    assert http.get(f"/closed/.wingbeat/login?{request}").status_code == 403
+
+
+def test_app_keys_keep_working_even_without_the_server(team, http):
+    app_key = re.search(r"wbk_[-\w]+", team.wingbeat("apps", "keys", "add", "phone", "--app", "keyed").text)[0]
+    until(lambda: http.get("/keyed/", headers=bearer(app_key)).status_code == 200)
+    assert "log in with Wingbeat" in http.get("/keyed/", headers=HTML).text
+    user_key = team.user({"default": "viewer"})[1]
+    team.wingbeat("stop", "--keep-tasks")
+    try:
+        assert http.get("/keyed/", headers=bearer(app_key)).json()["x-flyte-user"] == "phone"
+        assert http.get("/keyed/", headers=bearer(user_key)).status_code == 503
+    finally:
+        team.up()
+    assert http.get("/keyed/", headers=bearer(user_key)).status_code == 200
