@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import logging
+import resource
 import signal
 import sys
 from collections.abc import Awaitable, Callable
@@ -50,6 +52,14 @@ def spare_cycle_collector() -> None:
     gc.set_threshold(20_000, 20, 20)
 
 
+def _allow_more_connections(wanted: int = 65536) -> None:
+    """The usual soft limit of 1,024 open files would be reached long before the limit on streams."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if 0 <= soft < wanted:
+        with contextlib.suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (min(wanted, hard) if hard >= 0 else wanted, hard))
+
+
 def run_until_told(main: Callable[[asyncio.Event], Awaitable[None]]) -> None:
     """Run `main`; its event is set by SIGTERM and SIGINT."""
 
@@ -59,5 +69,6 @@ def run_until_told(main: Callable[[asyncio.Event], Awaitable[None]]) -> None:
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
         await main(stop)
 
+    _allow_more_connections()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(run())

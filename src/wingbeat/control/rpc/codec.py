@@ -16,6 +16,7 @@ from connectrpc.errors import ConnectError
 from google.protobuf.json_format import MessageToJson, Parse
 
 from wingbeat.control.rpc.errors import CLIENT
+from wingbeat.control.rpc.streams import STREAM_LIMIT
 
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 """Of one message, decompressed."""
@@ -35,7 +36,8 @@ def _malformed(message: Any, form: str, error: Exception) -> ConnectError:
     detail = str(error)[:300].rstrip(".")
     return ConnectError(
         Code.INVALID_ARGUMENT,
-        f"the body is not a {message.DESCRIPTOR.name} in {form} ({detail}); {CLIENT}",
+        f"the body is not a {message.DESCRIPTOR.name} in {form} ({detail}), or is nested more than 100 levels "
+        f"deep; {CLIENT}",
     )
 
 
@@ -102,7 +104,10 @@ class BoundedGzip:
 def mount(application: type[Any], service: Any, interceptors: tuple[Any, ...]) -> Any:
     """The generated `application` around `service`, with our codecs, limits and interceptors."""
     app = application(
-        service, interceptors=interceptors, read_max_bytes=MAX_MESSAGE_BYTES, compressions=[BoundedGzip()]
+        service,
+        interceptors=(*interceptors, STREAM_LIMIT),
+        read_max_bytes=MAX_MESSAGE_BYTES,
+        compressions=[BoundedGzip()],
     )
     # The generated constructors do not pass codecs on; a test pins that this attribute is what is used.
     codecs = (ProtobufCodec(), JsonCodec())

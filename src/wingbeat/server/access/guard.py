@@ -73,6 +73,8 @@ class Guard:
         is_rpc = path.startswith("/flyteidl2.")
         rule, project = (RPC_RULES.get(path), "") if is_rpc else find_rule(path)
         if rule is not None and rule.public:
+            if is_rpc:  # Their messages are empty, and parsing a large one would be expensive.
+                _, receive = await buffered(receive, 1024)
             return await dispatch(ANONYMOUS, scope, receive, send)
         try:
             if not client.private and not client.credentials.bearer.startswith(PREFIX):

@@ -21,12 +21,12 @@ from hypercorn.asyncio.tcp_server import TCPServer
 from hypercorn.asyncio.worker_context import WorkerContext
 from hypercorn.config import Config as HypercornConfig
 from uvicorn.config import Config as UvicornConfig
-from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from wingbeat.server.web.acceptor import Acceptor
 from wingbeat.server.web.asgi import Application
 from wingbeat.server.web.gate import Gate
+from wingbeat.server.web.http1 import BoundedHttp1
 from wingbeat.tls import ServerCertificate
 
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -181,7 +181,7 @@ class HttpServer:
         )
 
     def http1(self, transport: asyncio.Transport, data: bytes, state: dict[str, Any]) -> None:
-        protocol = HttpToolsProtocol(self._http1, self._http1_state, state)
+        protocol = BoundedHttp1(self._http1, self._http1_state, state)
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         protocol.data_received(data)
