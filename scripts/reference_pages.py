@@ -97,7 +97,7 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 def is_setting(option: click.Option) -> bool:
     """Whether the option was made from a field of `Settings`, rather than merely named like one."""
     field = Settings.model_fields.get(option.name or "")
-    return field is not None and (option.help or "").startswith(field.description or "")
+    return field is not None and (option.help or "").startswith((field.description or "").partition(" `up` ")[0])
 
 
 def signature(option: click.Option) -> str:

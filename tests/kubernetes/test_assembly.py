@@ -79,8 +79,7 @@ async def test_controller(running, spans, client, namespace, flyte, tmp_path, un
     server = running("controller", endpoint=flyte.address, port=unused_tcp_port, keep_runs="1d")
     async with idle_world(client, namespace, tmp_path) as world, server as (pid, log):
         await logged(log, "working")
-        (warning,) = entries(log, "ignoring settings that `wingbeat controller` does not use")
-        assert warning["settings"] == ["keep_runs"]
+        assert entries(log, "ignoring settings that only other commands use: keep_runs")
         loops, _ = await asyncio.to_thread(crash_every_loop, pid, log)
         assert loops >= LEADER_LOOPS | {"pod watch", "shared pods"} and not loops & CONTROL_LOOPS
 

@@ -55,7 +55,7 @@ def test_a_cluster_does_not_read_the_default_data_folder(command, config, tmp_pa
     (tmp_path / "wingbeat").mkdir()
     (tmp_path / "wingbeat" / "wingbeat.yaml").write_text("storage: s3://laptop\n")
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    with pytest.raises(SettingsError, match="--storage is required"):
+    with pytest.raises(SettingsError, match="set --storage, --endpoint"):
         load_settings({}, None, command)
 
 
@@ -95,3 +95,10 @@ def test_a_plugin_that_needs_a_machine_is_skipped_on_a_cluster(monkeypatch):
     monkeypatch.setattr(loading, "entry_points", lambda group: [EntryPoint(name, "a:b", group) for name in factories])
     services = loading.ClusterServices(**dict.fromkeys(loading.ClusterServices.__struct_fields__))
     assert loading.load_plugins(services) == ["it"]
+
+
+def test_likely_mistakes_get_a_warning(config, monkeypatch):
+    monkeypatch.setenv("WINGBEAT_GC_TLL", "3h")
+    monkeypatch.setenv("WINGBEAT_SERVICE_HOST", "set by Kubernetes")
+    typo, unit = load_settings({"keep_runs": "30", "keep_logs": "30d"}, config, "serve").warnings()
+    assert "did you mean WINGBEAT_GC_TTL?" in typo and "keep_runs deletes after 30 seconds" in unit

@@ -20,6 +20,8 @@ from wingbeat.server.config.settings import Settings
 def config(output: str, server: str = "up", **values: Any) -> None:
     """Show the value and source of every setting."""
     settings = settings_of(values, server)
+    for warning in settings.warnings():
+        click.echo(f"Warning: {warning}", err=True)
     shown = {name: value for name, value in settings.shown().items() if name in NAMES[server]}
     origins = settings.origins
     if output == "json":
@@ -45,4 +47,4 @@ def _text(value: Any) -> str:
         return ",".join(map(str, value)) or "-"
     if isinstance(value, bool):
         return str(value).lower()
-    return "-" if value is None else f"{value:.15g}" if isinstance(value, float) else str(value)
+    return "-" if value in (None, "") else f"{value:.15g}" if isinstance(value, float) else str(value)

@@ -43,6 +43,8 @@ def default_text(name: str, command: str) -> str:
 
 def help_text(name: str, command: str) -> str:
     description = Settings.model_fields[name].description or ""
+    if command != "up":
+        description = description.partition(" `up` ")[0]
     if name in REQUIRED.get(command, ()):
         return f"{description} Required."
     return f"{description} Default: {default}." if (default := default_text(name, command)) else description

@@ -280,6 +280,8 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     if settings.port is not None and not port_is_free(settings.host, settings.port):
         raise _port_taken(settings, settings.port)
     _warn_of_private_storage(settings)
+    for warning in settings.warnings():
+        click.echo(f"Warning: {warning}", err=True)
     log = folder.log_file
     if log.exists() and log.stat().st_size > _LOG_SIZE:
         log.rename(log.with_suffix(".log.1"))

@@ -106,8 +106,8 @@ class Assembly(ABC):
 
     async def _start(self) -> None:
         settings = self.settings
-        if settings.ignored:
-            log.warning(f"ignoring settings that `wingbeat {self.command}` does not use", settings=settings.ignored)
+        for warning in settings.warnings():
+            log.warning(warning)
         settings.check_auth()
         urls = (self.endpoint, settings.client_url) if settings.auth else (self.endpoint,)
         gate = Gate(

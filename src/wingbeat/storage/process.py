@@ -70,7 +70,7 @@ class DataServer:
         port = await self._launch(port)
         if self._port and port != self._port:
             await self.stop()
-            raise StorageUnavailable(f"the data process cannot listen on port {self._port}: it is in use")
+            raise StorageUnavailable(f"the data port {self._port} is in use; choose another with --data-port")
         self.port = port
         if str(port) != kept:
             port_file.write_text(f"{port}\n")

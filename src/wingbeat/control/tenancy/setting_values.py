@@ -55,6 +55,8 @@ def _quantity_problem(bound: str, resource: str, value: str) -> str:
         amount = parse_quantity(value)
     except ValueError as error:
         return str(error)
+    if resource in ("memory", "storage") and 0 < amount < 10**6:
+        return f"{value!r} is only {amount:g} bytes; use a unit, as in 512Mi or 8Gi"
     if resource == "gpu":
         return "" if amount.is_integer() else f"{value!r} is not a whole number of GPUs"
     return "no task can run with a maximum of 0; use ~unset for no maximum" if bound == "max" and not amount else ""

@@ -10,6 +10,7 @@ import difflib
 import os
 import re
 import socket
+from collections.abc import Iterator
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -72,6 +73,18 @@ class Settings(AllFields, BaseSettings):
     def ignored(self) -> list[str]:
         """Keys of the settings file that only other commands use."""
         return self._ignored
+
+    def warnings(self) -> Iterator[str]:
+        """What is valid, but probably not what was meant."""
+        if self.ignored:
+            yield f"ignoring settings that only other commands use: {', '.join(self.ignored)}"
+        names = [name.upper() for name in (*type(self).model_fields, "config")]
+        for name in (each.removeprefix(ENV_PREFIX) for each in os.environ if each.startswith(ENV_PREFIX)):
+            if name.upper() not in names and (near := difflib.get_close_matches(name, names, 1, cutoff=0.8)):
+                yield f"ignoring {ENV_PREFIX}{name}; did you mean {ENV_PREFIX}{near[0]}?"
+        for name in ("keep_runs", "keep_data", "keep_logs"):
+            if (age := getattr(self, name)) is not None and age < 600:
+                yield f"{name} deletes after {age:g} seconds; write days as 30d, or omit it to keep forever"
 
     @cached_property
     def identity(self) -> str:
@@ -230,15 +243,12 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
                     merged[name] = normalize(name, field, value) if field else value
                 except ValueError as error:
                     raise SettingsError(f"{name} (from {origins[name]}): {error}") from None
-    for name in REQUIRED.get(command, ()):
-        if not merged.get(name):
-            raise SettingsError(
-                f"{flag(name)} is required (or {ENV_PREFIX}{name.upper()}, or `{name}` in the --config file)"
-            )
     try:
         settings = Settings(**merged)
     except ValidationError as error:
         raise SettingsError("; ".join(_explain(item, origins) for item in error.errors())) from None
+    if missing := [name for name in REQUIRED.get(command, ()) if not merged.get(name)]:
+        raise SettingsError(f"set {', '.join(map(flag, missing))}, as an option, a variable or in the --config file")
     settings._origins.update(origins)
     settings._ignored.extend(ignored)
     settings._config_file = config and config.expanduser()
@@ -270,7 +280,7 @@ def flag(name: str) -> str:
 
 def _explain(item: Any, origins: dict[str, str]) -> str:
     name = str(item["loc"][0]) if item["loc"] else ""
-    message = str(item["msg"]).removeprefix("Value error, ")
+    message = str(item["msg"]).removeprefix("Value error, ").partition(" for <class")[0]
     return f"{name} (from {origins.get(name, 'default')}): {message[:1].lower()}{message[1:]}"
 
 

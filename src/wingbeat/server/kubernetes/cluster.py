@@ -202,7 +202,7 @@ class ClusterEngine:
     async def run(self, stop: asyncio.Event) -> None:
         """Work, as soon as the lease is had, until `stop` is set; what is under way is finished. Raises LeaseLost,
         NotInstalled, and whatever else keeps the engine from working."""
-        await self._check_installed()
+        await self.check_installed()
         election: Election | None = None
         if self._settings.identity:
             election = Election(self._client, namespace=self._settings.namespace, identity=self._settings.identity)
@@ -217,7 +217,7 @@ class ClusterEngine:
             if election is not None:
                 await election.release()
 
-    async def _check_installed(self) -> None:
+    async def check_installed(self) -> None:
         """An API server that is away for the moment is waited for later."""
         needed = PODS if self._settings.database_actions else TASKACTIONS
         with contextlib.suppress(Unreachable):

@@ -48,6 +48,7 @@ class _OnKubernetes(Assembly):
         settings = self.settings
         options = {**self.engine_options(), "job_logs": self.job_logs, "supervisor": self.supervisor, **own}
         self.engine = ClusterEngine(self.client, self.store, storage, settings, **options)
+        await self.engine.check_installed()
         self.controller = self.engine.controller
         hook = secrets_webhook(
             self.client, namespace=settings.namespace, host=settings.host, port=settings.webhook_port
