@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import os
+import select
 import shutil
 import signal
 import struct
@@ -149,6 +150,8 @@ class Server:
         """A unary Connect call; `method` is `Service/Method`, with its package."""
         if self._connection is None:
             self._connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        if self._connection.sock and select.select([self._connection.sock], [], [], 0)[0]:
+            self._connection.close()  # The server closed it while it was idle.
         self._connection.request("POST", f"/{method}", body, {"Content-Type": content_type, **self.headers})
         answer = self._connection.getresponse()
         data = answer.read()

@@ -16,6 +16,7 @@ DISTRIBUTIONS = {"sklearn": "scikit-learn", "PIL": "pillow"}
 def interpreter() -> Path:
     """Raises CannotBuild."""
     packages = [f"flyte=={version('flyte')}", *sorted(DISTRIBUTIONS.get(name, name) for name in FORK_SAFE)]
+    packages.append("polars")  # Not preloaded; the benchmarks compare it with those that are.
     return virtual_environment("libraries", packages) / "bin/python"
 
 
