@@ -135,8 +135,9 @@ def test_behind_a_proxy_urls_are_public_and_failed_logins_are_limited_by_client(
         return log_in(team.http, name, key, headers={"x-forwarded-for": address}).status_code
 
     assert {status("wrong", f"claimed-{n}, 192.0.2.1") for n in range(MAX_FAILURES)} == {401}
-    assert (status(key, "192.0.2.1"), status(key, "192.0.2.2")) == (429, 200)
+    assert (status("wrong", "192.0.2.1"), status(key, "192.0.2.1")) == (429, 200)
     assert [e["address"] for e in team.users("audit") if e["operation"] == "login"] == ["192.0.2.1"] * MAX_FAILURES
+    assert status("wrong", "192.0.2.2") == 401
 
 
 def test_the_limit_ends_with_its_window():

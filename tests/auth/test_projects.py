@@ -1,8 +1,11 @@
 """What the members of one project can learn of, or do to, another."""
 
 import base64
+import re
+from functools import partial
 
 import pytest
+from tests.server.support import until
 
 from wingbeat.auth.locations import Locations
 
@@ -179,3 +182,46 @@ def test_only_runners_see_the_link_that_answers_a_condition(team, member):
     keys = member, team.user({"default": "viewer"})[1]
     assert ["/signal/" in team.http.get(page, headers=bearer(key)).text for key in keys] == [True, False]
     team.rpc(member, "workflow.RunService/AbortRun", runId=run)
+
+
+def test_viewers_do_not_see_webhook_urls(team, member):
+    hook = {"url": f"http://127.0.0.1:{team.port}/hook-secret"}
+    spec = {
+        "notificationRules": {
+            "rules": [{"onPhases": ["ACTION_PHASE_TIMED_OUT"], "deliveryTemplate": {"webhook": hook}}]
+        }
+    }
+    id = id_in("default", name="notifying")
+    team.rpc(member, "workflow.RunService/CreateRun", runId=id, taskSpec=TASK, runSpec=spec)
+    schedule = {"type": "TYPE_SCHEDULE", "schedule": {"cron": {"expression": "0 0 1 1 *"}}}
+    trigger = {"name": "notifying", "automationSpec": schedule, "spec": {"runSpec": spec}}
+    team.rpc(member, "task.TaskService/DeployTask", taskId=id | {"version": "1"}, spec=TASK, triggers=[trigger])
+    name, viewer = id | {"taskName": "notifying"}, team.user({"default": "viewer"})[1]
+    for method, body in {
+        "workflow.RunService/GetRunDetails": {"runId": id},
+        "trigger.TriggerService/GetTriggerDetails": {"name": name},
+        "trigger.TriggerService/GetTriggerRevisionDetails": {"id": {"name": name, "revision": 1}},
+    }.items():
+        assert "hook-secret" in str(team.rpc(member, method, **body))
+        assert "code" not in (seen := team.rpc(viewer, method, **body)) and "hook-secret" not in str(seen)
+
+
+def test_a_signal_from_the_web_ui_records_its_user(team):
+    name, key = team.user({"default": "runner"})
+    run = id_in("default", name="asking")
+    sleep = {"taskTemplate": {"id": {"name": "sleep"}, "type": "core-sleep"}}
+    sleep["taskTemplate"]["interface"] = {
+        "inputs": {"variables": [{"key": "d", "value": {"type": {"simple": "DURATION"}}}]}
+    }
+    inputs = {"literals": [{"name": "d", "value": {"scalar": {"primitive": {"duration": "600s"}}}}]}
+    assert "run" in team.rpc(key, "workflow.RunService/CreateRun", runId=run, taskSpec=sleep, inputs=inputs)
+    id = {"run": run, "name": "question"}
+    action = {"actionId": id, "parentActionName": "a0", "condition": {"name": "q", "type": {"simple": "BOOLEAN"}}}
+    assert team.rpc(key, "actions.ActionsService/Enqueue", action=action) == {}
+    page = "/v2/domain/development/project/default/runs/asking?i=question"
+    link = until(lambda: re.search(r'/signal/[^"]+', team.http.get(page, headers=bearer(key)).text))[0]
+    assert team.http.post(link, json=True, headers=bearer(key)).status_code == 200
+    details = partial(team.rpc, key, "workflow.RunService/GetActionDetails", actionId=id)
+    assert name in str(until(lambda: details()["details"].get("signalInfo")))
+    assert team.users("audit", name=name)[-1]["operation"] == "signal"
+    team.rpc(key, "workflow.RunService/AbortRun", runId=run)

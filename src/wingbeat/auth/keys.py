@@ -48,13 +48,12 @@ class KeyLogin:
 
     async def _log_in(self, secret: str, address: str, name: str | None = None) -> Principal:
         found = await self._users.find_key(key_id(secret))
-        # After the await, so that concurrent attempts cannot all pass before the first one is counted.
-        self._throttle.check(address)
         if found is None or not hmac.compare_digest(found[1], digest(secret)) or name not in (None, found[0].user):
+            # Only for wrong keys, which cannot be guessed: one bad script must not lock out everyone at its address.
+            self._throttle.check(address)
             self._throttle.failed(address)
             await self._audit.record("", address, "login", "denied", target=found[0].user if found else "")
             raise Unauthenticated("the user name or key is wrong; ask an admin for a new key: wingbeat users add-key")
-        # Not counted as a failure: a forgotten script would lock out everyone who shares its address.
         _check_active(found[0])
         return found[2]
 

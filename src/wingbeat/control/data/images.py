@@ -21,6 +21,7 @@ from flyteidl2.imagebuilder.payload_pb2 import GetImageResponse
 from flyteidl2.imagebuilder.service_connect import ImageService
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
+from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.images.resolve import BUILDER, reference
 from wingbeat.images.store import Environment
@@ -162,7 +163,7 @@ class ImageApi(ImageService):  # type: ignore[misc]
         response.image.id.CopyFrom(request.id)
         response.image.fqin = reference(name, found.digest)
         parts = found.build_run.split("/")
-        if len(parts) == 4:
+        if len(parts) == 4 and caller().may(Role.VIEWER, parts[1]):
             run = response.image.build_run
             run.org, run.project, run.domain, run.name = parts
         return response

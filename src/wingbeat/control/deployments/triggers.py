@@ -33,6 +33,7 @@ from wingbeat.control.deployments.schedules import BadSchedule, schedule_of
 from wingbeat.control.rpc import listing, wire
 from wingbeat.control.rpc.clock import now, now_micros
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest, Missing, Stale
+from wingbeat.control.rpc.redaction import hide_notifications
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros, optional_time, to_micros
@@ -243,6 +244,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         found = await self._db.read(lambda c: find_trigger(c, key))
         if found is None:
             raise missing_trigger(key)
+        hide_notifications(found.spec.run_spec, request.name.project)
         return GetTriggerDetailsResponse(trigger=found)
 
     async def get_trigger_revision_details(self, request: Any, ctx: Any) -> Any:
@@ -254,7 +256,9 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         )
         if not rows:
             raise Missing(f"revision {request.id.revision} of trigger {key[4]!r} not found")
-        return GetTriggerRevisionDetailsResponse(trigger=TriggerDetails.FromString(bytes(rows[0][0])))
+        found = TriggerDetails.FromString(bytes(rows[0][0]))
+        hide_notifications(found.spec.run_spec, request.id.name.project)
+        return GetTriggerRevisionDetailsResponse(trigger=found)
 
     async def list_triggers(self, request: Any, ctx: Any) -> Any:
         limit, offset = listing.page(request.request)

@@ -110,6 +110,8 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
 
     async def create_project(self, request: Any, ctx: Any) -> Any:
         project = request.project
+        # A role in this ID is not enough, because the request may name another organization.
+        caller().require(Role.ADMIN, "", "CreateProject")
         if not _ID.fullmatch(project.id):
             raise InvalidRequest(
                 f"the project id {project.id!r} is not valid: use letters, digits, '-', '_' and '.', at most 63 "

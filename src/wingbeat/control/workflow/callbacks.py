@@ -19,6 +19,7 @@ from flyteidl2.core.types_pb2 import SimpleType
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from google.protobuf.json_format import MessageToDict
 
+from wingbeat.auth import caller_name
 from wingbeat.control.notifications.outgoing import call_webhook, with_texts
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
 from wingbeat.control.rpc.names import missing_action
@@ -87,7 +88,7 @@ class Callbacks:
         if kind is None:
             raise InvalidRequest(f'the answer to {condition.name!r} must be a single value, such as {{"value": true}}')
         literal = Literal(scalar=Scalar(primitive=Primitive(**{kind: value})))
-        await self._signals.signal(record.id, literal, "callback")
+        await self._signals.signal(record.id, literal, caller_name("callback"))
         return record
 
 

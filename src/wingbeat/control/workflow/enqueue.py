@@ -34,6 +34,7 @@ from wingbeat.database import (
     remove_record,
 )
 from wingbeat.engine.caching import ANNOTATION_SDK_KEY
+from wingbeat.execution.credentials import redact
 from wingbeat.resources import (
     TERMINAL_PHASES,
     ActionEvent,
@@ -223,7 +224,7 @@ class Enqueuer:
             # Without an error, and recoverable: the SDK then runs the trace again.
             return ErrorInfo("the trace failed", code="Unknown", kind="USER", recoverable=True)
         return ErrorInfo(
-            error.message,
+            redact(error.message),
             code=error.code,
             kind=_KINDS.get(error.origin, "USER"),
             recoverable=error.kind == ContainerError.RECOVERABLE,

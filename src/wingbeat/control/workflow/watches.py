@@ -14,6 +14,7 @@ from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.names import missing_action
+from wingbeat.control.rpc.redaction import hide_notifications
 from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.feed import Feed, News
 from wingbeat.control.workflow.waiting import Waiting
@@ -98,7 +99,9 @@ class Watches:
         return details
 
     async def run_details_of(self, record: ActionRecord) -> Any:
-        return RunDetails(run_spec=RunSpec.FromString(record.run_spec), action=await self.details_of(record))
+        run_spec = RunSpec.FromString(record.run_spec)
+        hide_notifications(run_spec, record.id.project)
+        return RunDetails(run_spec=run_spec, action=await self.details_of(record))
 
 
 def _goes_on(child: News) -> bool:

@@ -75,6 +75,8 @@ class Guard:
         if rule is not None and rule.public:
             if is_rpc:  # Their messages are empty, and parsing a large one would be expensive.
                 _, receive = await buffered(receive, 1024)
+            elif path.startswith("/signal/") and scope["method"] == "POST":
+                return await self._signal(client, scope, receive, send, dispatch)
             return await dispatch(ANONYMOUS, scope, receive, send)
         try:
             if not client.private and not client.credentials.bearer.startswith(PREFIX):
@@ -106,6 +108,15 @@ class Guard:
                 await send({"type": "http.response.body", "body": b""})
         finally:
             self._reading.pop(task, None)
+
+    async def _signal(self, client: Client, scope: Scope, receive: Receive, send: Send, dispatch: Dispatch) -> None:
+        """The URL authorizes the signal. A caller who is also logged in, as in the web UI, is recorded by name."""
+        principal = ANONYMOUS
+        with contextlib.suppress(*REFUSALS):
+            principal = await self.authenticate(client.credentials)
+        audited = self._audited(send, principal, client, "signal", "", b"callback URL")
+        # Only accepted signals: anyone could fill the log with refused ones.
+        await dispatch(principal, scope, receive, lambda sent: (audited if sent.get("status") == 200 else send)(sent))
 
     async def _refuse(self, error: Exception, scope: Scope, receive: Receive, send: Send) -> None:
         status, code = next(answer for kind, answer in REFUSALS.items() if isinstance(error, kind))

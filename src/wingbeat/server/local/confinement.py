@@ -33,7 +33,7 @@ def trust_boundary() -> str:
     elif os.getuid() == 0:
         hidden = "The database and keys are hidden from them, but root can undo that: use an unprivileged user."
     else:
-        hidden = "The database and keys are hidden from them."
+        hidden = "The database and keys are hidden from them, but not from image builds."
     return (
         f"Tasks and apps run as the server's user, with its files and the stored data of all projects. {hidden} "
         "Give the runner role only to people you would give a shell as that user."
