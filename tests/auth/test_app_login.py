@@ -5,6 +5,7 @@ import sys
 
 import httpx
 import pytest
+from tests.pages import browser
 from tests.server.support import until
 
 from wingbeat.apps.local.forward_auth import APP_COOKIE
@@ -84,11 +85,16 @@ def test_a_browser_logs_in_at_the_web_ui_and_the_app_sees_no_session(team, http)
     name, key = team.user({"default": "viewer"})
     login = http.get("/closed/page?a=b", headers=HTML, follow_redirects=True).url
     assert (login.port, login.path) == (team.port, "/login")
-    seen = http.post(login, data={"key": key, "next": login.params["next"]}, follow_redirects=True).json()
+    back = http.post(login, data={"key": key, "next": login.params["next"]}, follow_redirects=True)
+    ticket = back.headers["refresh"].removeprefix("0; url=")
+    assert httpx.get(ticket, verify=team.tls).status_code == 403, "it works only in this browser"
+    seen = http.get(ticket, follow_redirects=True).json()
     assert (seen["x-flyte-user"], seen["path"], seen.get("cookie")) == (name, "/page?a=b", None)
     seen = http.get("/closed/", headers=bearer("the-apps-own")).json()
     assert (seen["cookie"], seen["authorization"]) == ("own=1", "Bearer the-apps-own")
     assert http.get("/keyed/", headers={"cookie": f"{APP_COOKIE}={http.cookies[APP_COOKIE]}"}).status_code == 401
+    assert http.post("/closed/", headers={"origin": "https://other.localhost"}).status_code == 403
+    assert key not in http.get("/open/", headers=bearer(key)).text
     http.post(login.join("/logout"))
     assert http.get("/closed/").status_code == 401
 
@@ -99,6 +105,18 @@ def test_an_open_app_neither_receives_nor_sets_the_session_cookie(team, http, by
     headers += [("host", "open-default-development.localhost")] * by_host
     response = http.get(http.base_url.join("/") if by_host else "/open/", headers=headers)
     assert (response.json()["cookie"], response.headers["set-cookie"]) == ("a=1; b=2", "own=1")
+
+
+@pytest.mark.browser
+async def test_logging_in_to_an_app_in_a_real_browser(team, http, tmp_path):
+    name, key = team.user({"default": "viewer"})
+    async with browser.started(tmp_path) as chromium:
+        tab = await chromium.tab()
+        await tab.call("Security.setIgnoreCertificateErrors", ignore=True)
+        await tab.go(f"https://closed-default-development.localhost:{http.base_url.port}/")
+        await tab.run(f"document.querySelector('#key').value = '{key}'; document.forms[0].submit()")
+        await tab.until(f"document.body?.innerText.includes('{name}')")
+        assert await tab.run("fetch('/', {method: 'POST'}).then(r => r.json()).then(r => r['x-flyte-user'])") == name
 
 
 def test_no_ticket_is_issued_for_another_port(http):

@@ -68,10 +68,10 @@ class Provider:
             form = {"scope": self._scope, "client_id": self._client_id}
             return await _post(http, metadata, url, form, self._client_id, self._secret)
 
-    async def client(self, id: str, secret: str) -> Identity:
+    async def client(self, id: str, secret: str, scope: str) -> Identity:
         """The provider accepting the secret proves the client's ID, which is also its only group."""
         async with self._connect() as (http, metadata):
-            form = {"grant_type": "client_credentials"}
+            form = {"grant_type": "client_credentials", **({"scope": scope} if scope else {})}
             if not secret or "access_token" not in await _post(
                 http, metadata, metadata.token_endpoint, form, id, secret
             ):

@@ -36,6 +36,7 @@ class AuthRequest(msgspec.Struct, frozen=True, rename=lambda name: f"x-auth-{nam
     session: str = ""
     """The value of `APP_COOKIE`."""
     accept: str = ""
+    origin: str = ""
     keys: str = ""
     """Not empty if the app has API keys."""
 

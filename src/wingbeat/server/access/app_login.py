@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import html
 import re
+import secrets
 import time
 from typing import Any
 from urllib.parse import urlsplit
 
 import msgspec
 
+from wingbeat.apps.local.dataplane import Ingress
 from wingbeat.apps.local.forward_auth import APP_COOKIE, AuthRequest, AuthResponse
 from wingbeat.apps.local.wording import KEY_PAGE
 from wingbeat.auth import Denied, Principal, Role, Unauthenticated
@@ -23,7 +25,7 @@ from wingbeat.auth.users import KEY_PREFIX, digest, key_id
 from wingbeat.execution.credentials import sign, verify
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import REFUSALS, Guard
-from wingbeat.server.pages.responses import Answer, text_answer
+from wingbeat.server.pages.responses import PAGE_POLICY, Answer, text_answer
 from wingbeat.server.web.asgi import TEXT, Receive, Scope, Send
 from wingbeat.server.web.gate import is_loopback
 
@@ -38,18 +40,20 @@ class AppLogin:
     def __init__(self, url: str, guard: Guard, sessions: Sessions, signing_key: bytes) -> None:
         self._url, self._guard, self._sessions, self._key = url, guard, sessions, signing_key
 
-    async def check(self, port: int, request: AuthRequest) -> AuthResponse:
-        """Decide on a request that has no valid app key. `port` is the apps' public port."""
+    async def check(self, ingress: Ingress, request: AuthRequest) -> AuthResponse:
+        """Decide on a request that has no valid app key."""
         try:
             if request.scheme != "https" and not is_loopback(request.client):
-                refusal = "this app needs an app key, because logins need TLS; see --apps-certificate"
-                return _challenge(request, refusal, "")
+                refusal = "use an app key: logins need TLS, from --apps-certificate or --apps-trusted-proxies"
+                return _challenge(request, refusal, "", "")
             if request.target.startswith(callback := request.prefix + CALLBACK):
                 return self._set_cookie(request, request.target.removeprefix(callback))
             principal = await self._principal(request)
             principal.require(Role.VIEWER, request.app.partition("/")[0], f"the app {request.app}")
         except Unauthenticated as error:
-            return _challenge(request, str(error), self._login_url(port, request))
+            # Until the login, the cookie holds a nonce, which ties the ticket to this browser.
+            nonce = request.session if re.fullmatch("[0-9a-f]{32}", request.session) else secrets.token_hex(16)
+            return _challenge(request, str(error), self._login_url(ingress, request, nonce), nonce)
         except tuple(REFUSALS) as error:
             return AuthResponse(next(s for kind, (s, _) in REFUSALS.items() if isinstance(error, kind)), f"{error}\n")
         return AuthResponse(200, headers={"x-flyte-user": principal.name})
@@ -60,14 +64,19 @@ class AppLogin:
             return await self._guard.authenticate(Credentials(request.bearer, address=request.client))
         match self._open("session", request.session):
             case [request.app, session]:
+                # SameSite does not separate apps, which share a parent domain.
+                if request.origin and request.origin.partition("://")[2].lower() != request.host.lower():
+                    raise Denied("a page of another origin cannot use this login")
                 return await self._sessions.principal(session)
         raise Unauthenticated("this app needs a user's key or an app key, sent as `Authorization: Bearer KEY`")
 
-    def _login_url(self, port: int, request: AuthRequest) -> str:
+    def _login_url(self, ingress: Ingress, request: AuthRequest, nonce: str) -> str:
         """Empty unless the ticket would return to our proxy, which also answers to any port and IP address in Host."""
+        if request.prefix and ingress.base_domain not in ("", "localhost"):
+            return ""  # By path, all apps would share one origin.
         public = urlsplit(self._url)
         found = re.fullmatch(r"([-a-z0-9.]+|\[[0-9a-f:]+\])(?::([0-9]{1,5}))?", request.host.lower())
-        if found is None or (found[2] and int(found[2]) not in (port, public.port)):
+        if found is None or (found[2] and int(found[2]) not in (ingress.port, public.port)):
             return ""
         if re.fullmatch(r"[0-9.]+|\[.*", found[1]) and found[1].strip("[]") not in (
             public.hostname,
@@ -77,24 +86,25 @@ class AppLogin:
             return ""
         base = f"{request.scheme}://{found[0]}{request.prefix}"
         target = request.target if re.fullmatch(r"/(?![/\\])[!-~]{0,1000}", request.target) else f"{request.prefix}/"
-        return f"{self._url}{PATH}?{self._seal('request', REQUEST_SECONDS, request.app, base, target)}"
+        return f"{self._url}{PATH}?{self._seal('request', REQUEST_SECONDS, request.app, base, target, digest(nonce))}"
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         answer = text_answer("this link has expired; open the app again in your browser\n", 400)
         cookie = current_client.get().credentials.cookies.get(SESSION_COOKIE)
         match self._open("request", scope["query_string"].decode("latin-1")):
-            case [app, base, target] if cookie:
-                url = base + CALLBACK + self._seal("ticket", TICKET_SECONDS, app, digest(cookie), target)
-                answer = Answer(b"", TEXT, status=303, more=((b"location", url.encode()),))
+            case [app, base, target, browser] if cookie:
+                url = base + CALLBACK + self._seal("ticket", TICKET_SECONDS, app, digest(cookie), target, browser)
+                # Not a redirect: after the login form, `form-action` would block one to another origin.
+                answer = Answer(
+                    b"Opening the app...\n", TEXT, PAGE_POLICY, more=((b"refresh", f"0; url={url}".encode()),)
+                )
         await answer.send(send)
 
     def _set_cookie(self, request: AuthRequest, ticket: str) -> AuthResponse:
         match self._open("ticket", ticket):
-            case [request.app, session, target]:
+            case [request.app, session, target, browser] if browser == digest(request.session):
                 value = self._seal("session", self._sessions.seconds, request.app, session)
-                cookie = f"{APP_COOKIE}={value}; Path={request.prefix}/; HttpOnly; SameSite=Lax"
-                secure = "; Secure" if request.scheme == "https" else ""
-                return AuthResponse(303, headers={"location": target, "set-cookie": cookie + secure})
+                return AuthResponse(303, headers={"location": target, **_cookie(request, value)})
         raise Denied("this login link has expired; open the app again")
 
     def _seal(self, kind: str, seconds: int, *fields: str) -> str:
@@ -106,11 +116,17 @@ class AppLogin:
         return fields if time.time() < expires else []
 
 
-def _challenge(request: AuthRequest, reason: str, login: str) -> AuthResponse:
+def _cookie(request: AuthRequest, value: str) -> dict[str, str]:
+    secure = "; Secure" if request.scheme == "https" else ""
+    return {"set-cookie": f"{APP_COOKIE}={value}; Path={request.prefix}/; HttpOnly; SameSite=Lax{secure}"}
+
+
+def _challenge(request: AuthRequest, reason: str, login: str, nonce: str) -> AuthResponse:
     headers = {"www-authenticate": "Bearer"}
     if "text/html" not in request.accept or not (login or request.keys):
         return AuthResponse(401, f"{reason}\n", headers)
     if not request.keys:
-        return AuthResponse(303, headers={"location": login})
+        return AuthResponse(303, headers={"location": login, **_cookie(request, nonce)})
+    headers |= _cookie(request, nonce)
     link = f'<a href="{html.escape(login)}">Or log in with Wingbeat</a>' if login else ""
     return AuthResponse(401, KEY_PAGE + link, headers | {"content-type": "text/html; charset=utf-8"})

@@ -5,6 +5,7 @@ The SDK knows one token endpoint, which built-in users need too. Relaying also w
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
@@ -42,6 +43,8 @@ class SingleSignOn:
         )
         self.sessions, self._throttle, self._audit = sessions, throttle, audit
         self._device_codes = Throttle()
+        self._slots = asyncio.Semaphore(8)
+        self._client_scope = settings.oidc_client_scope
 
     async def device_authorization(self) -> dict[str, Any]:
         """Anyone can ask for a code, so each request counts toward a rate limit."""
@@ -51,7 +54,7 @@ class SingleSignOn:
         return await self.provider.device_authorization()
 
     async def client(self, id: str, secret: str) -> str:
-        return await self._log_in(lambda: self.provider.client(id, secret))
+        return await self._log_in(lambda: self.provider.client(id, secret, self._client_scope))
 
     async def user(self, form: Mapping[str, str], redirect_uri: str) -> str:
         """A session token. PKCE and a fixed `redirect_uri` keep others from redeeming a leaked code through us."""
@@ -68,9 +71,10 @@ class SingleSignOn:
 
     async def _log_in(self, identify: Callable[[], Awaitable[Identity]]) -> str:
         address = current_client.get().credentials.address
-        self._throttle.check(address)
         try:
-            identity = await identify()
+            async with self._slots:  # Otherwise parallel guesses would all pass before the first is counted.
+                self._throttle.check(address)
+                identity = await identify()
         except LoginFailed as error:
             if error.code not in _NOT_REFUSALS:
                 self._throttle.failed(address)

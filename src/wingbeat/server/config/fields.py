@@ -153,6 +153,9 @@ class ControlPlaneFields:
     oidc_secret_file: Resolved | None = Field(None, description="File with that client's secret, if it has one.")
     oidc_roles: Annotated[Names, _checked(GroupRoles)] = Field((), description="Roles: GROUP=[PROJECT:]ROLE,...")
     oidc_scopes: Names = Field(("openid", "profile", "email"), description="Scopes to request.")
+    oidc_client_scope: str = Field(
+        "", description="Scope to request for client credentials, if the provider needs one."
+    )
     oidc_user_claim: str = Field("email", description="Claim with the user's name.")
     oidc_groups_claim: str = Field("groups", description="Claim with the user's groups.")
     data_port: Port = Field(0, description="Port for uploads and downloads by clients. 0: the previous or a free one.")

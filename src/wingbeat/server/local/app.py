@@ -159,7 +159,7 @@ class Server(Assembly):
 
     async def build_apps(self) -> AppServing:
         if self.access:
-            check = partial(self.access.apps.check, self._ingress.port)
+            check = partial(self.access.apps.check, self._ingress)
             await self._stack.enter_async_context(listening(Path(self._ingress.auth_socket), check))
         parts = self.settings, self.folder, self._ingress, self._contract, self.database, self.control, self.machine
         return app_serving(*parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving)

@@ -147,11 +147,16 @@ local function drop_server_cookies(headers)
   end
 end
 
+-- Removes and returns a credential of the server. An app's own bearer token stays.
+local function take_bearer(headers)
+  local bearer = (headers:get("authorization") or ""):match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(wb%l_%S+)$")
+  if bearer then headers:remove("authorization") end
+  return bearer
+end
+
 -- Returns only if the server admits the request.
 local function ask_server(handle, app, keys, prefix, session)
   local headers = handle:headers()
-  local bearer = (headers:get("authorization") or ""):match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(wb%l_%S+)$")
-  if bearer then headers:remove("authorization") end
   local answer, text = handle:httpCall("auth", {
     [":method"] = "GET", [":path"] = "/", [":authority"] = "auth",
     ["x-auth-app"] = app,
@@ -160,7 +165,8 @@ local function ask_server(handle, app, keys, prefix, session)
     ["x-auth-host"] = headers:get(":authority"),
     ["x-auth-target"] = headers:get(":path"),
     ["x-auth-prefix"] = prefix,
-    ["x-auth-bearer"] = bearer,
+    ["x-auth-bearer"] = take_bearer(headers),
+    ["x-auth-origin"] = headers:get("origin"),
     ["x-auth-session"] = session,
     ["x-auth-accept"] = headers:get("accept"),
     ["x-auth-keys"] = next(keys) and "yes",
@@ -246,6 +252,7 @@ function envoy_on_request(handle)
     -- Envoy ignores errors in a script and forwards the request.
     if not pcall(ask_server, handle, app, keys, prefix, session) then return refuse(handle) end
   end
+  if app then take_bearer(handle:headers()) end
   if prefix then
     handle:streamInfo():dynamicMetadata():set("wingbeat", "host", handle:headers():get(":authority"))
   end

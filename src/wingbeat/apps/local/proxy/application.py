@@ -123,10 +123,13 @@ class Application:
                     prefix=found.prefix,
                     bearer=bearer,
                     session=session,
+                    origin=sent.get(b"origin", b"").decode("latin-1"),
                     accept="text/html" if is_page else "",
                     keys="yes" if route.keys else "",
                 )
                 user = await self._ask_server(exchange, request)
+        if self._ingress.auth_socket:
+            headers, _ = take_bearer(headers)
         target = (path.removeprefix(found.prefix) or "/").encode("latin-1") + query
         limits = route.timeouts
         lasting = b"text/event-stream" in sent.get(b"accept", b"") or sent.get(b"content-type", b"").startswith(
