@@ -23,15 +23,23 @@ _idle = []
 _lock = threading.Lock()
 
 
-def run_command(command, *, env, cwd=None, input="", timeout=120, merge_output=False):
-    """Like `subprocess.run` with captured text output. `merge_output` sends stderr to stdout."""
+def run_command(command, *, env, cwd=None, input="", timeout=120, merge_output=False, wrapper=()):
+    """Like `subprocess.run` with captured text output. `merge_output` sends stderr to stdout.
+    `wrapper` is a command prefix."""
     command = [str(word) for word in command]
     if command[0] not in READ_AT_RUN_TIME or os.environ.get("FRESH_COMMANDS"):
         stderr = subprocess.STDOUT if merge_output else subprocess.PIPE
         if command[0] in READ_AT_RUN_TIME:
             command[0] = str(Path(sys.executable).with_name(command[0]))
         return subprocess.run(
-            command, env=env, cwd=cwd, input=input, timeout=timeout, stdout=subprocess.PIPE, stderr=stderr, text=True
+            [*wrapper, *command],
+            env=env,
+            cwd=cwd,
+            input=input,
+            timeout=timeout,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            text=True,
         )
     with tempfile.TemporaryDirectory() as folder:
         stdin, stdout, stderr = (Path(folder, str(number)) for number in range(3))
@@ -39,19 +47,23 @@ def run_command(command, *, env, cwd=None, input="", timeout=120, merge_output=F
         stdout.touch()
         stderr.symlink_to(stdout) if merge_output else stderr.touch()
         request = {"argv": command, "env": env, "cwd": str(cwd or Path.cwd()), "timeout": math.ceil(timeout)}
-        code = _in_worker(command[0], env, request | {"streams": folder})
+        code = _in_worker(command[0], env, request | {"streams": folder}, wrapper)
         out, err = stdout.read_text(), None if merge_output else stderr.read_text()
     if code == -signal.SIGALRM:
         raise subprocess.TimeoutExpired(command, timeout, out, err)
     return subprocess.CompletedProcess(command, code, out, err)
 
 
-def _in_worker(program, env, request):
-    key = program, {name: value for name, value in env.items() if not name.startswith(READ_AT_RUN_TIME[program])}
+def _in_worker(program, env, request, wrapper):
+    key = (
+        program,
+        wrapper,
+        {name: value for name, value in env.items() if not name.startswith(READ_AT_RUN_TIME[program])},
+    )
     with _lock:
         worker = next((_idle.pop(at)[1] for at, each in enumerate(_idle) if each[0] == key), None)
     worker = worker or subprocess.Popen(
-        [sys.executable, "-P", Path(__file__).with_name("command_worker.py"), program],
+        [*wrapper, sys.executable, "-P", Path(__file__).with_name("command_worker.py"), program],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

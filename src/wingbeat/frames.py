@@ -8,11 +8,16 @@ It is also where a client gets its adaptations to a storage folder: see docs/dec
 
 from __future__ import annotations
 
+import atexit
 import functools
 import runpy
+import shutil
+import tempfile
 from pathlib import Path
 from typing import Any
 
+import fsspec
+from flyte import storage
 from flyte.io import File
 from flyte.types import TypeEngine, TypeTransformer
 from flyteidl2.core.literals_pb2 import Literal
@@ -45,7 +50,7 @@ class _Transformer(TypeTransformer[_Unseen]):
 
 
 def _decode_from_bare_paths() -> None:
-    """Clients get `local://` URIs, which only readers built on fsspec understand."""
+    """Clients get `local://` and `wingbeat://` URIs, which only readers built on fsspec understand."""
     from flyte.io.extend import DataFrameTransformerEngine as Engine
 
     original = Engine.open_as
@@ -54,15 +59,27 @@ def _decode_from_bare_paths() -> None:
     async def open_as(self: Any, sd: Any, *args: Any, **kwargs: Any) -> Any:
         if sd.uri.startswith("local:///"):
             sd = type(sd)(uri=sd.uri.removeprefix("local://"), metadata=sd.metadata)
-        return await original(self, sd, *args, **kwargs)
+        if not sd.uri.startswith("wingbeat://"):
+            return await original(self, sd, *args, **kwargs)
+        folder = tempfile.mkdtemp(prefix="wingbeat-frame-")
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)
+        copy = await storage.get(sd.uri, folder, recursive=True)
+        frame = await original(self, type(sd)(uri=copy, metadata=sd.metadata), *args, **kwargs)
+        if type(frame).__module__.partition(".")[0] in ("pandas", "pyarrow"):  # others may read lazily
+            shutil.rmtree(folder, ignore_errors=True)
+        return frame
 
     Engine.open_as = open_as  # type: ignore[method-assign]
 
 
 def register() -> None:
     TypeEngine.register(_Transformer())
+    fsspec.register_implementation("wingbeat", "wingbeat.client.filesystem.ServerFileSystem", clobber=True)
     if hasattr(File.download, "_wingbeat_copies"):
         return  # a task, which has all of copying.py
     # By path, because importing the package would import the server's dependencies.
     runpy.run_path(str(Path(__file__).with_name("storage") / "copying.py"))["install_downloads"]()
     _decode_from_bare_paths()
+    from wingbeat.client import session
+
+    session.install()

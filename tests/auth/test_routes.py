@@ -27,7 +27,7 @@ NEEDS = {  # The first match counts.
     r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2|app-login)?$|/apps/(list|keys)$": "outsider",
     r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(prune|users/)": "server admin",
     r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",
-    r"Service/(Get|List|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
+    r"Service/(Get|List|Stat|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
     r"Service/|^/wingbeat/apps/": "runner",
 }
 
@@ -92,7 +92,18 @@ def stopped_app(team, callers):
     assert "app" in team.rpc(team.owner, "app.AppService/Create", app=app)
 
 
-@pytest.mark.parametrize("route", RPC_RULES)
+STORAGE = [route for route in RPC_RULES if route.startswith("/wingbeat.StorageService/")]
+
+
+@pytest.mark.parametrize("route", STORAGE)
+def test_storage_rpc(team, callers, route):
+    path = f"{team.data}/storage/raw/{PROJECT}/development/none"
+    outcomes = {401: "unauthenticated", 403: "denied", 404: "allowed"}
+    seen = {who: team.http.post(route, json=path, headers=bearer(key)).status_code for who, key in callers.items()}
+    assert {who: outcomes[status] for who, status in seen.items()} == expected(route)
+
+
+@pytest.mark.parametrize("route", [route for route in RPC_RULES if route not in STORAGE])
 def test_rpc(team, callers, stopped_app, route):
     method = descriptor_pool.Default().FindMethodByName(route[1:].replace("/", "."))
     bodies = [naming_the_project(method.input_type, choice) for choice in range(4)]

@@ -64,6 +64,7 @@ class Server:
         port = str(free_port())
         self.options = ("--port", port, *EXTRA, *(["--auth"] if AUTH else []), *options)
         self._reader: Reader | None = None
+        self.client_wrapper: tuple[str, ...] = ()
         kept = {
             k: v
             for k, v in os.environ.items()
@@ -86,7 +87,10 @@ class Server:
     def run(
         self, *command: str, timeout: float = 120, check: bool = True, cwd: pathlib.Path | None = None, **variables: str
     ) -> Result:
-        done = run_command(command, env={**self.env, **variables}, timeout=timeout, cwd=cwd or PROGRAMS)
+        wrapper = self.client_wrapper if command[0] in ("flyte", sys.executable) else ()
+        done = run_command(
+            command, wrapper=wrapper, env={**self.env, **variables}, timeout=timeout, cwd=cwd or PROGRAMS
+        )
         result = Result(done.returncode, done.stdout, done.stderr)
         if check and result.code != 0:
             raise AssertionError(
@@ -102,6 +106,11 @@ class Server:
         self.run("wingbeat", "up", "--detach", "--data-dir", str(self.data), *self.options)
         if AUTH:
             self._log_in()
+            self.isolate_clients()
+
+    def isolate_clients(self, *hidden: pathlib.Path) -> None:
+        """From now on, clients run in their own network namespace, without the data folder and the `hidden` ones."""
+        self.client_wrapper = (sys.executable, "-I", str(HERE / "isolated.py"), *map(str, (self.data, *hidden)), "--")
 
     def _log_in(self) -> None:
         for name, role in (("admin", "admin"), ("runner", "default=runner")):

@@ -22,7 +22,7 @@ class Reader:
         command = [sys.executable, str(READBACK), str(server.data / "flyte.yaml"), "--serve", *options]
         self._errors = open(server.home / "reader.log", "a")  # noqa: SIM115
         self._process = subprocess.Popen(
-            command,
+            [*getattr(server, "client_wrapper", ()), *command],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,

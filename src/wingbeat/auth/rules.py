@@ -200,3 +200,5 @@ RPC_RULES = {
     for method in methods.split()
 }
 """By URL path."""
+# The handler requires the viewer role in the project that owns the path.
+RPC_RULES |= {f"/wingbeat.StorageService/{method}": filtered() for method in ("Stat", "List")}

@@ -47,4 +47,5 @@ def restore(file: Path, database: str, check: bool, **values: Any) -> None:
     click.echo("Unfinished runs, triggers and apps resume when the server starts.")
     click.echo("In each client project, run: flyte delete local-cache")
     if manifest.layout:
-        click.echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder)}")
+        auth = ["--auth"] if (folder / "auth").is_dir() else []
+        click.echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder, *auth)}")

@@ -70,7 +70,7 @@ class Guard:
         client = read_client(scope, behind_proxy=self._behind_proxy)
         current_client.set(client)
         path = scope["path"]
-        is_rpc = path.startswith("/flyteidl2.")
+        is_rpc = path.startswith(("/flyteidl2.", "/wingbeat."))
         rule, project = (RPC_RULES.get(path), "") if is_rpc else find_rule(path)
         if rule is not None and rule.public:
             if is_rpc:  # Their messages are empty, and parsing a large one would be expensive.

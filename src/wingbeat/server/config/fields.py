@@ -216,6 +216,11 @@ class MachineFields:
     mode: Literal["zygote", "spawn"] = Field(
         "zygote", description="Fork tasks from a warm process, or spawn a new interpreter for each."
     )
+    client_data: Literal["auto", "server", "paths"] = Field(
+        "auto",
+        description="How clients read a storage folder: through the server, or by path. auto: through the server for "
+        "other users and machines.",
+    )
     memory_limits: Literal["auto", "cgroup", "watchdog", "off"] = Field(
         "auto", description="How a task's memory limit is enforced. auto: with cgroups where available."
     )

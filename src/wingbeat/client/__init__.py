@@ -1,0 +1,1 @@
+"""The plugin for Flyte clients. It imports nothing of the server."""
