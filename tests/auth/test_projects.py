@@ -172,13 +172,13 @@ def test_names_cannot_lead_to_the_logs_of_another_project(team, member):
 
 
 def test_only_runners_see_the_link_that_answers_a_condition(team, member):
-    run = id_in("default", name="asking")
+    run = id_in("default", name="approval")
     waiting = {"taskTemplate": {"type": "python", "container": {"args": ["sleep", "100"]}}}
     team.rpc(member, "workflow.RunService/CreateRun", runId=run, taskSpec=waiting)
     condition = {"name": "approve", "type": {"simple": "BOOLEAN"}}
     action = {"actionId": {"run": run, "name": "c"}, "parentActionName": "a0", "condition": condition}
     assert team.rpc(member, "actions.ActionsService/Enqueue", action=action) == {}
-    page = "/v2/domain/development/project/default/runs/asking?i=c"
+    page = "/v2/domain/development/project/default/runs/approval?i=c"
     keys = member, team.user({"default": "viewer"})[1]
     assert ["/signal/" in team.http.get(page, headers=bearer(key)).text for key in keys] == [True, False]
     team.rpc(member, "workflow.RunService/AbortRun", runId=run)
