@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import ClassVar, Self
@@ -62,8 +61,7 @@ class Supervisor:
     def start(self, name: str, loop: Loop, *, leader_only: bool = False) -> asyncio.Task[None]:
         """Run `loop` until the returned task is cancelled. `name` is a metric label, so it must not name an object."""
         state = _State(name, leader_only)
-        # An empty context: a loop that a request starts must not keep that request's caller.
-        task = asyncio.create_task(self._run(state, loop), name=name, context=contextvars.Context())
+        task = asyncio.create_task(self._run(state, loop), name=name)
         self._loops[task] = state
         task.add_done_callback(self._loops.pop)
         return task

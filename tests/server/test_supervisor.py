@@ -1,10 +1,10 @@
 import asyncio
-import contextvars
 
 import httpx
 import pytest
 
 from wingbeat import supervisor as module
+from wingbeat.auth import Principal, acting_as, caller_name
 from wingbeat.server.web.asgi import Application
 from wingbeat.server.web.health import health_pages
 from wingbeat.supervisor import Supervisor, cancel, supervise
@@ -92,13 +92,13 @@ async def test_a_loop_that_fails_while_it_is_being_stopped_is_not_restarted():
     assert started.empty()
 
 
-async def test_a_loop_does_not_inherit_the_context_of_its_starter():
-    caller = contextvars.ContextVar("caller", default="server")
-    caller.set("client")
+async def test_a_loop_that_a_request_starts_does_not_keep_its_caller():
     seen = []
 
     async def loop():
-        seen.append(caller.get())
+        seen.append(caller_name("server"))
 
-    await supervise("loop", loop)
+    with acting_as(Principal("client")):
+        task = supervise("loop", loop)
+    await task
     assert seen == ["server"]
