@@ -46,7 +46,7 @@ def test_nesting(codec):
         return outer
 
     assert codec.decode(codec.encode(nested(49)), Literal()) == nested(49)
-    with pytest.raises(ConnectError, match="100 levels"):
+    with pytest.raises(ConnectError, match="the body is not a Literal"):
         codec.decode(codec.encode(nested(51)), Literal())
 
 

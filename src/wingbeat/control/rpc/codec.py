@@ -36,8 +36,7 @@ def _malformed(message: Any, form: str, error: Exception) -> ConnectError:
     detail = str(error)[:300].rstrip(".")
     return ConnectError(
         Code.INVALID_ARGUMENT,
-        f"the body is not a {message.DESCRIPTOR.name} in {form} ({detail}), or is nested more than 100 levels "
-        f"deep; {CLIENT}",
+        f"the body is not a {message.DESCRIPTOR.name} in {form} ({detail}); {CLIENT}",
     )
 
 
