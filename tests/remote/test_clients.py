@@ -36,9 +36,11 @@ def test_values_are_sent_and_either_open_or_raise(start_server, tmp_path, option
     )
 
 
-@pytest.mark.parametrize(("mode", "proxied"), [("auto", "wingbeat:///"), ("paths", "/")])
-def test_a_proxied_client_is_remote_unless_paths_are_asked_for(start_server, mode, proxied):  # noqa: F811
-    server = start_server("--client-data", mode)
+@pytest.mark.parametrize(
+    ("option", "proxied"), [("--client-data=auto", "wingbeat:///"), ("--client-data=paths", "/"), ("--storage={}", "/")]
+)
+def test_a_proxied_client_is_remote_unless_paths_are_asked_for(start_server, tmp_path, option, proxied):  # noqa: F811
+    server = start_server(option.format(tmp_path))
     url = f"http://127.0.0.1:{server.options[1]}/flyteidl2.dataproxy.DataProxyService/CreateUploadLocation"
     request = {"project": "default", "domain": "development", "filenameRoot": "frame", "filename": "0"}
     for headers, prefix in (({}, "/"), ({"x-forwarded-for": "192.0.2.1"}, proxied)):

@@ -13,17 +13,13 @@ import structlog
 from prometheus_client import REGISTRY
 
 from wingbeat.apps.service import AppServing
-from wingbeat.auth.locations import Locations
 from wingbeat.catalog import OutputCatalog
 from wingbeat.control import ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
-from wingbeat.control.data.files import StorageApi, StorageApplication
 from wingbeat.control.pruning.retention import RunLogs
-from wingbeat.control.rpc.codec import intercept, mount
-from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.resources import DEFAULT_ORG
-from wingbeat.server.access.remote_clients import RemoteClients
+from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.pages.answering import answering_pages
@@ -37,7 +33,6 @@ from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import publish
 from wingbeat.server.web.pruning import pruning
 from wingbeat.storage import DataServer, open_storage
-from wingbeat.storage.folder import FolderStorage
 from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
 
@@ -204,8 +199,8 @@ class Assembly(ABC):
             "logs": self.logs,
             **self.control_options,
         }
-        links = self.access.links(self.data_server) if self.access else self.data_server.signer
-        return ControlPlane(self.store, self.database, self.storage, links, chosen, **options)
+        self._links = self.access.links(self.data_server) if self.access else self.data_server.signer
+        return ControlPlane(self.store, self.database, self.storage, self._links, chosen, **options)
 
     async def _start_control_plane(self) -> tuple[list[Any], list[Any]]:
         """Start the services, retention and apps. Returns the RPC services and the other routes."""
@@ -235,15 +230,7 @@ class Assembly(ABC):
             **self.page_options,
         )
         routes = [*answering_pages(control.callbacks), *app_verbs(self.apps), *pruning(retention), *pages]
-        return self._with_remote_data([*control.apps, *self.apps.apps]), routes
-
-    def _with_remote_data(self, services: list[Any]) -> list[Any]:
-        """Serve a storage folder to clients that cannot see it. They read a bucket directly."""
-        if self.command != "up" or not isinstance(self.storage, FolderStorage):
-            return services
-        remote_clients = RemoteClients(self.storage.base_uri, self.settings)
-        for service in services:
-            intercept(service, remote_clients)
-        links = self.access.links(self.data_server) if self.access else self.data_server.signer
-        files = StorageApi(self.storage, Locations(self.storage.base_uri, self.settings.domains), links.download_url)
-        return [*services, mount(StorageApplication, files, (ErrorInterceptor(),))]
+        services = [*control.apps, *self.apps.apps]
+        if self.command == "up":
+            services = with_remote_data(services, self.storage, settings, self._links)
+        return services, routes

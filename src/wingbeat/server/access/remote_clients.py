@@ -15,13 +15,31 @@ from urllib.parse import quote
 import psutil
 
 from wingbeat.auth import caller
+from wingbeat.auth.locations import Locations
 from wingbeat.client.protocol import RETURNS_URIS, SCHEME, STORAGE_HEADER, use_server_uris
+from wingbeat.control import Links
+from wingbeat.control.data.files import StorageApi, StorageApplication
+from wingbeat.control.rpc.codec import intercept, mount
+from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.web.gate import is_loopback, peer_uid
+from wingbeat.storage import Storage
+from wingbeat.storage.folder import FolderStorage
 from wingbeat.uris import Rewriter
 
 _TAKES_URIS = frozenset({"UploadInputs", "CreateRun", "DeployTask", "DeployTrigger", "CreateArtifact"})
 _APPS = "flyteidl2.app.AppService"
+
+
+def with_remote_data(services: list[Any], storage: Storage, settings: Settings, links: Links) -> list[Any]:
+    """Serve a storage folder to clients that cannot see it. They read a bucket directly."""
+    if not isinstance(storage, FolderStorage):
+        return services
+    remote_clients = RemoteClients(storage.base_uri, settings)
+    for service in services:
+        intercept(service, remote_clients)
+    files = StorageApi(storage, Locations(storage.base_uri, settings.domains), links.download_url)
+    return [*services, mount(StorageApplication, files, (ErrorInterceptor(),))]
 
 
 class RemoteClients:
@@ -31,6 +49,8 @@ class RemoteClients:
         self._storage, self._mode, self._port = storage, settings.client_data, settings.port or 0
         interfaces = psutil.net_if_addrs().values() if settings.allow_remote else ()
         self._addresses = {each.address for addresses in interfaces for each in addresses}
+        # A folder that was chosen explicitly may be a shared mount, which clients without the plugin rely on.
+        self._maybe_mounted = settings.client_data == "auto" and bool(settings.storage) and not settings.auth
         self._to_paths = Rewriter(SCHEME + storage, storage)
         folder = Path(storage).resolve()
         self._header = f"{folder.stat().st_ino} {quote(storage)}"
@@ -52,7 +72,7 @@ class RemoteClients:
 
     def _is_remote(self, ctx: Any) -> bool:
         principal, headers = caller(), ctx.request_headers()
-        if principal.workload:
+        if principal.workload or self._maybe_mounted:
             return False
         if self._mode == "server" or "x-forwarded-for" in headers or "forwarded" in headers:
             return True
