@@ -45,7 +45,7 @@ def test_a_client_on_another_address_runs_over_tls_and_is_refused_without(own_te
     team = own_team()
     variables = {"WINGBEAT_DATA_DIR": str(team.data), "WITH_API_KEY": WITH_API_KEY}
     said = team.run("unshare", "-Urnm", "bash", "-c", SCRIPT, cwd=PROGRAMS, **variables).flat
-    assert "The database and keys are hidden from them." in said
+    assert "The database and keys are hidden from them, but not from image builds." in said
     assert "result: 42" in said
     assert "accepts credentials only over TLS" in said
     assert "'missing' not found" in said
