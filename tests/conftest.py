@@ -137,14 +137,16 @@ def postgresql_server() -> Iterator[str]:
 
 
 @pytest.fixture
-def postgresql_url(postgresql_server: str) -> str:
+def postgresql_url(postgresql_server: str) -> Iterator[str]:
     """An empty database of its own."""
     import psycopg
 
     name = f"test{next(_numbers)}"
     with psycopg.connect(postgresql_server.format(name="postgres"), autocommit=True) as db:
         db.execute(f"CREATE DATABASE {name}")
-    return postgresql_server.format(name=name)
+    yield postgresql_server.format(name=name)
+    with psycopg.connect(postgresql_server.format(name="postgres"), autocommit=True) as db:
+        db.execute(f"DROP DATABASE {name} WITH (FORCE)")
 
 
 @pytest.fixture(scope="session")
