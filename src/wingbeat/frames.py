@@ -80,6 +80,7 @@ def register() -> None:
     # By path, because importing the package would import the server's dependencies.
     runpy.run_path(str(Path(__file__).with_name("storage") / "copying.py"))["install_downloads"]()
     _decode_from_bare_paths()
-    from wingbeat.client import session
+    from wingbeat.client import session, uploads
 
     session.install()
+    uploads.install()

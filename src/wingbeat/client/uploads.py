@@ -1,0 +1,38 @@
+"""Keeps the subfolders of a directory that a client uploads. SDK 2.12.1 puts all of its files into one folder."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import uuid
+from pathlib import Path
+
+import flyte.remote
+from flyte._initialize import ensure_client, get_init_config
+from flyte.remote import _data
+from flyte.syncify import syncify
+
+AT_ONCE = 32
+
+
+def install() -> None:
+    original = _data.upload_dir
+
+    @functools.wraps(original, updated=())
+    async def upload_dir(dir_path: Path, verify: bool = True, prefix: str | None = None) -> str:
+        files = [path for path in dir_path.rglob("*") if path.is_file()]
+        if all(path.parent == dir_path for path in files):
+            return str(await original.aio(dir_path, verify, prefix))
+        ensure_client()  # type: ignore[no-untyped-call]
+        root, slots = prefix or uuid.uuid4().hex, asyncio.Semaphore(AT_ONCE)
+
+        async def upload(path: Path) -> str:
+            parts = path.relative_to(dir_path).parts
+            async with slots:
+                _, uri = await _data._upload_single_file(get_init_config(), path, verify, "/".join((root, *parts[:-1])))
+            return str(uri).rsplit("/", len(parts))[0]
+
+        return (await asyncio.gather(*map(upload, files)))[0]
+
+    for module in (_data, flyte.remote):
+        vars(module)["upload_dir"] = syncify(upload_dir)
