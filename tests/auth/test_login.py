@@ -189,3 +189,17 @@ async def test_users_and_audit_log_on_postgresql(postgresql_url):
         assert [entry.target for entry in await audit.entries(actor="one")] == ["a?b"]
     finally:
         await database.close()
+
+
+def test_shown_addresses_are_the_public_ones_and_a_restart_cannot_forget_auth(own_team, unused_tcp_port):
+    proxy = ("--tls=proxy", "--public-url=https://wingbeat.localhost", "--apps-domain=apps.localhost")
+    team = own_team(*proxy, f"--data-port={unused_tcp_port}")
+    team.up()
+    assert f"uploads on port {unused_tcp_port}" in team.wingbeat("up").text
+    id = {"project": "default", "domain": "development", "name": "a"}
+    spec = {"container": {"command": ["true"]}, "desiredState": "DESIRED_STATE_STOPPED"}
+    app = team.rpc(team.owner, "app.AppService/Create", app={"metadata": {"id": id}, "spec": spec})["app"]
+    assert app["status"]["ingress"]["publicUrl"] == "https://a-default-development.apps.localhost"
+    team.wingbeat("stop")
+    refused = team.wingbeat("up", "--detach", check=False)
+    assert refused.code and "pass --auth or --no-auth" in refused.text

@@ -110,6 +110,8 @@ class Assembly(ABC):
         for warning in settings.warnings():
             log.warning(warning)
         settings.check_auth()
+        if self.has_control_plane:
+            settings.check_auth_not_forgotten()
         urls = (self.endpoint, settings.client_url) if settings.auth else (self.endpoint,)
         gate = Gate(
             allow_remote=settings.allow_remote or settings.auth or not self.has_control_plane,

@@ -72,7 +72,7 @@ class DataServer:
             await self.stop()
             raise StorageUnavailable(f"the data port {self._port} is in use; choose another with --data-port")
         self.port = port
-        if str(port) != kept:
+        if self._port or str(port) != kept:
             port_file.write_text(f"{port}\n")
         host = f"[{self._host}]" if ":" in self._host else self._host
         self.signer.base_url = self._url or f"http://{host}:{port}"

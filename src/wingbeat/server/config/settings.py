@@ -135,6 +135,14 @@ class Settings(AllFields, BaseSettings):
         given = () if self.tls in ("", "local", "proxy") else (self.tls, self.tls_key)
         return [Path(path).expanduser() for path in given if path]
 
+    def check_auth_not_forgotten(self) -> None:
+        """Raises SettingsError if a restart without the flag would silently open a shared server."""
+        if "auth" not in self.model_fields_set and (self.data_dir / "auth").is_dir():
+            raise SettingsError(
+                f"{self.data_dir} has been served with authentication; pass --auth or --no-auth, or set `auth` in "
+                f"{CONFIG_NAME}"
+            )
+
     def check_auth(self) -> None:
         """Raises SettingsError for combinations that would be less secure than they look."""
         if (self.tls or self.tls_key) and not self.auth:

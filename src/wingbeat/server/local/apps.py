@@ -173,8 +173,11 @@ def app_serving(
         machine, plane, AppSecrets(control.vault), LocalSettings(root=data / "apps" / "replicas", launch=launch)
     )
     shown, remote = addresses(where, by_host=by_host), not is_loopback(where.host)
-    if settings.auth and remote:
-        shown = replace(shown, host=_public_host(settings), by_host=by_host and where.base_domain != "localhost")
+    domain = "" if where.base_domain == "localhost" else where.base_domain
+    if settings.tls == "proxy" and domain:
+        shown = Addresses.below(f"https://{domain}:{urlsplit(settings.public_url).port or 443}")
+    elif settings.auth and remote:
+        shown = replace(shown, host=_public_host(settings), base_domain=domain)
     return AppServing(
         database,
         backend,
