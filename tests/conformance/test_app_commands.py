@@ -4,6 +4,8 @@ import json
 
 import httpx
 
+from wingbeat.auth.owner import owner_headers
+
 
 def apps(server, *arguments):
     return server.run("wingbeat", "apps", "--data-dir", str(server.data), *arguments).out
@@ -19,7 +21,7 @@ def test_a_served_app_is_reached_by_python_and_served_again_it_is_the_same(serve
         assert "App 'greeter' is now being served" in result.flat
     app = shown(server, "greeter")
     assert app["url"] in "".join(server.flyte("get", "app", "greeter").text.split())
-    assert httpx.get(app["url"], timeout=60).json() == {"hello": "world"}
+    assert httpx.get(app["url"], headers=owner_headers(server.data), timeout=60).json() == {"hello": "world"}
     assert app["revision"] == 1
     server.flyte("delete", "app", "greeter")
 
@@ -31,7 +33,7 @@ def test_a_deployed_command_is_stopped_started_and_deleted(server):
     assert app["state"] == "stopped"
     assert httpx.get(app["url"]).status_code == 404
     server.flyte("update", "app", "files", "--activate", "--wait")
-    assert httpx.get(app["url"], timeout=60).status_code == 200
+    assert httpx.get(app["url"], headers=owner_headers(server.data), timeout=60).status_code == 200
     server.flyte("delete", "app", "files")
     assert "files" not in server.flyte("get", "app").flat
     assert httpx.get(app["url"]).status_code == 404
