@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 
 from wingbeat.storage.protocol import StorageUnavailable
 from wingbeat.storage.signing import Signer
-from wingbeat.supervisor import supervise
 
 _log = logging.getLogger(__name__)
 _START_SECONDS = 20.0
@@ -64,6 +63,9 @@ class DataServer:
 
     async def start(self) -> str:
         """Start it; its base URL. Raises StorageUnavailable when it does not come up."""
+        # The data process imports this package too, and logging and metrics would double its start-up time.
+        from wingbeat.supervisor import supervise
+
         port_file = self._folder / "port"
         kept = str(self._port or "") or (port_file.read_text().strip() if port_file.exists() else "")
         port = int(kept) if kept.isdigit() and await self._becomes_free(int(kept)) else 0
