@@ -144,6 +144,7 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
             with Floor(home / "floor", json.loads((home / "launch.json").read_text())) as floor:
                 floor.preload("numpy", "pandas", "sklearn.linear_model")
                 floors.append(count / floor.run(count))
+            rate(server, place, 24)  # Prefect's warm pool gets as many warm-up tasks on two CPUs.
             isolated.append(rate(server, place, count))
             reused.append(rate(server, place, count, "reused"))
             for peer in chosen:

@@ -260,3 +260,12 @@ async def test_entry_points_in_the_code_bundle_are_found(lab, machine):
     assert await lab.run(machine, 2, top) == ["0 cold", "0 warm"]
     files = {"own-1.dist-info/entry_points.txt": "[team]\na = os", "own-1.dist-info/METADATA": "Name: own"}
     assert await lab.run(machine, 2, top, files=files) == ["1 cold", "1 warm"]
+
+
+async def test_a_warm_task_reads_no_metadata_to_find_installed_entry_points(lab, machine):
+    top = """import networkx, sys, importlib.machinery, importlib.metadata as m
+sys.meta_path.append(importlib.machinery.FrozenImporter)
+opened = []
+sys.addaudithook(lambda event, args: event == "open" and opened.append(args))
+networkx.MODE = (len(m.entry_points(group="console_scripts", name="flyte")), bool(opened))"""
+    assert await lab.run(machine, 2, top) == ["(1, True) cold", "(1, False) warm"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib.metadata
 import sys
@@ -21,21 +22,36 @@ def cache_protocol_members() -> None:
         vars(typing)["_get_protocol_attrs"] = lambda cls: known.get(cls) or original(cls)
 
 
+def cache_parsers(command: Any) -> None:
+    """Click and fsspec build options, regular expressions and subclass caches on first use."""
+    with contextlib.suppress(Exception):  # other versions
+        command.make_parser(command.context_class(command))
+        sys.modules["fsspec.utils"].get_protocol("/")
+
+
+def _metadata_finders() -> list[Any]:
+    """Other import hooks come and go while a task loads, and cannot add an entry point."""
+    return [finder for finder in sys.meta_path if hasattr(finder, "find_distributions")]
+
+
 def cache_entry_points() -> None:
     """The SDK and several libraries each read the metadata of every installed package."""
-    original, path, finders = importlib.metadata.entry_points, list(sys.path), list(sys.meta_path)
+    original, path, finders = importlib.metadata.entry_points, list(sys.path), _metadata_finders()
     stamps, everything = stamps_of(site_folders()), original()
+    groups = {group: everything.select(group=group) for group in everything.groups}
 
     def current() -> bool:
         """False once the task has installed a package, or brought its own."""
         added = [entry for entry in sys.path if entry not in path]
-        same = sys.meta_path == finders and set(path) <= set(sys.path) and not changed(stamps)
+        same = _metadata_finders() == finders and set(path) <= set(sys.path) and not changed(stamps)
         return same and not any(importlib.metadata.distributions(path=added))
 
     @functools.wraps(original)
     def entry_points(**selection: Any) -> Any:
         if not current():
             return original(**selection)
+        if "group" in selection:
+            return groups.get(selection["group"], importlib.metadata.EntryPoints()).select(**selection)
         return everything.select(**selection) if selection else everything
 
     importlib.metadata.entry_points = entry_points

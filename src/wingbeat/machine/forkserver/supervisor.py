@@ -19,7 +19,7 @@ from typing import Any
 
 from .. import host, redirect, seen
 from ..host import become_subreaper
-from .caches import cache_entry_points, cache_protocol_members
+from .caches import cache_entry_points, cache_parsers, cache_protocol_members
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
 from .masking import Masker
 from .output import Log, SharedLog
@@ -349,9 +349,11 @@ class Zygote:
         self.preloaded = Preloaded(request["steps"])
         cache_entry_points()
         cache_protocol_members()
+        cache_parsers(self.sdk.main)
         self.shutdown = Shutdown()
         gc.collect()
         gc.freeze()
+        sys._clear_type_cache()  # In a child, evicting an entry would copy the page that holds its name.
         host.collapse_heap()
         return self.preloaded.describe()
 
