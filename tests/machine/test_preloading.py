@@ -268,4 +268,4 @@ sys.meta_path.append(importlib.machinery.FrozenImporter)
 opened = []
 sys.addaudithook(lambda event, args: event == "open" and opened.append(args))
 networkx.MODE = (len(m.entry_points(group="console_scripts", name="flyte")), bool(opened))"""
-    assert await lab.run(machine, 2, top) == ["(1, True) cold", "(1, False) warm"]
+    assert await lab.run(machine, 2, top) == ["[1, True] cold", "[1, False] warm"]
