@@ -6,14 +6,10 @@ import functools
 import gc
 import itertools
 import os
-import pwd
-import shutil
-import signal
 import subprocess
-import tempfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import hypothesis
 import pytest
@@ -84,56 +80,13 @@ def unused_tcp_port(unused_tcp_port_factory):
     return unused_tcp_port_factory()
 
 
-def _binaries() -> Path:
-    found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), key=lambda p: int(p.parts[-3]))
-    if not found:
-        if os.environ.get("WINGBEAT_SKIP_POSTGRESQL"):
-            pytest.skip("no PostgreSQL, and WINGBEAT_SKIP_POSTGRESQL is set")
-        pytest.fail(
-            "PostgreSQL's server is not installed (/usr/lib/postgresql/*/bin): apt-get install postgresql, or set "
-            "WINGBEAT_SKIP_POSTGRESQL=1 to go without"
-        )
-    return found[-1].parent
-
-
 @pytest.fixture(scope="session")
 def postgresql_server() -> Iterator[str]:
-    """A URL up to the name of the database. The server refuses to run as root, so root starts it as `postgres`."""
-    binaries = _binaries()
-    # Not under pytest's own folder, which other users may not enter.
-    folder = Path(tempfile.mkdtemp(prefix="wingbeat-pg-"))
-    as_user: dict[str, Any] = {}
-    user = pwd.getpwuid(os.getuid()).pw_name
-    if os.getuid() == 0:
-        account = pwd.getpwnam("postgres")
-        os.chown(folder, account.pw_uid, account.pw_gid)
-        as_user = {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": []}
-        user = "postgres"
-    data = folder / "data"
-    server: subprocess.Popen[bytes] | None = None
-    try:
-        subprocess.run(
-            [binaries / "initdb", "-D", data, "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-U", user, "--no-sync"],
-            check=True,
-            capture_output=True,
-            cwd=folder,
-            **as_user,
-        )
-        options = {"listen_addresses": "", "unix_socket_directories": str(folder), "fsync": "off"}
-        arguments = [part for name, value in options.items() for part in ("-c", f"{name}={value}")]
-        log = (folder / "log").open("wb")
-        server = subprocess.Popen(
-            [binaries / "postgres", "-D", data, *arguments], cwd=folder, stdout=log, stderr=log, **as_user
-        )
-        subprocess.run(
-            ["sh", "-c", f"until {binaries}/pg_isready -q -h {folder}; do sleep 0.05; done"], check=True, timeout=30
-        )
-        yield f"postgresql://{user}@/{{name}}?host={folder}"
-    finally:
-        if server is not None:
-            server.send_signal(signal.SIGINT)
-            server.wait(20)
-        shutil.rmtree(folder, ignore_errors=True)
+    """A URL up to the name of the database."""
+    from tests.postgresql import Postgresql
+
+    with Postgresql() as server:
+        yield server.url("{name}")
 
 
 @pytest.fixture

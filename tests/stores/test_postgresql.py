@@ -4,14 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from wingbeat.database import Connection, DatabaseUnavailable, open_database
-from wingbeat.database.postgresql import PAYLOAD_LIMIT, PostgresqlDatabase, _payloads, translate_query, translate_schema
+from wingbeat.database import Connection, DatabaseUnavailable, Records, open_database
+from wingbeat.database.connecting import WRITER_SETTINGS
+from wingbeat.database.postgresql import (
+    PAYLOAD_LIMIT,
+    PostgresqlDatabase,
+    PostgresqlSession,
+    _payloads,
+    translate_query,
+    translate_schema,
+)
+from wingbeat.database.removals import remove_unused_blobs
 from wingbeat.resources import ActionId, RunId
 
 INSERT = "INSERT INTO blobs (digest, data) VALUES (?, ?)"
@@ -152,3 +161,40 @@ def test_payloads_stay_below_the_servers_limit() -> None:
     assert len(payloads) > 1
     assert max(len(p.encode()) for p in payloads) < PAYLOAD_LIMIT + 100
     assert len(_payloads("origin", [])) == 1
+
+
+@pytest.mark.postgresql
+async def test_a_writer_that_became_read_only_is_replaced_with_the_readers(open_two):
+    one, _ = open_two
+    pids = await one.read(lambda c: c.query("SELECT pid FROM pg_stat_activity"))
+    await one.write(lambda c: c.execute("SET default_transaction_read_only = on"))
+    assert await one.write(lambda c: c.execute(INSERT, ("after", b""))) == 1
+    assert (await one.read(lambda c: c.query("SELECT pg_backend_pid()")))[0] not in pids
+
+
+@pytest.mark.postgresql
+async def test_a_stuck_peer_loses_the_write_lock(open_two, postgresql_url, monkeypatch):
+    one, _ = open_two
+    assert await one.write(lambda c: c.query("SHOW idle_in_transaction_session_timeout")) == [("15s",)]
+    monkeypatch.setitem(WRITER_SETTINGS, "idle_in_transaction_session_timeout", "1s")
+    with closing(PostgresqlSession(postgresql_url, "stuck")) as stuck:
+        stuck.begin_write()
+        assert await one.write(lambda c: c.execute(INSERT, ("after", b""))) == 1
+
+
+@pytest.mark.postgresql
+async def test_the_url_overrides_the_lock_timeout(postgresql_url):
+    db = await open_database(f"{postgresql_url}&options=-c%20lock_timeout%3D50")
+    with closing(PostgresqlSession(postgresql_url, "stuck")) as stuck:
+        stuck.begin_write()
+        with pytest.raises(DatabaseUnavailable, match="transaction timed out"):
+            await db.write(lambda c: None)
+    await db.close()
+
+
+@pytest.mark.postgresql
+async def test_a_blob_that_another_server_pruned_is_stored_again(open_two):
+    one, two = open_two
+    await Records(one).put_blob(b"spec")
+    assert await two.write(remove_unused_blobs) == 1
+    assert await Records(two).blob(await Records(one).put_blob(b"spec")) == b"spec"

@@ -32,6 +32,9 @@ log = logging.getLogger(__name__)
 RESYNC = "resync"
 """Topic: other processes have committed, and what they notified of may not have been seen. The key is "" ."""
 
+RECONNECTED = "reconnected"
+"""Topic: the connection for other processes' notifications is back, and those sent meanwhile are lost."""
+
 GROUP_LIMIT = 256
 """Jobs of one commit. Bounds how long the first of a group waits for the others."""
 

@@ -12,7 +12,8 @@ class Memo:
     """Values by key, each exactly what the database holds as this transaction sees it; the oldest are forgotten.
 
     The group commit empties it whenever that might not be so any more: a job has failed, or another process has
-    written. Whoever changes a row in another way than through the functions that put it here drops it.
+    written. Whoever changes a row in another way than through the functions that put it here drops it, and takes
+    a revision: that is how other processes notice.
     """
 
     def __init__(self, limit: int = LIMIT) -> None:

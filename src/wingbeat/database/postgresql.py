@@ -22,7 +22,9 @@ from typing import Any
 import msgspec
 import psycopg
 
-from wingbeat.database.group import RESYNC, GroupDatabase, Session
+from wingbeat.database.connecting import CONNECT_SECONDS as CONNECT_SECONDS
+from wingbeat.database.connecting import POOLER, Primary, check_pooler, connect, limit_writer
+from wingbeat.database.group import RECONNECTED, RESYNC, GroupDatabase, Session
 from wingbeat.database.migrate import load, migrate
 from wingbeat.database.protocol import DatabaseUnavailable
 from wingbeat.database.queries import BadQuery
@@ -36,7 +38,6 @@ PAYLOAD_LIMIT = 7500
 _MIGRATION_LOCK = 0x77696E67
 _WAKE = "wake"
 """Topic that nobody subscribes to: makes the listening thread look up."""
-CONNECT_SECONDS = 10
 
 
 # --- dialect
@@ -113,8 +114,9 @@ def _payloads(origin: str, notifications: Sequence[tuple[str, Any]]) -> list[str
 
 
 class PostgresqlSession(Session):
-    def __init__(self, url: str, origin: str) -> None:
+    def __init__(self, url: str, origin: str, primary: Primary | None = None) -> None:
         super().__init__()
+        self._primary = primary or Primary()
         self._url = url
         self._origin = origin
         self._saved = 0
@@ -122,10 +124,10 @@ class PostgresqlSession(Session):
         self._connect()
 
     def _connect(self) -> None:
+        self._generation = self._primary.generation
+        self._limited = False
         try:
-            self._db = psycopg.connect(
-                self._url, autocommit=True, connect_timeout=CONNECT_SECONDS, application_name="wingbeat"
-            )
+            self._db = connect(self._url)
         except psycopg.ProgrammingError:
             # libpq's own message quotes the part that it cannot parse, which may be the password.
             raise DatabaseUnavailable(
@@ -147,7 +149,18 @@ class PostgresqlSession(Session):
         self._cursor.executemany(translate_query(sql), rows)
 
     def begin_write(self) -> None:
+        try:
+            self._lock()
+        except psycopg.errors.ReadOnlySqlTransaction:
+            self._primary.generation += 1
+            self._lock()
+
+    def _lock(self) -> None:
         self._begin("BEGIN")
+        if not self._limited:
+            limit_writer(self._db)
+            self._cursor.execute("COMMIT AND CHAIN")  # A rollback would undo the settings.
+            self._limited = True
         self._writing = True
         # The lock on this row is held until the commit: revisions come in commit order.
         self._saved = self.revision = self.query("SELECT value FROM revision WHERE id = 1 FOR UPDATE")[0][0]
@@ -156,6 +169,8 @@ class PostgresqlSession(Session):
         self._begin("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
 
     def _begin(self, statement: str) -> None:
+        if self._generation != self._primary.generation:
+            self.close()
         try:
             if not self._db.closed:
                 self._cursor.execute(statement)
@@ -205,6 +220,16 @@ class PostgresqlSession(Session):
         text = str(error).strip()
         if isinstance(error, psycopg.DataError | psycopg.errors.ProgramLimitExceeded):
             return BadQuery(f"PostgreSQL cannot take a value of this request: {text.splitlines()[0]}")
+        if state in ("26000", "42P05"):
+            return DatabaseUnavailable(f"{text}: probably {POOLER}")
+        if state == "25006" or (not state and "read-only" in text):
+            return DatabaseUnavailable(
+                f"PostgreSQL is read-only: {text}. Wait for its failover, or point the database URL at the primary"
+            )
+        if state in ("55P03", "25P03"):
+            return DatabaseUnavailable(
+                f"a PostgreSQL transaction timed out: {text}. Try again; pg_stat_activity shows who holds locks"
+            )
         if state.startswith("53"):
             return DatabaseUnavailable(f"PostgreSQL is out of disk, memory or connections: {text}")
         if state.startswith(("08", "57", "58")) or (isinstance(error, psycopg.OperationalError) and not state):
@@ -233,7 +258,9 @@ class PostgresqlDatabase(GroupDatabase):
         self._stopping = threading.Event()
         self.listening = asyncio.Event()
         """Set while notifications of other processes come by LISTEN; else there is the poll alone."""
-        super().__init__(lambda: PostgresqlSession(url, self._origin), readers=readers, poll_seconds=poll_seconds)
+        self._primary = Primary()
+        session = functools.partial(PostgresqlSession, url, self._origin, self._primary)
+        super().__init__(session, readers=readers, poll_seconds=poll_seconds)
         self._listener = threading.Thread(target=self._listen, name="wingbeat-listen", daemon=True)
         self._listener.start()
 
@@ -248,13 +275,14 @@ class PostgresqlDatabase(GroupDatabase):
         wait = 0.1
         while not self._stopping.is_set():
             try:
-                with psycopg.connect(self._url, autocommit=True, connect_timeout=CONNECT_SECONDS) as db:
+                generation = self._primary.generation
+                with connect(self._url) as db:
                     db.execute(f"LISTEN {CHANNEL}")
                     wait = 0.1
                     # What was committed before LISTEN took effect was not heard.
-                    self._call(self._heard, [(RESYNC, "")])
+                    self._call(self._heard, [(RESYNC, ""), (RECONNECTED, "")])
                     self._call(self.listening.set)
-                    while not self._stopping.is_set():
+                    while not self._stopping.is_set() and generation == self._primary.generation:
                         for notice in db.notifies(timeout=0.5, stop_after=100):
                             self._take(notice.payload)
                             if self._stopping.is_set():
@@ -300,6 +328,7 @@ def _prepare(url: str, folder: Path) -> None:
             raise
 
     try:
+        check_pooler(url)
         migrate(
             session, load(folder), where=_without_password(url), translate=translate_schema, transaction=transaction
         )

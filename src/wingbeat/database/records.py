@@ -278,9 +278,11 @@ def artifacts_due(c: Connection, limit: int) -> list[ActionRecord]:
     return [rows.to_record(row) for row in c.query(sql, (limit,))]
 
 
-def set_artifacts_done(c: Connection, id: ActionId) -> None:
-    c.execute(f"UPDATE actions SET artifacts_due = 0 WHERE {rows.KEY}", key(id))
+def set_artifacts_done(c: Connection, id: ActionId) -> bool:
+    """False if they were not due: another server has registered them."""
     c.memo.drop((TOPIC, id))
+    c.next_revision()
+    return bool(c.execute(f"UPDATE actions SET artifacts_due = 0 WHERE {rows.KEY} AND artifacts_due = 1", key(id)))
 
 
 def set_heard(c: Connection, id: ActionId, at: dt.datetime) -> None:

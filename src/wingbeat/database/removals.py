@@ -40,6 +40,7 @@ def remove_run(c: Connection, run: RunId, folders: Sequence[str], *, records: bo
         names = c.query(f"SELECT name, spec_digest FROM actions WHERE {_RUN}", key)
         for table in ("notifications", "action_labels", "attempts", "actions"):
             c.execute(f"DELETE FROM {table} WHERE {_RUN}", key)
+        c.next_revision()
         for name, _ in names:
             c.memo.drop((TOPIC, run.action(name)))
     c.execute(f"DELETE FROM removals WHERE {_RUN}", key)
@@ -69,6 +70,8 @@ def remove_unused_blobs(c: Connection) -> int:
         "AND digest NOT IN (SELECT template_digest FROM taskactions) "
         "AND digest NOT IN (SELECT spec_digest FROM tasks) RETURNING digest"
     )
+    if gone:
+        c.next_revision()
     for (digest,) in gone:
         c.memo.drop(digest)
     return len(gone)

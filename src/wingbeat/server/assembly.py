@@ -155,6 +155,8 @@ class Assembly(ABC):
             self.database = await open_database(settings.database_location)
             self._stack.push_async_callback(self.database.close)
             self.checks["database"] = lambda: self.database.read(lambda connection: connection.query("SELECT 1"))
+            if settings.uses_postgresql:  # A demoted primary still answers reads.
+                self.checks["database"] = lambda: self.database.write(lambda connection: None)
         self.storage = open_storage(settings.storage_uri)
         self.checks["storage"] = self.storage.check
         if self.has_control_plane:

@@ -109,12 +109,13 @@ class Publisher:
                 trouble = f"its artifacts could not be registered: {error}"
 
         def job(c: Connection) -> None:
+            if not set_artifacts_done(c, record.id):
+                return
             remarks = [(trouble, True)] if trouble else []
             if outputs is not None:
                 remarks = register(c, record, outputs, record.created_by or self._user)
             for message, warning in remarks:
                 add_remark(c, record, Reason(message, now(), warning=warning))
-            set_artifacts_done(c, record.id)
 
         await self._db.write(job)
 

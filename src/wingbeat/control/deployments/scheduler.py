@@ -7,6 +7,7 @@ due while no server ran (or the computer slept) is made up for by the newest few
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
 import hashlib
 import logging
@@ -25,7 +26,7 @@ from wingbeat.control.rounds import LONGEST, Rounds
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow, Unsupported
 from wingbeat.control.rpc.wire import timestamp
-from wingbeat.database import Database
+from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.database.times import from_micros
 
 log = logging.getLogger(__name__)
@@ -33,6 +34,7 @@ log = logging.getLogger(__name__)
 LATE = dt.timedelta(minutes=1)
 """What was due longer ago was missed; how many of those are made up for is a setting."""
 RETRY_SECONDS = 10.0
+TOPIC = "triggers"
 
 
 class Runs(Protocol):
@@ -108,16 +110,21 @@ class Scheduler:
         self._starting = asyncio.Lock()
         self._warned: set[Key] = set()
         self._rounds = Rounds("schedules", self.fire)
+        self._unsubscribe: Callable[[], None] = lambda: None
 
     def start(self) -> None:
+        self._unsubscribe = self._db.subscribe(TOPIC, lambda _: self._rounds.wake())
         self._rounds.start()
 
     async def close(self) -> None:
+        self._unsubscribe()
         await self._rounds.close()
 
     async def changed(self) -> None:
         """Triggers have changed. Once this returns, no run starts by what they were before."""
         self._rounds.wake()
+        with contextlib.suppress(DatabaseUnavailable):  # The leader may be another replica. It also polls.
+            await self._db.write(lambda c: c.notify(TOPIC, ""))
         async with self._starting:
             pass
 

@@ -102,7 +102,18 @@ class Enqueuer:
     async def _create(
         self, id: ActionId, request: Any, task: TaskId | None, spec: bytes, *, anew: bool = False
     ) -> None:
+        # A cached parent will do, because the store checks the owner again. But it cannot justify a refusal: another
+        # replica may have created a new action under that name.
+        cached = self._store.recall(id.run_id.action(request.parent_action_name))
+        if cached is not None and not cached.deleting and not cached.terminal:
+            with contextlib.suppress(Gone):
+                return await self._create_below(cached, id, request, task, spec, anew)
         parent = await self._live_parent(id, request.parent_action_name)
+        return await self._create_below(parent, id, request, task, spec, anew)
+
+    async def _create_below(
+        self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, anew: bool
+    ) -> None:
         record = child_record(id, request, task, now())
         taken = await self._recovery.take(parent, record)
         if taken.event is not None:
@@ -166,8 +177,7 @@ class Enqueuer:
     async def _live_parent(self, id: ActionId, name: str) -> TaskAction:
         above = id.run_id.action(name)
         try:
-            # An old state will do: when the child is created, its owner is looked at once more.
-            parent = self._store.recall(above) or await self._store.get(above)
+            parent = await self._store.get(above)
         except NotFound:
             raise _gone(id, name, "is not running") from None
         if parent.deleting:

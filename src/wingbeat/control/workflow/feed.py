@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Iterable
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 from prometheus_client import Gauge
 
 from wingbeat.database import (
     RECORDS_TOPIC,
     RESYNC,
+    Connection,
     Database,
     DatabaseUnavailable,
     RecordChange,
@@ -41,6 +43,8 @@ BATCH = 500
 REMEMBERED = 200_000
 """Records of one subscription whose revision is remembered."""
 RETRY_SECONDS = 1.0
+RESYNC_PAUSE = 3
+"""After a resync, wait this many times as long as it took: every commit of another replica asks for one."""
 
 
 class Subscription:
@@ -108,6 +112,7 @@ class Feed:
         self._subscriptions: dict[Scope, set[Subscription]] = {}
         self._changed: dict[ActionId, None] = {}
         self._resync = False
+        self._read_until: dict[RecordQuery, int] = {}
         self._task: asyncio.Task[None] | None = None
         self._ends: list[Callable[[], None]] = []
 
@@ -188,9 +193,12 @@ class Feed:
             for id in ids:
                 del self._changed[id]
             try:
+                began = time.monotonic()
                 if resync:
                     self._hand_out(await self._read_all())
                 self._hand_out(await self._read(ids))
+                if resync:
+                    await asyncio.sleep(min(RESYNC_PAUSE * (time.monotonic() - began), RETRY_SECONDS))
             except DatabaseUnavailable as error:
                 log.warning("watchers are waiting for the database: %s", error)
                 self._resync |= resync
@@ -218,7 +226,7 @@ class Feed:
         return [record for record in found if record is not None]
 
     async def _read_all(self) -> list[ActionRecord]:
-        """Everything that is watched, after changes by others that nobody told of."""
+        """The watched records that have changed since the previous resync."""
         scopes = list(self._subscriptions)
         runs = {RunId(*place[:4]) for _, *place in scopes if place}
         queries = [
@@ -226,7 +234,17 @@ class Feed:
         ]
         if ALL_RUNS in scopes:
             queries.append(RecordQuery(parent="", limit=1000))
-        return await self._db.read(lambda c: [record for query in queries for record in list_records(c, query)])
+        if not queries:
+            return []
+        since = [replace(query, after_revision=self._read_until.get(query, 0)) for query in queries]
+
+        def job(c: Connection) -> tuple[int, list[ActionRecord]]:
+            revision = c.query("SELECT value FROM revision WHERE id = 1")[0][0]
+            return revision, [record for query in since for record in list_records(c, query)]
+
+        revision, found = await self._db.read(job)
+        self._read_until = dict.fromkeys(queries, revision)
+        return found
 
     def _hand_out(self, records: Iterable[ActionRecord]) -> None:
         for record in records:

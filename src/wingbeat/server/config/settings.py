@@ -165,6 +165,10 @@ class Settings(AllFields, BaseSettings):
                 raise SettingsError(f"with --auth, {flag(name)} must start with https://, but it is {url}")
 
     @property
+    def uses_postgresql(self) -> bool:
+        return self.database.startswith(("postgresql://", "postgres://"))
+
+    @property
     def database_location(self) -> str:
         return self.database or str(self.data_dir / "wingbeat.db")
 
