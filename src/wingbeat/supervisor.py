@@ -66,6 +66,10 @@ class Supervisor:
         task.add_done_callback(self._loops.pop)
         return task
 
+    @property
+    def leading(self) -> bool:
+        return self._leading.is_set()
+
     def lead(self) -> None:
         """Start the leader-only loops."""
         self._leading.set()

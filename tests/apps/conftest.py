@@ -117,7 +117,13 @@ def database(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 
 
 @pytest.fixture
-async def start(tmp_path: Path, database: Any) -> AsyncIterator[Any]:
+def platform():
+    """Makes a back end; and the settings that go with it."""
+    return Subprocesses, {}
+
+
+@pytest.fixture
+async def start(tmp_path: Path, database: Any, platform: Any) -> AsyncIterator[Any]:
     """Starts app serving on one data folder; again for a server that comes after another one."""
     ends = []
 
@@ -125,9 +131,9 @@ async def start(tmp_path: Path, database: Any) -> AsyncIterator[Any]:
         db = await open_database(database)
         projects = Projects(db, ControlSettings(endpoint="http://127.0.0.1", run_base="/data"))
         await projects.ensure_default()
-        backend, clock = Subprocesses(), Clock()
+        backend, clock = platform[0](), Clock()
         vault = Vault(db, tmp_path / "secret.key")
-        serving = AppServing(db, backend, projects, vault, settings(**fields), clock=clock)
+        serving = AppServing(db, backend, projects, vault, settings(**platform[1] | fields), clock=clock)
         await serving.start()
         server = HttpServer(Application(serving.apps))
         _, port = await server.start()

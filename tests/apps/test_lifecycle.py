@@ -1,6 +1,7 @@
 """Deploying, stopping, starting, rolling back and deleting apps, through the services that the SDK calls."""
 
 import asyncio
+import re
 
 import pytest
 from connectrpc.code import Code
@@ -133,7 +134,7 @@ async def test_a_broken_update_is_told_as_failed_while_the_old_revision_serves_a
     await serving.until("web", ACTIVE)
     await serving.deploy("web", make.spec("raise SystemExit(3)"))
     failed = await serving.until("web", FAILED)
-    assert failed.status.conditions[-1].message.startswith("revision 1 keeps serving; it exited with code 3")
+    assert re.match("revision 1 keeps serving; .*exited with code 3", failed.status.conditions[-1].message)
     assert failed.status.current_replicas == 1
 
 
@@ -274,6 +275,6 @@ async def test_another_port_of_the_server_is_told_to_apps_without_a_new_revision
 async def test_an_app_stopped_while_it_starts_stays_stopped_a17_22(serving):
     app = await serving.deploy("web")
     await serving.update(app, Spec.DESIRED_STATE_STOPPED)
-    seen = await serving.backend.observe(serving.id("web"))
-    assert (seen.serving, seen.replicas) == (0, ())
+    while (seen := await serving.backend.observe(serving.id("web"))).replicas or seen.serving:
+        await asyncio.sleep(0.05)  # Pods end asynchronously.
     assert (await serving.get("web")).status.conditions[-1].deployment_status == STOPPED

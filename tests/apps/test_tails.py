@@ -8,11 +8,15 @@ from connectrpc.errors import ConnectError
 from flyteidl2.app.app_definition_pb2 import Spec, Status
 from flyteidl2.app.app_logs_payload_pb2 import TailLogsRequest
 from flyteidl2.app.replica_definition_pb2 import ReplicaIdentifier
-from flyteidl2.logs.dataplane.payload_pb2 import LogsSource
+from flyteidl2.logs.dataplane.payload_pb2 import LogLineOriginator, LogsSource
 
 from wingbeat.apps import tails
 
 ACTIVE = Status.DeploymentStatus.DEPLOYMENT_STATUS_ACTIVE
+
+
+def printed(batch):
+    return [line for line in batch.structured_lines if line.originator == LogLineOriginator.USER]
 
 
 async def read(serving, request, until=""):
@@ -21,7 +25,7 @@ async def read(serving, request, until=""):
     async with aclosing(serving.logs.tail_logs(request)) as stream:
         async for response in stream:
             for batch in response.batches.logs:
-                lines += [line.message for line in batch.structured_lines]
+                lines += [line.message for line in printed(batch)]
             if until and any(until in line for line in lines):
                 break
     return lines
@@ -36,7 +40,7 @@ async def test_the_log_of_an_app_goes_on_with_the_lines_of_new_replicas_a17_40(s
             replicas |= {replica.name for replica in response.replicas.replicas}
             for batch in response.batches.logs:
                 assert batch.replica_id.name in replicas
-                lines += [line.message for line in batch.structured_lines]
+                lines += [line.message for line in printed(batch)]
             if len(lines) == 1 and len(replicas) == 1:
                 await serving.deploy("web", make.spec(greeting="grace"))
             if len(lines) == 2:
@@ -53,7 +57,7 @@ async def test_every_line_is_newer_than_the_one_before(serving, make):
     async with aclosing(serving.logs.tail_logs(TailLogsRequest(app_id=make.identifier("web")))) as stream:
         async for response in stream:
             for batch in response.batches.logs:
-                times += [line.timestamp.ToNanoseconds() for line in batch.structured_lines]
+                times += [line.timestamp.ToNanoseconds() for line in printed(batch)]
             if len(times) == 500:
                 break
     assert times == sorted(set(times))
@@ -64,6 +68,7 @@ async def test_who_follows_again_after_a_break_gets_each_line_once_a17_39(servin
     from flyte.remote._logs import _ReplayFilter
 
     many = "import time\nfor number in range(600): print(number); time.sleep(0.001 * (number % 100 == 0))\n"
+    many += "time.sleep(600)"  # A real back end would restart it.
     await serving.deploy("web", make.spec(many))
     known, seen = _ReplayFilter(), []
     while len(seen) < 600:
@@ -71,7 +76,7 @@ async def test_who_follows_again_after_a_break_gets_each_line_once_a17_39(servin
         async with aclosing(serving.logs.tail_logs(TailLogsRequest(app_id=make.identifier("web")))) as stream:
             async for response in stream:
                 for batch in response.batches.logs:
-                    seen += [line.message for line in batch.structured_lines if known.is_new(line)]
+                    seen += [line.message for line in printed(batch) if known.is_new(line)]
                 if len(seen) >= min(until, 600):
                     break
     assert seen == [str(number) for number in range(600)]

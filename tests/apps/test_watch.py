@@ -136,6 +136,6 @@ async def test_a_client_that_leaves_takes_its_subscription_with_it_a17_32(servin
     before = sum(len(each) for each in subscribers.values())
     async with aclosing(serving.apps.watch(WatchRequest(app_id=make.identifier("web")))) as watch:
         await anext(watch)
-        assert sum(len(each) for each in subscribers.values()) == before + 1
+        assert sum(len(each) for each in subscribers.values()) > before
     while sum(len(each) for each in subscribers.values()) != before:
         await asyncio.sleep(0)

@@ -53,7 +53,6 @@ NOT_ON_CLUSTERS = {
     "test_a_command_cannot_write_to_this_computer": "about the sandbox of one computer",
     "test_a_process_killed_from_outside_is_launched_again_r11_4": "its processes have other numbers here",
     "test_a_process_that_is_killed_is_launched_again_and_costs_no_retry": "in a container it cannot kill itself",
-    "test_an_attempt_over_its_run_time_is_ended_and_tried_again": "its pod is deleted, and the log with it",
     "test_aborting_a_run_leaves_none_of_two_hundred_processes": "its processes have other numbers here",
 }
 """Modules and tests that are left out, with the reason."""
@@ -105,6 +104,8 @@ def serving(server: Any, shared: pathlib.Path) -> Iterator[Any]:
             "port": port,
             "data-dir": server.data / "records",
             "data-port": _free_port(address),
+            "apps-auth": "on",
+            "apps-auth-port": _free_port(address),
             "kubeconfig": api.kubeconfig,
             "pods": server.data / "pods.yaml",
         }
@@ -124,6 +125,7 @@ def serving(server: Any, shared: pathlib.Path) -> Iterator[Any]:
             assert process.poll() is None and time.monotonic() < end, server.log_tail()
             time.sleep(0.1)
         server.api, server.node, server.pods = api, node, partial(_pods, api)
+        server.url_for_pods, server.authorizer = endpoint, f"{address}:{options['apps-auth-port']}"
         yield server
         server.close()
 

@@ -48,7 +48,8 @@ class Thing:
 
 
 class Knative:
-    def __init__(self, client: Client, namespace: str, node: str) -> None:
+    def __init__(self, client: Client, namespace: str, node: str, *, any_port: bool = False) -> None:
+        self._any_port = any_port
         self._client = client
         self._namespace = namespace
         self._node = node
@@ -150,7 +151,7 @@ class Knative:
         for name in ("readinessProbe", "livenessProbe"):
             own.pop(name, None)  # Knative's own container asks
         declared = [port["containerPort"] for port in own.get("ports") or []]
-        port = declared[0] if declared else free_port()
+        port = declared[0] if declared and not self._any_port else free_port()
         own["env"] = [*own.get("env", []), {"name": "PORT", "value": str(port)}]
         for name in ("timeoutSeconds", "containerConcurrency", "responseStartTimeoutSeconds"):
             spec.pop(name, None)

@@ -22,6 +22,7 @@ from knative_server import NAMESPACE, SERVING, Webhook, build, define, source, s
 from kubernetes_node import Node
 from kubernetes_server import ApiServer
 
+from wingbeat.apps.knative.kourier import kourier_settings
 from wingbeat.apps.local.envoy.plane import find_envoy
 from wingbeat.server.kubernetes.manifests import knative_settings
 
@@ -37,7 +38,7 @@ SETTINGS: dict[str, dict[str, str]] = {
 
 
 @contextlib.contextmanager
-def serving(api: ApiServer, node: Node, folder: Path) -> Iterator[str]:
+def serving(api: ApiServer, node: Node, folder: Path, authorizer: str) -> Iterator[str]:
     """The URL of Kourier's gateway, which knows apps by the `Host` of a request."""
     programs = build(("webhook", "controller", *SERVING))
     folder.mkdir()
@@ -52,7 +53,7 @@ def serving(api: ApiServer, node: Node, folder: Path) -> Iterator[str]:
         stack.callback(controller.wait)
         stack.callback(controller.kill)
         pods = _Pods(api, programs, folder)
-        pods.services()
+        pods.services(authorizer)
         autoscaler = pods.run("autoscaler", {"app": "autoscaler"}, port=8080)
         names = {f"autoscaler.{NAMESPACE}.svc.cluster.local": autoscaler}
         pods.run("activator", {"app": "activator"}, port=8012, names=names)
@@ -62,6 +63,18 @@ def serving(api: ApiServer, node: Node, folder: Path) -> Iterator[str]:
 
 def _settings() -> list[Any]:
     return knative_settings(f"http://{DOMAIN}")
+
+
+def _with_internal_service(bootstrap: str) -> str:
+    """DomainMappings forward to port 80 of a Service, which kube-proxy would lead to the gateway's port 8081."""
+    source, target = ({"socket_address": {"address": "127.0.0.1", "port_value": port}} for port in (80, 8081))
+    kind = "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy"
+    proxy = {"name": "tcp", "typed_config": {"@type": kind, "stat_prefix": "internal", "cluster": "internal"}}
+    endpoints = {"cluster_name": "internal", "endpoints": [{"lb_endpoints": [{"endpoint": {"address": target}}]}]}
+    config = yaml.safe_load(bootstrap)
+    config["static_resources"]["listeners"].append({"address": source, "filter_chains": [{"filters": [proxy]}]})
+    config["static_resources"]["clusters"].append({"name": "internal", "load_assignment": endpoints})
+    return yaml.safe_dump(config)
 
 
 def _queue_image(program: Path, folder: Path) -> Path:
@@ -79,7 +92,7 @@ class _Pods:
         self._programs = programs
         self._folder = folder
 
-    def services(self) -> None:
+    def services(self, authorizer: str) -> None:
         """Those by which Knative and Kourier find the addresses of activators and gateways."""
         self._create("/api/v1/namespaces", {"metadata": {"name": GATEWAY}})
         paths = [
@@ -88,6 +101,8 @@ class _Pods:
             source("knative.dev/net-kourier") / "config/200-config.yaml",
         ]
         for each in (body for path in paths for body in yaml.safe_load_all(path.read_text()) if body):
+            if each["metadata"]["name"] == "config-kourier":
+                each["data"] = kourier_settings(authorizer)
             if each["kind"] in ("Service", "ConfigMap"):
                 place = f"/api/v1/namespaces/{each['metadata']['namespace']}/{each['kind'].lower()}s"
                 self._create(place, each)
@@ -119,7 +134,7 @@ class _Pods:
         bootstrap = self._folder / "gateway"
         bootstrap.mkdir()
         settings = given["data"]["envoy-bootstrap.yaml"].replace(f"net-kourier-controller.{NAMESPACE}", kourier)
-        (bootstrap / "envoy.yaml").write_text(settings)
+        (bootstrap / "envoy.yaml").write_text(_with_internal_service(settings))
         envoy = find_envoy()
         probe = {"path": "/ready", "port": 8081, "httpHeaders": [{"name": "Host", "value": "internalkourier"}]}
         container = {
@@ -127,7 +142,10 @@ class _Pods:
             "readinessProbe": {"httpGet": probe, "periodSeconds": 1},
         }
         folders = {"program": envoy.parent, "bootstrap": bootstrap}
-        return self._start(GATEWAY, "gateway", {"app": "3scale-kourier-gateway"}, container, folders)
+        aliases = [{"ip": "127.0.0.1", "hostnames": [f"kourier-internal.{GATEWAY}.svc.cluster.local"]}]
+        return self._start(
+            GATEWAY, "gateway", {"app": "3scale-kourier-gateway"}, container, folders, hostAliases=aliases
+        )
 
     def _start(
         self, namespace: str, name: str, labels: dict[str, str], container: Any, folders: dict[str, Path], **more: Any

@@ -1,7 +1,8 @@
 """Between records and a back end, level-based: what the record says is carried down, what is seen is carried up.
 
 The record is written before anything is done about it, so a server that dies in between goes on at its next start. One
-thing at a time is done for each app; whatever is done reads the record first.
+thing at a time is done for each app; whatever is done reads the record first. With several replicas, all observe
+the back end, and only the leader changes it and writes status.
 """
 
 from __future__ import annotations
@@ -27,12 +28,14 @@ from wingbeat.apps.settings import AppSettings
 from wingbeat.control.rpc.errors import ControlError, NotNow
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 from wingbeat.database.times import to_micros
-from wingbeat.supervisor import supervise
+from wingbeat.supervisor import Supervisor, supervise
 
 log = logging.getLogger(__name__)
 
 SETTLE_SECONDS = 10.0
 """How long a caller waits for the back end to take note of a change; it does so in any case."""
+POLL_SECONDS = 2.0
+"""How soon a replica notices that it leads, or a change whose notification was lost."""
 FIRST_RETRY, LAST_RETRY = 1.0, 60.0
 """Seconds before the next try when a back end does not answer, doubled each time."""
 
@@ -57,11 +60,39 @@ class Keeper:
         self._seen: dict[AppId, Observation] = {}
         self._starting = asyncio.Lock()
         self._started = False
+        self._supervisor = Supervisor.active or Supervisor()
+        self._carried: dict[AppId, tuple[int, bool]] = {}
+        """The `updated_at` of each record when it was last taken up, and whether this replica led then."""
 
     async def start(self) -> None:
         """Take up the apps that there are. Returns when their records are read; the rest follows."""
-        for record in await records.everything(self._db):
-            self._begin(record.id)
+        await self._take_up()
+        if self._settings.cluster is not None:
+            self._tasks.add(supervise("app records", self._follow))
+
+    async def _take_up(self) -> None:
+        rows = await self._db.read(lambda c: c.query("SELECT org, project, domain, name, updated_at FROM apps"))
+        before, self._carried = self._carried, {AppId(*row[:4]): (row[4], self._supervisor.leading) for row in rows}
+        for app in before.keys() - self._carried.keys():
+            self._seen.pop(app, None)
+        for app, state in self._carried.items():
+            if before.get(app) != state:
+                self._begin(app)
+
+    async def _follow(self) -> None:
+        """Take up what other replicas write."""
+        changed = asyncio.Event()
+        unsubscribe = self._db.subscribe(records.TOPIC, lambda _: changed.set())
+        try:
+            while True:
+                changed.clear()
+                with contextlib.suppress(DatabaseUnavailable):
+                    await self._take_up()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_SECONDS):
+                        await changed.wait()
+        finally:
+            unsubscribe()
 
     async def close(self, *, keep: bool) -> None:
         # Cancelling the back end's start would leave its proxy running and holding the ports.
@@ -103,6 +134,13 @@ class Keeper:
     async def settle(self, app: AppId) -> None:
         """Carry the record to the back end. Whoever has changed it waits here, for a while, to see the effect."""
         await asyncio.wait([self._begin(app)], timeout=SETTLE_SECONDS)
+        if not self._supervisor.leading:
+            # The name is free only once the leader has finished a deletion.
+            for _ in range(int(SETTLE_SECONDS / 0.1)):
+                record = await self._db.read(lambda c: records.find(c, app))
+                if record is None or not record.deleting:
+                    return
+                await asyncio.sleep(0.1)
 
     def _begin(self, app: AppId) -> asyncio.Task[None]:
         self._latest[app] = task = self._spawn(self._carry(app))
@@ -139,7 +177,11 @@ class Keeper:
         record = await self._db.read(lambda c: records.find(c, app))
         if record is None:
             return
+        self._carried[app] = to_micros(record.updated_at), self._supervisor.leading
         await self.ready()
+        if not self._supervisor.leading:
+            await self.look(app)
+            return
         if record.deleting:
             await self._backend.delete(app)
             await self._db.write(lambda c: self._forget(c, app))
@@ -154,7 +196,7 @@ class Keeper:
                 goes_on = "; the previous revision keeps serving" if (await self.look(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
-            if self._unprotected(specs.parse(record.spec)):
+            if specs.unprotected(specs.parse(record.spec), self._settings):
                 log.warning("app %s: %s", app, OPEN)
             # Deployed by an earlier release, or under other server settings.
             if problem := await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings)):
@@ -216,6 +258,8 @@ class Keeper:
 
     async def _tell(self, app: AppId, news: Observation | Told) -> None:
         """Write down what is new, if anything is."""
+        if not self._supervisor.leading:
+            return
         record = await self._db.read(lambda c: records.find(c, app))
         if record is None or self._with(record, news) is record:
             return
@@ -228,10 +272,6 @@ class Keeper:
 
         await self._db.write(job)
 
-    def _unprotected(self, spec: Any) -> bool:
-        """Whether the app asks for authentication at a public address and does not get it."""
-        return not (spec.security_context.allow_anonymous or spec.ingress.private or self._settings.requires_auth)
-
     def _with(self, record: AppRecord, news: Observation | Told) -> AppRecord:
         """The record with what is to be told of it now; itself when that is nothing new."""
         if record.deleting:
@@ -241,7 +281,7 @@ class Keeper:
             spec = specs.parse(record.spec)
             # It was accepted under other settings, and does not answer there any more.
             lost = specs.domain_refused(record.id, spec.ingress, self._settings)
-            warning = OPEN if self._unprotected(spec) else ""
+            warning = OPEN if specs.unprotected(spec, self._settings) else ""
             told = msgspec.structs.replace(told, message="; ".join(filter(None, (told.message, lost, warning))))
         conditions = extend(
             record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id

@@ -25,6 +25,7 @@ ALL = AppId("", "", "", "")
 PREFIX = "wbk_"
 """By which tools that look for leaked secrets know one."""
 
+TOPIC = "app keys"
 _NAME = re.compile(r"[A-Za-z0-9][-_.A-Za-z0-9]{0,62}")
 
 
@@ -47,12 +48,10 @@ class Keys:
         if not _NAME.fullmatch(name):
             raise InvalidRequest(f"the key name {name[:80]!r} is not valid: use letters, digits, '-', '_' and '.'")
         nonce = secrets.token_hex(16)
-        added = await self._db.write(
-            lambda c: c.execute(
-                "INSERT INTO app_keys (org, project, domain, name, key_name, nonce, created_by, created_at) "
-                "VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING",
-                (*columns(app), name, nonce, by, now_micros()),
-            )
+        added = await self._change(
+            "INSERT INTO app_keys (org, project, domain, name, key_name, nonce, created_by, created_at) "
+            "VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING",
+            (*columns(app), name, nonce, by, now_micros()),
         )
         if not added:
             raise Exists(f"API key {name!r} already exists; remove it, or choose another name")
@@ -60,10 +59,15 @@ class Keys:
 
     async def delete(self, app: AppId, name: str) -> None:
         """Raises Missing."""
-        if not await self._db.write(
-            lambda c: c.execute(f"DELETE FROM app_keys WHERE {ONE} AND key_name = ?", (*columns(app), name))
-        ):
+        if not await self._change(f"DELETE FROM app_keys WHERE {ONE} AND key_name = ?", (*columns(app), name)):
             raise Missing(f"API key {name!r} not found; list keys with: wingbeat apps keys")
+
+    async def _change(self, sql: str, params: tuple[Any, ...]) -> int:
+        def job(c: Connection) -> int:
+            c.notify(TOPIC, "")
+            return c.execute(sql, params)
+
+        return await self._db.write(job)
 
     async def list(self) -> list[AppKey]:
         rows = await self._db.read(

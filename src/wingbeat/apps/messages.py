@@ -10,7 +10,7 @@ from flyteidl2.app.replica_definition_pb2 import ReplicaIdentifier
 
 from wingbeat.apps import specs
 from wingbeat.apps.backend import AppId, Observation, ReplicaState
-from wingbeat.apps.conditions import Condition
+from wingbeat.apps.conditions import OPEN, Condition
 from wingbeat.apps.names import path_of
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
@@ -32,6 +32,10 @@ def app(record: AppRecord, seen: Observation, settings: AppSettings) -> Any:
     spec.ingress.SetInParent()
     if not spec.HasField("creator"):
         spec.creator.CopyFrom(wire.identity(record.created_by))
+    conditions = [_condition(condition) for condition in record.conditions]
+    # The stored condition says so only once the app is active, which is after the deploy has returned.
+    if settings.cluster and record.running and specs.unprotected(spec, settings) and OPEN not in conditions[-1].message:
+        conditions[-1].message += f"; {OPEN}"
     return App(
         metadata=meta,
         spec=spec,
@@ -41,7 +45,7 @@ def app(record: AppRecord, seen: Observation, settings: AppSettings) -> Any:
             created_at=wire.timestamp(record.created_at),
             last_updated_at=wire.timestamp(record.updated_at),
             last_started_at=wire.timestamp(record.started_at),
-            conditions=[_condition(condition) for condition in record.conditions],
+            conditions=conditions,
         ),
     )
 

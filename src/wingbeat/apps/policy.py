@@ -23,8 +23,8 @@ def violation(c: Connection, app: AppId, spec: bytes, settings: AppSettings) -> 
     fix = (
         "deploy it with requires_auth=True"
         if settings.requires_auth
-        else "this server does not enforce requires_auth, so set WINGBEAT_PRIVATE=1 in the app's env_vars or, on one "
-        "machine, restart the server with --apps-auth on"
+        else "this server does not enforce requires_auth, so set WINGBEAT_PRIVATE=1 in the app's env_vars or "
+        "restart the server with --apps-auth on"
     )
     return f"{SETTING} forbids anonymous access to the app {app.name!r} in {app.project}/{app.domain}; {fix}"
 

@@ -206,6 +206,11 @@ def _hosts(app: AppId, ingress: Any, settings: AppSettings, known: bool) -> tupl
     return tuple(result)
 
 
+def unprotected(spec: Any, settings: AppSettings) -> bool:
+    """Whether the app asks for authentication at a public address and does not get it."""
+    return not (spec.security_context.allow_anonymous or spec.ingress.private or settings.requires_auth)
+
+
 def custom_domain(ingress: Any) -> str:
     """The host name of its own that the app asks for; empty for none."""
     return str(ingress.cname.lower().rstrip("."))
@@ -228,8 +233,8 @@ def domain_refused(app: AppId, ingress: Any, settings: AppSettings) -> str:
         return ""
     there = f"it allows {', '.join(allowed)} and subdomains" if allowed else "it allows none"
     return (
-        f"this server does not let the app {app.name!r} use the custom domain {domain!r}: {there} (wingbeat up "
-        "--apps-own-domains)"
+        f"this server does not let the app {app.name!r} use the custom domain {domain!r}: {there} "
+        f"(wingbeat {'serve' if settings.cluster else 'up'} --apps-own-domains)"
     )
 
 

@@ -19,6 +19,7 @@ from wingbeat.apps.lifecycle import missing_app
 from wingbeat.apps.records import AppRecord
 from wingbeat.auth import Role, caller
 from wingbeat.database import Database
+from wingbeat.database.group import RECONNECTED
 
 Render = Callable[[AppRecord], Any]
 """A record as an App message."""
@@ -53,7 +54,13 @@ class Watches:
                 changed[app] = None
                 woken.set()
 
-        unsubscribe = self._db.subscribe(records.TOPIC, note)
+        missed = asyncio.Event()
+
+        def reconnected(_: object) -> None:
+            missed.set()
+            woken.set()
+
+        subscriptions = self._db.subscribe(records.TOPIC, note), self._db.subscribe(RECONNECTED, reconnected)
         try:
             found = await self._db.read(
                 lambda c: records.select(c, f"{where} AND deleting = 0", params, "ORDER BY project, domain, name")
@@ -75,6 +82,10 @@ class Watches:
                     else:
                         changed[only] = None
                 woken.clear()
+                if missed.is_set():
+                    missed.clear()
+                    found = await self._db.read(lambda c: records.select(c, where, params))
+                    changed.update(dict.fromkeys([*known, *(record.id for record in found if wanted(record.id))]))
                 while changed:
                     id = next(iter(changed))
                     del changed[id]
@@ -94,7 +105,8 @@ class Watches:
                         if only is not None:
                             return
         finally:
-            unsubscribe()
+            for unsubscribe in subscriptions:
+                unsubscribe()
 
     async def _find(self, app: AppId) -> AppRecord | None:
         return await self._db.read(lambda c: records.find(c, app))

@@ -5,6 +5,7 @@ Here tasks get it too, and it leads to a path of the internal listener, which ne
 
 from __future__ import annotations
 
+import hashlib
 import re
 
 PATTERN_VARIABLE = "INTERNAL_APP_ENDPOINT_PATTERN"
@@ -36,6 +37,14 @@ def name_suffix(template: str, project: str, domain: str) -> str:
 def host_pattern(project: str, domain: str, *, namespace: str, template: str = SUFFIX_TEMPLATE) -> str:
     """The pattern where names are resolved by a cluster. It knows nothing of labels that were cut."""
     return f"http://{{app_fqdn}}-{name_suffix(template, project, domain)}.{namespace}.svc.cluster.local"
+
+
+def alias_prefix(project: str, domain: str) -> str:
+    """Empty if `host_pattern` yields a DNS label for every app name, which has up to 30 characters. Otherwise apps get
+    a second name in the cluster: this prefix and their own."""
+    if re.fullmatch(r"[-a-z0-9]{0,31}[a-z0-9]", go_lower(f"{project}-{domain}")):
+        return ""
+    return f"app-{hashlib.sha256(f'{project}/{domain}'.encode()).hexdigest()[:16]}-"
 
 
 def path_pattern(address: str, project: str, domain: str) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from wingbeat.execution.credentials import Workload
-from wingbeat.execution.discovery import PATTERN_VARIABLE, host_pattern, path_pattern
+from wingbeat.execution.discovery import PATTERN_VARIABLE, alias_prefix, host_pattern, path_pattern
 from wingbeat.resources import ActionId
 
 LOOPBACK = "127.0.0.1,localhost,::1"
@@ -34,6 +34,8 @@ class Contract(msgspec.Struct, frozen=True):
     """Further variables; they are written down with each launch, so no secrets."""
     signing_key: bytes = b""
     """On a cluster with authentication: signs the credentials of pods."""
+    app_aliases: bool = False
+    """On a cluster: apps are ours, not Flyte's, so they have the names of `alias_prefix`."""
 
 
 def _environment(contract: Contract, workload: Workload, variables: Mapping[str, str]) -> dict[str, str]:
@@ -61,6 +63,8 @@ def _environment(contract: Contract, workload: Workload, variables: Mapping[str,
     )
     if contract.apps_address:
         env[PATTERN_VARIABLE] = path_pattern(contract.apps_address, project, domain)
+    elif contract.app_aliases and (prefix := alias_prefix(project, domain)):
+        env[PATTERN_VARIABLE] = f"http://{prefix}{{app_fqdn}}.{contract.apps_namespace}.svc.cluster.local"
     elif contract.apps_namespace:
         env[PATTERN_VARIABLE] = host_pattern(project, domain, namespace=contract.apps_namespace)
     return env

@@ -219,11 +219,6 @@ def test_what_knative_has_nothing_for_is_refused(convert):
         convert(container=container(env=[KeyValuePair(key="WINGBEAT_WEBSOCKET_TIMEOUT", value="9")]))
 
 
-def test_host_names_of_their_own_are_not_there_yet(convert):
-    with pytest.raises(Unsupported, match="DomainMapping"):
-        convert(ingress=IngressConfig(cname="shop.example.com"))
-
-
 # -- the Service ------------------------------------------------------------------------------------------------------
 
 

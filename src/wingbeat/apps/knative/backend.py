@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -24,7 +24,7 @@ from wingbeat.apps.backend import (
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import logs, objects, sight
+from wingbeat.apps.knative import logs, objects, routing, sight
 from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.template import Json
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
@@ -48,9 +48,14 @@ T = TypeVar("T", bound=CachedObject)
 
 
 class KnativeBackend:
-    """See `AppBackend`. All apps are in one namespace. Does not own the client."""
+    """See `AppBackend`. All apps are in one namespace. Does not own the client.
 
-    def __init__(self, client: Client, namespace: str) -> None:
+    `ingress_problem` tells what keeps the ingress from enforcing `requires_auth`, if anything."""
+
+    def __init__(
+        self, client: Client, namespace: str, ingress_problem: Callable[[], Awaitable[str]] | None = None
+    ) -> None:
+        self._ingress_problem = ingress_problem
         self._client = client
         self._namespace = namespace
         self._apps: dict[AppId, Object] = {}
@@ -63,6 +68,9 @@ class KnativeBackend:
             labels=f"{objects.MANAGED}=true",
             changed=self._service_changed,
         )
+        self._mappings: ObjectCache[Object] | None = None
+        """Watched from the first custom domain on."""
+        self._unrouted: dict[AppId, list[str]] = {}
         self._deleted: set[str] = set()
         """Uids of Services that are on their way out."""
         self._refused: dict[AppId, RevisionStatus] = {}
@@ -111,6 +119,10 @@ class KnativeBackend:
         body = objects.service(named, self._namespace, [])
         try:
             await self._client.request("POST", SERVICES.path(self._namespace), query={"dryRun": "All"}, body=body)
+            for mapping in routing.mappings(named):
+                await self._check_mapping(mapping)
+            if problem := await self._unenforced(revision):
+                raise NotNow(problem)
         except ApiError as error:
             if error.status not in (400, 403, 422):
                 raise NotNow(f"the app {revision.app.name!r} cannot be served now: {error}") from error
@@ -118,7 +130,44 @@ class KnativeBackend:
         except Unreachable as error:
             raise NotNow(f"the app {revision.app.name!r} cannot be served now: {error}") from error
 
+    async def _check_mapping(self, mapping: Json) -> None:
+        path, host = routing.MAPPINGS.path(self._namespace), mapping["metadata"]["name"]
+        try:
+            await self._client.request("POST", path, query={"dryRun": "All"}, body=mapping)
+        except ApiError as error:
+            if error.status != 409:
+                raise
+            # Among our own apps, the registry of addresses decides.
+            if (
+                routing.TARGET
+                not in objects.decode(await self._client.request("GET", f"{path}/{host}")).metadata.labels
+            ):
+                raise NotNow(
+                    f"the DomainMapping {host} was not created by Wingbeat; choose another domain, or delete it: "
+                    f"kubectl delete domainmapping {host} -n {self._namespace}"
+                ) from None
+
+    async def _unenforced(self, revision: Revision) -> str:
+        if (
+            revision.requires_auth
+            and revision.public
+            and self._ingress_problem
+            and (fix := await self._ingress_problem())
+        ):
+            return (
+                f"the app {revision.app.name!r} has requires_auth, but the ingress does not check requests, so it is "
+                f"not published; ask the cluster administrator to {fix}"
+            )
+        return ""
+
     async def apply(self, revision: Revision) -> None:
+        if problem := await self._unenforced(revision):
+            await self._apply(msgspec.structs.replace(revision, public=False))
+            self._refuse(revision, problem)
+        else:
+            await self._apply(revision)
+
+    async def _apply(self, revision: Revision) -> None:
         self._refused.pop(revision.app, None)
         wanted = objects.service(revision, self._namespace, self._traffic(revision))
         try:
@@ -128,6 +177,25 @@ class KnativeBackend:
                 raise
             # Asked again it would say the same.
             self._refuse(revision, _refusal(revision, error))
+        if revision.app not in self._refused:
+            aliases = routing.aliases(revision, self._traffic(revision))
+            await self._route(revision.app, revision.label, routing.mappings(revision), aliases)
+
+    async def _route(self, app: AppId, service: str, mappings: list[Json], aliases: list[Json]) -> None:
+        self._unrouted.pop(app, None)
+        for kind, wanted in ((routing.MAPPINGS, mappings), (routing.ROUTES, aliases)):
+            try:
+                await routing.reconcile(self._client, self._namespace, kind, service, wanted)
+            except ApiError as error:
+                if not wanted or error.status == 409:
+                    raise NotNow(f"the app's {kind.plural} cannot be updated: {error}") from error
+                self._unrouted.setdefault(app, []).append(f"its {kind.plural} cannot be created: {error}")
+        if mappings and self._mappings is None:
+            path = routing.MAPPINGS.path(self._namespace)
+            self._mappings = ObjectCache(
+                self._client, path, objects.decode, labels=routing.TARGET, changed=self._mapping_changed
+            )
+            self._tasks.append(supervise("Knative watch", self._mappings.run))
 
     async def _write(self, revision: Revision, wanted: Json) -> None:
         name = revision.label
@@ -174,6 +242,7 @@ class KnativeBackend:
         self._refused.pop(app, None)
         for old in await self._find(app):
             name = old.metadata.name
+            await self._route(app, name, [], [])  # A DomainMapping would publish even a private Service.
             if old.stopped:
                 continue
             # Before the patch: after it the newest one is that without replicas.
@@ -207,6 +276,7 @@ class KnativeBackend:
     async def delete(self, app: AppId) -> None:
         self._refused.pop(app, None)
         for old in await self._find(app):
+            await self._route(app, old.metadata.name, [], [])
             self._deleted.add(old.metadata.uid)
             await self._remove(self._path(old.metadata.name), uid=old.metadata.uid)
         self._apps.pop(app, None)
@@ -221,6 +291,10 @@ class KnativeBackend:
             return Observation(revisions=(refused,) if refused else ())
         name = service.metadata.name
         seen = sight.see(app, service, self._revisions.of(name), self._pods.of(name))
+        notes = [*self._unrouted.get(app, ()), *routing.unready(self._mappings.items() if self._mappings else (), name)]
+        if notes and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
+            newest = msgspec.structs.replace(seen.revisions[-1], message="; ".join(notes))
+            seen = msgspec.structs.replace(seen, revisions=(*seen.revisions[:-1], newest))
         if refused is not None:
             others = tuple(each for each in seen.revisions if each.number != refused.number)
             seen = msgspec.structs.replace(seen, revisions=(*others, refused))
@@ -274,6 +348,10 @@ class KnativeBackend:
         elif current is not None and current.metadata.uid == service.metadata.uid:
             del self._apps[app]
         self._tell(app)
+
+    def _mapping_changed(self, old: Object | None, new: Object | None) -> None:
+        if mapping := new or old:
+            self._part_changed(mapping.metadata.labels.get(routing.TARGET, ""))
 
     def _part_changed(self, name: str) -> None:
         service = self._services.get(name)

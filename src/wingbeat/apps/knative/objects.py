@@ -47,6 +47,12 @@ def selector(app: AppId) -> str:
     return f"{MANAGED}=true,flyte.org/project={app.project},flyte.org/domain={app.domain},flyte.org/app-name={app.name}"
 
 
+def ingress_class(revision: Revision) -> dict[str, str]:
+    """Annotations that keep a protected app on Kourier. Another default ingress would not check its requests."""
+    protected = revision.requires_auth and revision.public
+    return {"networking.knative.dev/ingress.class": "kourier.ingress.networking.knative.dev"} if protected else {}
+
+
 def service(revision: Revision, namespace: str, traffic: list[Json]) -> Json:
     """The Service of an app that shall run. `traffic` is empty where the newest revision gets everything."""
     app = revision.app
@@ -62,6 +68,7 @@ def service(revision: Revision, namespace: str, traffic: list[Json]) -> Json:
         SPEC_SHA: hashlib.sha256(revision.spec).hexdigest()[:16],
         APP_ID: str(app),
         APP_ORG: app.org,
+        **ingress_class(revision),
     }
     # For whoever reads it there; what counts is in the database.
     if len(text := base64.b64encode(revision.spec).decode()) <= MAX_SPEC:

@@ -45,11 +45,6 @@ class Templates:
     def template(self, revision: Revision, spec: Any) -> Json:
         """See `apps.settings.Cluster`."""
         app = revision.app
-        if revision.hosts:
-            raise Unsupported(
-                f"the app {app.name!r} requests the host name {revision.hosts[0]!r}, but custom domains are not "
-                "supported on a cluster: remove domain=..., and map the name with a Knative DomainMapping"
-            )
         if revision.timeouts.websocket or (revision.sticky and revision.scale.maximum > 1):
             what = "WEBSOCKET_TIMEOUT" if revision.timeouts.websocket else "STICKY"
             raise Unsupported(

@@ -329,6 +329,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     async def _of(self, context: TaskExecutionContext) -> list[T]:
         """The objects of this launch and of those before that are known, and the one of this launch even if it is not
         known yet."""
+        self.cluster.pods.expect(context.action.metadata.uid, context.id)
         known = self._known(context.action.metadata.uid)
         found = {name: one for name, one in known.items() if _generation(one) <= context.generation}
         name = (context.state or {}).get(self.kind) or self._name(context)
@@ -343,6 +344,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         return {}
 
     async def _delete(self, found: T) -> None:
+        await self.cluster.pods.before_delete(found)
         options = {"propagationPolicy": "Background", **self._deletion(found)}
         body = {"preconditions": {"uid": found.metadata.uid}, **options}
         try:

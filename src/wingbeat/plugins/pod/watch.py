@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 from wingbeat.kubernetes import Client, ObjectCache, Resource
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_MANAGED
@@ -13,11 +14,17 @@ from wingbeat.resources import ActionId
 PODS = Resource("", "v1", "pods")
 
 
+async def _nothing(found: object) -> None:
+    pass
+
+
 class PodWatch:
     """By the uid of their action. `run` has to run beside the engine."""
 
     def __init__(self, client: Client, namespace: str) -> None:
         self.warnings = PodWarnings(client, namespace)
+        self.before_delete: Callable[[Any], Awaitable[None]] = _nothing
+        """Awaited with each pod or job that the engine is about to delete. It does not raise."""
         self._pods: dict[str, dict[str, Pod]] = {}
         self._actions: dict[str, ActionId] = {}
         self._uids: dict[ActionId, str] = {}
@@ -39,6 +46,10 @@ class PodWatch:
         """Tell of this action from now on."""
         self._actions[uid] = id
         self._uids[id] = uid
+
+    def action(self, uid: str) -> ActionId | None:
+        """The expected action with this uid."""
+        return self._actions.get(uid)
 
     def forget(self, uid: str) -> None:
         id = self._actions.pop(uid, None)

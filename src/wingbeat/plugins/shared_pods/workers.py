@@ -218,6 +218,7 @@ class PodWorkers(WarmProcesses[End]):
         try:
             # Whoever leads next has to know of it.
             await self._cluster.client.request("PATCH", path, body=body, content_type=MERGE)
+            await self._cluster.pods.before_delete(pod)
             await self._cluster.client.request("DELETE", path, body={"gracePeriodSeconds": 1})
         except ApiError as error:
             if error.status != 404:

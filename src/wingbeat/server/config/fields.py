@@ -282,7 +282,7 @@ class MachineFields:
     )
     apps_auth: Literal["auto", "on", "off"] = Field(
         "auto",
-        description="Whether `requires_auth` is enforced. auto: with --auth, or if apps are reachable from "
+        description="Whether `requires_auth` is enforced. auto: with --auth, or if local apps are reachable from "
         "other machines.",
     )
     apps_certificate: str = Field(
@@ -338,12 +338,14 @@ class KubernetesFields:
     context: str = Field("", description="Kubeconfig context to use.")
     pods: Path | None = Field(None, description="YAML file with pod settings.")
     webhook_port: Port = Field(0, description="Port of the webhook that injects secrets into pods. 0: disabled.")
+    archive_logs: bool = Field(True, description="Copy logs to the storage before deleting their pods.")
     lease: bool = Field(True, description="Use leader election, so that extra replicas stand by.")
 
 
 class ServeFields:
     database_actions: bool = Field(False, description="Store TaskActions in the database, not as custom resources.")
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
+    apps_auth_port: Port = Field(0, description="Port for Kourier's authorization checks. 0: disabled.")
 
 
 class ControllerFields:
@@ -358,7 +360,11 @@ def _names(*groups: type) -> tuple[str, ...]:
 
 NAMES = {
     "up": _names(CommonFields, ControlPlaneFields, MachineFields),
-    "serve": _names(CommonFields, ControlPlaneFields, KubernetesFields, ServeFields),
+    "serve": (
+        *_names(CommonFields, ControlPlaneFields, KubernetesFields, ServeFields),
+        "apps_auth",
+        "apps_own_domains",
+    ),
     "controller": _names(CommonFields, KubernetesFields, ControllerFields),
 }
 """The settings that each command uses."""

@@ -108,6 +108,7 @@ class ClusterEngine:
         trace: Trace | None = None,
         supervisor: Supervisor | None = None,
         signing_key: bytes = b"",
+        app_aliases: bool = False,
     ) -> None:
         """Without `secrets` a webhook puts them into pods."""
         self._client = client
@@ -119,7 +120,12 @@ class ClusterEngine:
             client,
             storage,
             namespace=settings.namespace,
-            contract=Contract(endpoint=settings.endpoint, apps_namespace=settings.namespace, signing_key=signing_key),
+            contract=Contract(
+                endpoint=settings.endpoint,
+                apps_namespace=settings.namespace,
+                signing_key=signing_key,
+                app_aliases=app_aliases,
+            ),
             settings=settings.pod_settings,
             secrets=secrets,
         )

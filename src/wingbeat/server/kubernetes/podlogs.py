@@ -14,7 +14,7 @@ from flyteidl2.core.execution_pb2 import LogContext
 from wingbeat.control import LogLine
 from wingbeat.kubernetes import ApiError, Client, Resource, Unreachable
 from wingbeat.resources import ActionId
-from wingbeat.server.kubernetes.joblogs import JobLogs, parse_line
+from wingbeat.server.kubernetes.joblogs import JobLogs, own_lines, parse_line
 
 if TYPE_CHECKING:
     from wingbeat.plugins.pod import Pod
@@ -34,7 +34,7 @@ _items = msgspec.json.Decoder(_List)
 
 
 class PodLogs:
-    """Of the pods of one namespace. After a pod is gone there is no log, but `jobs` stay."""
+    """Of the pods of one namespace. Once a pod is gone, `jobs` has its log."""
 
     def __init__(self, client: Client, namespace: str, jobs: JobLogs) -> None:
         self._client = client
@@ -52,23 +52,27 @@ class PodLogs:
 
     async def read(self, id: ActionId, attempt: int, *, follow: bool) -> AsyncIterator[LogLine]:
         """Every line of the primary container, oldest first; with `follow` also those to come, until it has ended."""
+        served = False
         while (pod := await self._pod(id, attempt)) is not None:
             try:
                 async for line in self._lines(pod, follow=follow):
+                    served = True
                     yield line
-                return
+                break
             except ApiError as error:
                 # 400: the container waits to start.
                 if error.status != 400 or not follow or pod.finished:
-                    return
+                    break
             except Unreachable:
-                return
+                break
             await asyncio.sleep(NOT_STARTED_POLL)
+        if served:
+            return
         if await self._jobs.available(id, attempt):
             async for line in self._jobs.read(id, attempt):
                 yield line
             return
-        if (pod := await self._shared(id, attempt)) is not None:
+        if pod is None and (pod := await self._shared(id, attempt)) is not None:
             with contextlib.suppress(ApiError, Unreachable):
                 async for line in self._own_lines(pod, id, attempt, follow=follow):
                     yield line
@@ -91,8 +95,8 @@ class PodLogs:
         own = SharedLines(log_number(id, attempt))
         async with aclosing(self._lines(pod, follow=follow)) as lines:
             async for line in lines:
-                for part in own.take(line.text):
-                    yield LogLine(line.timestamp, "system" if part.system else "user", part.text, part.complete)
+                for part in own_lines(own, line):
+                    yield part
                 if own.over:
                     return
 

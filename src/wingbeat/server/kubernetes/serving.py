@@ -19,9 +19,11 @@ from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings, bucket_of
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
-from wingbeat.server.kubernetes.cluster_apps import cluster_apps
+from wingbeat.server.kubernetes.cluster_apps import authorization_server, cluster_apps
 from wingbeat.server.kubernetes.joblogs import JobLogs
+from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PodLogs
+from wingbeat.server.kubernetes.shared_keys import share_keys
 from wingbeat.server.kubernetes.webhook import secrets_webhook
 from wingbeat.server.kubernetes.workloads import workload_checks
 from wingbeat.storage import Storage, open_storage
@@ -41,6 +43,9 @@ class _OnKubernetes(Assembly):
     async def _connect(self, **options: Any) -> None:
         credentials = load_credentials(self.settings.kubeconfig, self.settings.context)
         self.client = await self._stack.enter_async_context(Client(credentials, **options))
+        if self.has_control_plane and self.settings.uses_postgresql:
+            await share_keys(self.client, self.settings.namespace, self.settings.data_dir, auth=self.settings.auth)
+            self.settings.check_auth_not_forgotten()
         await self.open_data()
         self.run_logs = self.job_logs = JobLogs(self.storage)
 
@@ -50,6 +55,11 @@ class _OnKubernetes(Assembly):
         self.engine = ClusterEngine(self.client, self.store, storage, settings, **options)
         await self.engine.check_installed()
         self.controller = self.engine.controller
+        if settings.archive_logs:
+            cluster = self.engine.plugin.cluster
+            archive = LogArchive(cluster, self.job_logs, self.database if self.has_control_plane else None)
+            cluster.pods.before_delete = archive.before_delete
+            self._stack.push_async_callback(archive.close)
         hook = secrets_webhook(
             self.client, namespace=settings.namespace, host=settings.host, port=settings.webhook_port
         )
@@ -57,9 +67,14 @@ class _OnKubernetes(Assembly):
 
     async def build_apps(self) -> AppServing:
         parts = self.settings, self.client, self.database, self.control
-        return cluster_apps(
+        apps = cluster_apps(
             *parts, self.storage.raw_data_prefix, url=self.settings.apps_url, signing_key=self.signing_key
         )
+        if self.settings.apps_auth_port:
+            server = authorization_server(self.settings, self.database, apps, self.access)
+            await server.start()
+            self._stack.push_async_callback(server.stop)
+        return apps
 
     async def wait(self, stop: asyncio.Event) -> None:
         await self.engine.run(stop)
@@ -89,7 +104,7 @@ class ClusterServer(_OnKubernetes):
             self._stack.push_async_callback(in_cluster.close)
 
     async def start_engine(self) -> None:
-        await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key)
+        await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key, app_aliases=True)
         if self.engine.shared is not None:
             self.logs.shared_place = self.engine.shared.place
 
