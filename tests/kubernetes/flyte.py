@@ -56,6 +56,8 @@ class Flyte(EventsProxyService):
     def __init__(self) -> None:
         self.events: list[Any] = []
         self.refusal: ConnectError | None = None
+        self.refused: dict[str, ConnectError] = {}
+        self.calls = 0
         self.address = ""
         self.cache = Cache()
         services = [EventsProxyServiceASGIApplication(self), CacheServiceASGIApplication(self.cache)]
@@ -69,6 +71,9 @@ class Flyte(EventsProxyService):
         await self._server.stop()
 
     async def record(self, request: Any, ctx: Any) -> Any:
+        self.calls += 1
+        for name in self.refused.keys() & {event.id.name for event in request.events}:
+            raise self.refused[name]
         if self.refusal is not None:
             raise self.refusal
         self.events.extend(request.events)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 from collections.abc import AsyncIterator
 
@@ -12,6 +13,7 @@ from connectrpc.errors import ConnectError
 from wingbeat.control.upstream.reporting import EventsReceiver
 from wingbeat.resources import ActionEvent, ActionId, ActionPhase, ErrorInfo, Reason
 from wingbeat.stores import Unavailable
+from wingbeat.stores.kubernetes.outbox import Outbox
 
 from .flyte import Flyte
 
@@ -60,3 +62,34 @@ async def test_an_event_that_is_refused_for_good_holds_up_nothing_and_an_absent_
     flyte.refusal = ConnectError(Code.UNAVAILABLE, "not now")
     with pytest.raises(Unavailable, match="not now"):
         await receiver.take([event], None)
+
+
+def life_of(name):
+    phases = (ActionPhase.RUNNING, ActionPhase.SUCCEEDED)
+    return [ActionEvent(id=ID.run_id.action(name), attempt=1, phase=phase, occurred_at=NOW) for phase in phases]
+
+
+async def test_concurrent_actions_share_calls_and_keep_their_order(receiver, flyte):
+    await asyncio.gather(*(receiver.take(life_of(f"c{n}"), None) for n in range(100)))
+    assert flyte.calls == 2
+    assert all(flyte.phases(f"c{n}") == [ActionPhase.RUNNING, ActionPhase.SUCCEEDED] for n in range(100))
+
+
+@pytest.mark.parametrize(("code", "answer"), [(Code.INVALID_ARGUMENT, bool), (Code.INTERNAL, Unavailable)])
+async def test_one_refused_action_does_not_cost_the_others_of_its_batch_their_events(receiver, flyte, code, answer):
+    flyte.refused["bad"] = ConnectError(code, "no")
+    sends = (receiver.take(life_of(name), None) for name in ("a", "bad", "b"))
+    assert list(map(type, await asyncio.gather(*sends, return_exceptions=True))) == [bool, answer, bool]
+    assert sorted(event.id.name for event in flyte.events) == ["a", "a", "b", "b"]
+
+
+async def test_a_backlog_is_resent_in_batches(receiver, flyte):
+    outbox = Outbox(receiver)
+    flyte.refusal = ConnectError(Code.UNAVAILABLE, "restarting")
+    await asyncio.gather(*(outbox.send(ID.run_id.action(f"c{n}"), life_of(f"c{n}")) for n in range(300)))
+    flyte.refusal, flyte.calls = None, 0
+    while outbox:
+        await asyncio.sleep(0.01)
+    await outbox.close()
+    assert len(flyte.events) == 600
+    assert flyte.calls < 15

@@ -16,6 +16,7 @@ from flyteidl2.workflow.events_proxy_service_pb2 import RecordRequest
 from flyteidl2.workflow.run_definition_pb2 import ActionEvent as WireEvent
 
 from wingbeat.control.rpc import wire
+from wingbeat.control.upstream.batching import Batcher
 from wingbeat.resources import ActionEvent, ActionId, ActionPhase, ActionRecord
 from wingbeat.stores import Unavailable
 
@@ -53,6 +54,7 @@ class EventsReceiver:
 
     def __init__(self, address: str, *, cluster: str = "") -> None:
         self._client = EventsProxyServiceClient(address)
+        self._batcher = Batcher(self._record)
         self._address = address
         self._cluster = cluster
         self.log_context: Callable[[ActionId, int], LogContext | None] = lambda id, attempt: None
@@ -62,7 +64,11 @@ class EventsReceiver:
         self.delivered: Callable[[ActionEvent], None] = lambda event: None
 
     async def close(self) -> None:
+        await self._batcher.close()
         await self._client.close()
+
+    async def _record(self, events: list[Any]) -> None:
+        await self._client.record(RecordRequest(events=events), timeout_ms=TIMEOUT_MS)
 
     async def created(
         self, record: ActionRecord, spec: bytes, others: Sequence[ActionRecord], *, anew: bool = False
@@ -81,9 +87,8 @@ class EventsReceiver:
 
     async def take(self, events: Sequence[ActionEvent], wait_reason: str | None) -> bool:
         now = dt.datetime.now(dt.UTC)
-        request = RecordRequest(events=[self._wired(event, now) for event in events])
         try:
-            await self._client.record(request, timeout_ms=TIMEOUT_MS)
+            await self._batcher.send([self._wired(event, now) for event in events])
         except ConnectError as error:
             if error.code is Code.INVALID_ARGUMENT:
                 # It will not be taken tomorrow either, and must not hold up what follows.

@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 LIMIT = 50
 """Events that wait for one action; beyond it those that tell of no end are dropped, the oldest first."""
 FIRST_RETRY, LAST_RETRY = 0.05, 10.0
+AT_ONCE = 128
+"""Actions whose events are retried concurrently, so that the receiver can batch them."""
 UNKNOWN_SECONDS = 60.0
 """How long events wait for the record of an action that the receiver does not know (yet)."""
 
@@ -93,18 +95,26 @@ class Outbox:
         while self._waiting:
             await asyncio.sleep(wait)
             wait = min(wait * 2, LAST_RETRY)
-            for id, waiting in list(self._waiting.items()):
-                count = len(waiting.events)
-                try:
-                    known = await self._receiver.take(waiting.events[:count], None)
-                except Unavailable:
-                    # Next time others come first: it may be these events alone that the receiver cannot take.
-                    self._waiting[id] = self._waiting.pop(id)
-                    break
-                if known:
+            ids = list(self._waiting)
+            for first in range(0, len(ids), AT_ONCE):
+                answers = await asyncio.gather(*map(self._resend, ids[first : first + AT_ONCE]))
+                if any(answers):
                     wait = FIRST_RETRY
-                elif asyncio.get_running_loop().time() - waiting.since < UNKNOWN_SECONDS:
-                    continue
-                del waiting.events[:count]
-                if not waiting.events:
-                    del self._waiting[id]
+                elif set(answers) == {None}:
+                    break
+
+    async def _resend(self, id: ActionId) -> bool | None:
+        """Whether the receiver knew the action; None if it was unavailable."""
+        waiting = self._waiting[id]
+        sent = list(waiting.events)
+        try:
+            known = await self._receiver.take(sent, None)
+        except Unavailable:
+            # Next time others come first: it may be these events alone that the receiver cannot take.
+            self._waiting[id] = self._waiting.pop(id)
+            return None
+        if known or asyncio.get_running_loop().time() - waiting.since >= UNKNOWN_SECONDS:
+            waiting.events = [event for event in waiting.events if event not in sent]
+            if not waiting.events:
+                del self._waiting[id]
+        return known

@@ -401,11 +401,9 @@ class KubernetesStore:
                 page = await list_page(self._client, path, token=token)
             except (Gone, ApiError, Unreachable) as error:
                 raise Unavailable(f"TaskActions cannot be listed: {error}") from error
-            for each in page.items:
-                action, events = decode(each)
-                if events:
-                    await self.outbox.send(action.id, events)
-                    count += len(events)
+            pending = [(action.id, events) for action, events in map(decode, page.items) if events]
+            await asyncio.gather(*(self.outbox.send(*each) for each in pending))
+            count += sum(len(events) for _, events in pending)
             token = page.token
             if not token:
                 return count
