@@ -109,6 +109,26 @@ def test_the_catalog_is_asked_once_and_never_after_a_launch_r5_1():
     assert plan(act, facts=facts, catalog=True, state=EngineState(cache_checked=True)) is Step.HANDLE
     assert plan(act, facts=facts, catalog=True, state=EngineState(plugin={"token": "t"})) is Step.HANDLE
     assert plan(act, facts=TaskFacts(), catalog=True) is Step.HANDLE
+    act.status.plugin_state = b"launched by Flyte's executor"
+    assert plan(act, facts=facts, catalog=True) is Step.HANDLE
+
+
+@pytest.mark.parametrize(
+    ("phase", "generation", "facts", "delay"),
+    [
+        (PluginPhase.QUEUED, 0, TaskFacts(), 30),
+        (PluginPhase.INITIALIZING, 0, TaskFacts(), 3),
+        (PluginPhase.QUEUED, 1, TaskFacts(), 3),
+        (PluginPhase.QUEUED, 0, TaskFacts(deadline=60), 3),
+        (PluginPhase.QUEUED, 0, TaskFacts(queued_timeout=60), 3),
+    ],
+)
+def test_only_a_queued_first_launch_without_a_running_timeout_delays_its_write_longer(phase, generation, facts, delay):
+    options = {"cache": CacheStatus.DISABLED, "policy": Policy(gather_starts=3, gather_queued=30), "now": NOW}
+    transition = Transition(phase=phase, can_wait=True)
+    assert (
+        decide_transition(action(), EngineState(generation=generation), facts, transition, **options).can_wait == delay
+    )
 
 
 # -- phases ----------------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from contextlib import aclosing
 import pytest
 
 from wingbeat.engine import Policy
+from wingbeat.kubernetes import Client
 from wingbeat.kubernetes.watching import follow
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
@@ -61,3 +62,39 @@ async def test_a_task_that_ends_at_once_is_two_writes(cluster: World) -> None:
     await cluster.writes_outputs()
     await cluster.ends()
     assert await writes(cluster, action.metadata.resource_version) == ["PhaseSuccess", "labels"]
+
+
+async def test_a_first_launch_does_not_read_its_pod(cluster, monkeypatch):
+    cluster.policy = Policy(gather_starts=60)
+    await cluster.restart()
+    reads = []
+
+    async def read(name):
+        reads.append(name)
+
+    monkeypatch.setattr(cluster.plugin, "_read", read)
+    await cluster.create()
+    await cluster.runs()
+    await cluster.phase(ActionPhase.RUNNING)
+    assert reads == []
+
+
+async def test_a_pod_that_the_cache_lacks_is_adopted_when_its_creation_is_refused(cluster, monkeypatch):
+    cluster.policy = Policy(gather_starts=60)
+    await cluster.restart()
+    await cluster.create()
+    await cluster.pod()
+    await cluster.stop()
+    await cluster.runs()
+    cluster.new_engine()
+    monkeypatch.setattr(cluster.plugin, "_cached", lambda name: None)
+    monkeypatch.setattr(cluster.plugin, "_still_going", lambda uid: None)
+    await cluster.start()
+    await cluster.phase(ActionPhase.RUNNING)
+    assert await cluster.pods() == ["r1-a0-0"]
+
+
+async def test_a_lease_request_does_not_queue_behind_other_requests(client, namespace):
+    async with Client(client.credentials, in_flight=0) as saturated:
+        leases = await saturated.request("GET", f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases")
+    assert json.loads(leases)["items"] == []

@@ -158,7 +158,7 @@ class Simulation:
             PluginRegistry([plugin]),
             self._context,
             # Half of the seeds as on a cluster, where what can wait is written with what follows.
-            policy=Policy(gather_starts=3.0, gather_runs=0.25) if self.seed % 2 else Policy(),
+            policy=Policy(gather_starts=3.0, gather_runs=0.25, gather_queued=30.0) if self.seed % 2 else Policy(),
             catalog=FaultyCatalog(OutputCatalog(self.database, NoObjects(), self.now), self.faults),  # type: ignore
             clock=Clock(self.now, asyncio.get_running_loop().time),
             kill_timeout=60,

@@ -59,6 +59,8 @@ class Policy(msgspec.Struct, frozen=True):
     it. For a store where every write costs; only plugins that say `can_wait` are concerned."""
     gather_runs: float = 0.0
     """The same for the news that it runs."""
+    gather_queued: float = 0.0
+    """A longer delay for a first launch that is still queued, which is the phase that clients already see."""
 
 
 class Step(enum.Enum):
@@ -90,7 +92,8 @@ def next_step(
         return Step.CONDITION
     if state.not_before is not None and now < state.not_before and state.plugin is None:
         return Step.WAIT
-    if catalog and facts.discoverable and action.spec.cache_key and not state.cache_checked and state.plugin is None:
+    launched = state.plugin is not None or bool(action.status.plugin_state)  # the latter by Flyte's executor
+    if catalog and facts.discoverable and action.spec.cache_key and not state.cache_checked and not launched:
         return Step.LOOKUP
     return Step.HANDLE
 
@@ -238,11 +241,16 @@ def _progress(
     # That the catalog was asked has to be on record once there is a launch.
     asked = state.cache_checked and not read_state(action).cache_checked
     can_wait = transition.can_wait and not (transition.again or waiting or asked)
+    delay = policy.gather_runs if runs else policy.gather_starts
+    if phase is PluginPhase.QUEUED and not (
+        state.generation or facts.deadline or facts.queued_timeout or transition.reasons
+    ):
+        delay = max(delay, policy.gather_queued)
     return draft.finish(
         wait_reason=transition.reason if waiting else "",
         again=transition.again,
         wake_at=min(limits) if limits else None,
-        can_wait=(policy.gather_runs if runs else policy.gather_starts) if can_wait else 0.0,
+        can_wait=delay if can_wait else 0.0,
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import json
+import contextlib
 import random
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any
@@ -15,8 +15,10 @@ from wingbeat.kubernetes.credentials import Credentials, CredentialsError
 
 MERGE = "application/merge-patch+json"
 JSON = "application/json"
-IN_FLIGHT = 64
-"""Requests under way at once (watches not counted). The server's own limits are per client and far above."""
+IN_FLIGHT = 32
+"""Concurrent requests, each on its own TLS connection. Watches and leases do not count."""
+KEEPALIVE_SECONDS = 45.0
+"""Below the usual idle timeout of load balancers. A handshake costs as much CPU as ten requests."""
 TIMEOUT_SECONDS = 30.0
 BUSY_TRIES = 6
 """How often a request is repeated that the server is too busy for; it says itself how long to wait."""
@@ -105,9 +107,12 @@ class Client:
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
             tls = self.credentials.tls
-            connector = aiohttp.TCPConnector(limit=0, ssl=tls if tls is not None else True)
+            connector = aiohttp.TCPConnector(
+                limit=0, keepalive_timeout=KEEPALIVE_SECONDS, ssl=tls if tls is not None else True
+            )
             self._session = aiohttp.ClientSession(
                 connector=connector,
+                cookie_jar=aiohttp.DummyCookieJar(),
                 headers={"User-Agent": self._agent, "Accept": JSON},
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=10),
             )
@@ -124,7 +129,7 @@ class Client:
         timeout: float = TIMEOUT_SECONDS,
     ) -> bytes:
         """The body of the answer. Raises ApiError and Unreachable."""
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        data = body if body is None or isinstance(body, bytes) else msgspec.json.encode(body)
         renewed = False
         tries = 0
         while True:
@@ -165,7 +170,8 @@ class Client:
         headers = await self._credentials()
         if data is not None:
             headers["Content-Type"] = content_type
-        async with self._slots:
+        # A lease renewal must not expire in the queue behind a burst of slow writes.
+        async with contextlib.nullcontext() if path.startswith("/apis/coordination.k8s.io/") else self._slots:
             self.requests[method] = self.requests.get(method, 0) + 1
             try:
                 async with (

@@ -29,7 +29,12 @@ def build_engine(
     """`coalesce` delays the status writes of starting and running attempts. `options` go to the `Controller`."""
     context = context_builder(root=root, raw_data_prefix=raw_data_prefix, namespace=settings.namespace)
     starts, runs = coalesce
-    policy = Policy(max_system_failures=settings.max_system_failures, gather_starts=starts, gather_runs=runs)
+    policy = Policy(
+        max_system_failures=settings.max_system_failures,
+        gather_starts=starts,
+        gather_runs=runs,
+        gather_queued=10 * starts,
+    )
     return Controller(store, PluginRegistry(plugins, settings.plugins_by_type), context, policy=policy, **options)
 
 

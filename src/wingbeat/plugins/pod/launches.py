@@ -86,6 +86,8 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     resource: Resource
     creation: Mapping[str, str] | None = None
     """Options of the requests that make objects."""
+    create_first = False
+    """Whether a first launch skips the read before its creation. `_build` must then have no side effects."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -142,7 +144,16 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         state = context.state or {}
         name = state.get(self.kind) or self._name(context)
         found = self._cached(name)
-        if found is None or not is_ours(found, context, state):
+        if (
+            self.create_first
+            and found is None
+            and not (state or context.generation or context.action.status.plugin_state)
+        ):
+            launch = await self._launch(context)
+            # Admission runs before the check for a duplicate, so any refusal may hide an existing object.
+            if launch.state or (found := await self._read(name)) is None:
+                return launch
+        elif found is None or not is_ours(found, context, state):
             found = await self._read(name)  # the cache may be a little behind
         if not state:
             if found is None:
@@ -188,7 +199,13 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
                 check_after=WEBHOOK_WAIT,
             )
         reason = f"{self.kind} {made.metadata.name} was created"
-        return Transition(phase=PluginPhase.QUEUED, reason=reason, state=self._state(made), can_wait=True)
+        return Transition(
+            phase=PluginPhase.QUEUED,
+            reason=reason,
+            state=self._state(made),
+            can_wait=True,
+            check_after=self._settings.pod_pending_timeout or None,
+        )
 
     async def _pod_template(self, name: str) -> Json | None:
         """The cluster's template that the task names, else the one for all; the latter need not exist."""
@@ -245,8 +262,11 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
                 pod=pod,
                 can_wait=True,
             )
-        outcome = await self._outcome(context, found, verdict)
-        report = context.paths.report if await self._is_there(context.paths.report) else ""
+        paths = context.paths
+        stored = await self._storage.existing(paths.error, paths.outputs, paths.report)
+        succeeded = verdict.error is None and paths.outputs in stored and paths.error not in stored
+        outcome = Outcome() if succeeded else await self._outcome(context, found, verdict)
+        report = paths.report if paths.report in stored else ""
         if outcome.error is None:
             return Transition(
                 phase=PluginPhase.SUCCESS,

@@ -35,6 +35,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
     """Any other that comes with an image runs in it, as with Flyte's executor."""
     kind = "pod"
     resource = PODS
+    create_first = True
 
     def __init__(
         self,

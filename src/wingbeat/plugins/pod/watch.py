@@ -7,11 +7,12 @@ from typing import Any
 
 from wingbeat.kubernetes import Client, ObjectCache, Resource
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_MANAGED
-from wingbeat.plugins.pod.pods import LABEL_POOL, Pod, decode_pod
+from wingbeat.plugins.pod.pods import LABEL_POOL, Pod, Status, decode_pod
 from wingbeat.plugins.pod.warnings import PodWarnings
 from wingbeat.resources import ActionId
 
 PODS = Resource("", "v1", "pods")
+_JUST_CREATED = Status(phase="Pending")
 
 
 async def _nothing(found: object) -> None:
@@ -84,4 +85,5 @@ class PodWatch:
             pods.pop(pod.metadata.name, None)
             if not pods:
                 del self._pods[uid]
-        self.wake(uid)
+        if old is not None or pod.status != _JUST_CREATED or pod.metadata.deletion_timestamp:
+            self.wake(uid)
