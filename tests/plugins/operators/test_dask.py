@@ -30,7 +30,7 @@ def test_the_task_runs_beside_a_scheduler_and_workers_of_the_size_that_it_asks_f
     runner = container(spec["job"], "job-runner")
     assert runner["args"][0] == "a0"
     cluster = spec["cluster"]["spec"]
-    assert container(cluster["scheduler"], "scheduler")["args"] == ["dask-scheduler"]
+    assert container(cluster["scheduler"], "scheduler")["args"] == ["dask", "scheduler"]
     assert cluster["worker"]["replicas"] == 3
     worker = container(cluster["worker"], "worker")
     assert worker["image"] == "example/worker:1"

@@ -48,7 +48,7 @@ def _scheduler(job: Job, asked: dask_pb2.DaskScheduler) -> Json:
             helper=True,
             interruptible=False,
             image=asked.image,
-            args=["dask-scheduler"],
+            args=["dask", "scheduler"],
             resources=asked.resources,
         )
     )
@@ -75,7 +75,8 @@ def _workers(job: Job, asked: dask_pb2.DaskWorkerGroup) -> Json:
     limits = container["resources"]["limits"]
     threads = max(1, math.floor(parse_quantity(limits["cpu"])))
     container["args"] = [
-        "dask-worker",
+        "dask",
+        "worker",
         "--name",
         "$(DASK_WORKER_NAME)",
         "--nthreads",
