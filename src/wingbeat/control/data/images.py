@@ -47,6 +47,11 @@ class NoImages:
     """Every task runs as it is, and no image was built."""
 
     async def problem(self, template: Any) -> str:
+        if is_build(template) and tuple(template.container.args[:1]) == Builder().command:
+            return (
+                "this server builds no images. Build and push from the client: set `builder: local` (or "
+                "`local-podman`) and `registry` under `image` in its configuration"
+            )
         return ""
 
     async def built(self, name: str) -> Environment | None:
