@@ -26,6 +26,8 @@ PROGRAMS = (
     "ingress",
     "wake",
     "rollout",
+    "executor",
+    "live_pods",
     "cluster",
     "peers",
 )

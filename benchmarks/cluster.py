@@ -1,9 +1,4 @@
-"""The engine with its TaskActions on a real API server: actions a second, and what each costs the server.
-
-Flyte's own executor is not run here. Its writes are *derived* from its source (`executor/pkg/controller` and
-`actions/k8s` of flyteorg/flyte, August 2026): an update for the finalizer, one of the status for each phase, a patch
-for the labels of a finished action, and one for the label that its end was recorded. Events of a pod can make it more.
-"""
+"""The engine with its TaskActions on a real API server: actions a second, and what each costs the server."""
 
 from __future__ import annotations
 
@@ -40,8 +35,6 @@ from wingbeat.stores.kubernetes.objects import creation, status_patch
 
 sys.path.append(str(Path(__file__).parents[1] / "scripts"))
 
-DERIVED_WRITES = 3
-"""Of Flyte's executor, beside one for each phase."""
 AS_IN_SHARED_PODS = {PluginPhase.RUNNING: 0.0, PluginPhase.SUCCESS: 0.01}
 AS_IN_PODS = {PluginPhase.INITIALIZING: 0.3, PluginPhase.RUNNING: 1.0, PluginPhase.SUCCESS: 3.0}
 """Seconds after which a pod of a short task comes to each phase, on a node that has its image."""
@@ -180,14 +173,12 @@ async def _actions(home: Path, kubeconfig: Path, quick: bool) -> list[Row]:
         elsewhere, _ = await _requests(rig, AS_IN_PODS, 200, ours=False)
         rig.played.phases = AS_IN_SHARED_PODS
         at_once = await rig.many("burst", burst, side_by_side=burst)
-    flyte, target = "Flyte's executor, derived", "<= 0.5"
-    theirs = [DERIVED_WRITES + 1.0 + len(AS_IN_PODS)]
     return [
         Row("create to seen as done", "actions/s", rates),
         Row("reconciles", "/s", reconciles),
-        Row("writes for a task in a pod of its own", "per action", [pod], theirs, flyte, target),
-        Row("the same, its TaskAction made by Flyte", "per action", [elsewhere], theirs, flyte),
-        Row("writes for a short one in a shared pod", "per action", [short], [DERIVED_WRITES + 3.0], flyte, target),
+        Row("writes for a task in a pod of its own", "per action", [pod]),
+        Row("the same, its TaskAction made by Flyte", "per action", [elsewhere]),
+        Row("writes for a short one in a shared pod", "per action", [short]),
         Row("reads, the creation included", "per action", [reads]),
         Row("CPU, engine and creators", "ms/action", cpu),
         Row(f"{burst:,} created at once, until all are done", "s", [at_once]),

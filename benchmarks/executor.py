@@ -1,0 +1,116 @@
+"""What an action costs `wingbeat controller`, beside the released version on the same API server.
+
+TaskActions are created as by Flyte's control plane, 16 at a time. A pod succeeds once its action is reported as
+running. Events go to a stub that accepts all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from aiohttp import web
+
+from benchmarks.engine import action_of
+from benchmarks.processes import peak
+from benchmarks.serving import command_spec, folder
+from benchmarks.simulated_cluster import (
+    ARGUMENTS,
+    Patcher,
+    api_server,
+    for_each,
+    until_idle,
+    wingbeat,
+    writes_of_others,
+)
+from benchmarks.table import Row
+from wingbeat.engine import settled
+from wingbeat.kubernetes import Client, follow, list_page, load_credentials
+from wingbeat.resources import PluginPhase, RunId
+from wingbeat.stores.kubernetes.objects import TASKACTIONS, creation, decode
+
+RELEASED = "fb73b67"
+NAMES = itertools.count()
+MEASURES = (
+    ("API writes", "per action", "<= 5 writes"),
+    ("calls to the events service", "per action", "<= 1 call"),
+    ("CPU", "ms/action", "<= 0.7"),
+    ("peak memory", "MiB", ""),
+)
+
+
+async def _drive(client: Client, namespace: str, storage: Path, count: int) -> None:
+    template = command_spec().task_template
+    template.container.args.extend(ARGUMENTS.split())
+    path, done = TASKACTIONS.path(namespace), set()
+
+    async def create(number: int) -> None:
+        action, _ = action_of(RunId("local", "default", "development", namespace), f"c{number}")
+        action.metadata.finalizers = []
+        action.spec.task_template = template.SerializeToString()
+        action.spec.input_uri, action.spec.run_output_base = f"{storage}/inputs.pb", f"{storage}/{namespace}"
+        await client.request("POST", path, body=creation(action, action.metadata.name, namespace))
+
+    async with asyncio.timeout(600), asyncio.TaskGroup() as tasks:
+        patcher = Patcher(client, namespace, tasks)
+        watch = await patcher.start()
+        version = (await list_page(client, path)).version
+        tasks.create_task(for_each(count, create))
+        async for change in follow(client, path, version):
+            if change.type == "BOOKMARK":
+                continue
+            action, _ = decode(change.object)
+            if action.status.error_state:
+                raise RuntimeError(action.status.error_state)
+            if action.status.plugin_phase == PluginPhase.RUNNING.wire_name:
+                patcher.finish(action.id.action)
+            if settled(action):
+                done.add(action.id)
+            if len(done) == count:
+                break
+        watch.cancel()
+
+
+async def one_round(server: Any, home: Path, count: int, source: Path | None) -> list[float]:
+    namespace, calls = f"round{next(NAMES)}", 0
+    server.request("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
+
+    async def record(request: web.BaseRequest) -> web.Response:
+        nonlocal calls
+        calls += 1
+        await request.read()
+        return web.Response(content_type="application/proto")
+
+    stub = web.ServerRunner(web.Server(record, access_log=None))
+    await stub.setup()
+    await web.TCPSite(stub, "127.0.0.1", 0).start()
+    storage = home / "storage"
+    options = [f"--storage={storage}", f"--endpoint=http://127.0.0.1:{stub.addresses[0][1]}", "--port=0"]
+    options += [f"--namespace={namespace}", f"--kubeconfig={server.kubeconfig}"]
+    async with (
+        Client(load_credentials(server.kubeconfig)) as client,
+        wingbeat(home / "log", "controller", *options, source=source) as pid,
+    ):
+        cpu, writes = await until_idle(pid), await writes_of_others(client)
+        await _drive(client, namespace, storage, count)
+        cpu, writes = await until_idle(pid) - cpu, await writes_of_others(client) - writes
+        memory = peak(pid) / 2**20
+    await stub.cleanup()
+    return [writes / count, calls / count, cpu / count * 1000, memory]
+
+
+def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
+    count, rounds = (200, 1) if quick else (500, 5)
+    archive = subprocess.run(["git", "archive", RELEASED, "src"], cwd=Path(__file__).parents[1], capture_output=True)
+    if archive.returncode:
+        return [], [f"NOT RUN: this checkout lacks commit {RELEASED}"]
+    with folder() as home, api_server(home) as server:
+        subprocess.run(["tar", "x"], input=archive.stdout, cwd=home, check=True)
+        results = [asyncio.run(one_round(server, home, count, source)) for source in (None, home / "src") * rounds]
+    return [
+        Row(what, unit, list(values[::2]), list(values[1::2]), RELEASED, target)
+        for (what, unit, target), values in zip(MEASURES, zip(*results, strict=True), strict=True)
+    ], []
