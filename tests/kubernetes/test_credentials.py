@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -112,3 +113,84 @@ async def test_several_kubeconfigs_are_one(
     monkeypatch.setenv("KUBECONFIG", ":".join(map(str, files)))
     async with Client(load_credentials()) as both:
         assert await who(both) == "admin"
+
+
+@pytest.fixture
+def configured(api_server, tmp_path):
+    def load(user=None, cluster=None):
+        config = yaml.safe_load(api_server.kubeconfig.read_text())
+        config["users"][0]["user"] |= user or {}
+        config["clusters"][0]["cluster"] |= cluster or {}
+        (tmp_path / "kubeconfig").write_text(yaml.safe_dump(config), encoding="utf-16")
+        return load_credentials(tmp_path / "kubeconfig")
+
+    return load
+
+
+async def test_impersonation(configured):
+    user = {"as": "ci", "as-uid": "7", "as-groups": ["a", "b"], "as-user-extra": {"example.com/team": ["x", "y"]}}
+    async with Client(configured(user)) as client:
+        seen = json.loads(await client.request("POST", WHO, body={}))["status"]["userInfo"]
+    assert seen == {
+        "username": "ci",
+        "uid": "7",
+        "groups": ["a", "b", "system:authenticated"],
+        "extra": user["as-user-extra"],
+    }
+
+
+async def test_a_relative_plugin_is_found_and_told_about_the_cluster(configured, api_server, tmp_path):
+    (tmp_path / "login").write_text("""#!/bin/sh\necho "$KUBERNETES_EXEC_INFO" >"$0.info"; echo '{"status": {}}'""")
+    (tmp_path / "login").chmod(0o755)
+    await configured({"exec": {"command": "./login", "provideClusterInfo": True}}).headers()
+    assert json.loads((tmp_path / "login.info").read_text())["spec"]["cluster"]["server"] == api_server.url
+
+
+async def test_a_plugin_that_hangs_times_out(configured, monkeypatch):
+    async with Client(configured({"exec": {"command": "sleep", "args": ["1000"]}})) as client:
+        with pytest.raises(Unreachable, match="did not respond"):
+            await client.request("GET", "/version", timeout=0.1)
+        monkeypatch.setattr(credentials, "PLUGIN_SECONDS", 0.1)
+        with pytest.raises(CredentialsError, match="no credentials within"):
+            await who(client)
+
+
+async def test_the_certificate_is_checked_against_the_tls_server_name(configured, api_server):
+    trust = {
+        "insecure-skip-tls-verify": False,
+        "certificate-authority": f"{api_server.folder}/certificates/apiserver.crt",
+    }
+    async with Client(configured(cluster={**trust, "tls-server-name": "kubernetes.default"})) as client:
+        assert await who(client) == "admin"
+    async with Client(configured(cluster={**trust, "tls-server-name": "other"})) as client:
+        with pytest.raises(Unreachable, match="other"):
+            await who(client)
+
+
+async def test_requests_go_through_the_proxy(configured, api_server, unused_tcp_port):
+    seen = []
+
+    async def proxy(reader, writer):
+        seen.append((await reader.readline()).decode().split()[:2])
+        writer.close()
+
+    cluster = {"proxy-url": f"http://127.0.0.1:{unused_tcp_port}"}
+    async with (
+        await asyncio.start_server(proxy, "127.0.0.1", unused_tcp_port),
+        Client(configured(cluster=cluster)) as client,
+    ):
+        with pytest.raises(Unreachable):
+            await who(client)
+    assert seen[0] == ["CONNECT", api_server.url.removeprefix("https://")]
+
+
+def test_proxy_variables_and_unsupported_fields(configured, monkeypatch):
+    monkeypatch.setenv("https_proxy", "proxy.test:3128")
+    monkeypatch.setenv("no_proxy", ".inner.test,192.0.2.0/24")
+    hosts = ("api.test", "api.inner.test", "192.0.2.7:6443", "localhost")
+    chosen = [configured(cluster={"server": f"https://{host}"}).request_options["proxy"] for host in hosts]
+    assert chosen == ["http://proxy.test:3128", None, None, None]
+    with pytest.raises(CredentialsError, match=r"proxy-url.*socks5"):
+        configured(cluster={"proxy-url": "socks5://proxy.test"})
+    with pytest.raises(CredentialsError, match="auth-provider"):
+        configured({"auth-provider": {"name": "oidc"}})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, MutableMapping
 from typing import Any
 
 import aiohttp
@@ -149,10 +149,12 @@ class Client:
                 raise Unreachable(f"the API server is unavailable for {method} {path}: {error}") from error
             raise error
 
-    async def _credentials(self) -> dict[str, str]:
+    async def _credentials(self, timeout: float = TIMEOUT_SECONDS) -> MutableMapping[str, str]:
         """As headers. Where there were some before, their source is only away for a moment: raises Unreachable."""
         try:
-            return await self.credentials.headers()
+            return await self.credentials.headers(timeout)
+        except TimeoutError as error:
+            raise Unreachable(f"the credential plugin did not respond within {timeout:g} s") from error
         except CredentialsError as error:
             if not self.requests:
                 raise
@@ -167,7 +169,7 @@ class Client:
         content_type: str,
         timeout: float,
     ) -> tuple[int, bytes, float]:
-        headers = await self._credentials()
+        headers = await self._credentials(timeout)
         if data is not None:
             headers["Content-Type"] = content_type
         # A lease renewal must not expire in the queue behind a burst of slow writes.
@@ -177,7 +179,12 @@ class Client:
                 async with (
                     asyncio.timeout(timeout),
                     self._open().request(
-                        method, self.credentials.server + path, params=query, data=data, headers=headers
+                        method,
+                        self.credentials.server + path,
+                        params=query,
+                        data=data,
+                        headers=headers,
+                        **self.credentials.request_options,
                     ) as response,
                 ):
                     body = await response.read()
@@ -194,7 +201,11 @@ class Client:
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=silence)
         try:
             async with self._open().get(
-                self.credentials.server + path, params=query, headers=headers, timeout=timeout
+                self.credentials.server + path,
+                params=query,
+                headers=headers,
+                timeout=timeout,
+                **self.credentials.request_options,
             ) as response:
                 if response.status >= 300:
                     error = api_error(response.status, await response.read())

@@ -8,22 +8,33 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import datetime as dt
+import ipaddress
 import json
 import os
+import signal
 import ssl
 import tempfile
 import time
+from collections.abc import MutableMapping, Sequence
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote, urlsplit
+from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
 
 import yaml  # type: ignore[import-untyped]
+from multidict import CIMultiDict
+
+from wingbeat.text import read_text
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TOKEN_SECONDS = 60.0
 """How long a token from a file is used before the file is read again."""
 _FILES = ("certificate-authority", "client-certificate", "client-key", "tokenFile")
 """What may be named in a kubeconfig, relative to its folder."""
+PLUGIN_SECONDS = 20.0
+"""Timeout of a credential plugin."""
 _EARLY = 60.0
 """Seconds before its end at which a token of a helper program is replaced."""
 
@@ -45,7 +56,13 @@ class Credentials:
         token_file: Path | None = None,
         helper: dict[str, Any] | None = None,
         basic: str = "",
+        impersonation: Sequence[tuple[str, str]] = (),
+        proxy: str = "",
+        server_name: str = "",
     ) -> None:
+        self.request_options: dict[str, Any] = {"proxy": proxy or None, "server_hostname": server_name or None}
+        """Keyword arguments for each aiohttp request."""
+        self._impersonation = impersonation
         self.server = server.rstrip("/")
         self.namespace = namespace
         self.tls = tls
@@ -56,12 +73,16 @@ class Credentials:
         self._good_until = 0.0
         self._lock = asyncio.Lock()
 
-    async def headers(self) -> dict[str, str]:
-        """What to send with each request."""
+    async def headers(self, timeout: float | None = None) -> MutableMapping[str, str]:
+        """What to send with each request. Raises TimeoutError."""
+        own = await self._authorization(timeout)
+        return CIMultiDict([*own.items(), *self._impersonation]) if self._impersonation else own
+
+    async def _authorization(self, timeout: float | None) -> dict[str, str]:
         if self._basic:
             return {"Authorization": f"Basic {self._basic}"}
         if (self._token_file or self._helper) and time.monotonic() >= self._good_until:
-            async with self._lock:
+            async with asyncio.timeout(timeout), self._lock:
                 if time.monotonic() >= self._good_until:
                     await self._renew()
         return {"Authorization": f"Bearer {self._token}"} if self._token else {}
@@ -95,7 +116,8 @@ async def _run_helper(helper: dict[str, Any]) -> dict[str, Any]:
     """Run the program that a kubeconfig names for credentials; returns the status of its `ExecCredential`."""
     command = [helper["command"], *(helper.get("args") or [])]
     version = helper.get("apiVersion", "client.authentication.k8s.io/v1")
-    info = json.dumps({"apiVersion": version, "kind": "ExecCredential", "spec": {"interactive": False}})
+    spec = {"interactive": False, **({"cluster": helper["cluster"]} if "cluster" in helper else {})}
+    info = json.dumps({"apiVersion": version, "kind": "ExecCredential", "spec": spec})
     variables = {pair["name"]: pair["value"] for pair in helper.get("env") or []}
     try:
         process = await asyncio.create_subprocess_exec(
@@ -104,12 +126,20 @@ async def _run_helper(helper: dict[str, Any]) -> dict[str, Any]:
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             env={**os.environ, **variables, "KUBERNETES_EXEC_INFO": info},
+            start_new_session=True,
         )
     except OSError as error:
         raise CredentialsError(
             f"cannot run the kubeconfig's credential plugin {command[0]!r}: {error.strerror}"
         ) from error
-    output, said = await process.communicate()
+    try:
+        output, said = await asyncio.wait_for(process.communicate(), PLUGIN_SECONDS)
+    except TimeoutError:
+        raise CredentialsError(f"{command[0]!r} returned no credentials within {PLUGIN_SECONDS:g} s") from None
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
     if process.returncode:
         last = said.decode(errors="replace").strip().rpartition("\n")[2]
         raise CredentialsError(f"{command[0]!r} returned no credentials (exit code {process.returncode}): {last}")
@@ -148,10 +178,10 @@ def _merged(configs: list[dict[str, Any]]) -> dict[str, Any]:
 def _read(path: Path) -> dict[str, Any]:
     """A kubeconfig, with the files that it names in full."""
     try:
-        config = yaml.safe_load(path.read_text())
+        config = yaml.safe_load(read_text(path))
     except OSError as error:
         raise CredentialsError(f"the kubeconfig {path} cannot be read: {error.strerror}") from error
-    except yaml.YAMLError as error:
+    except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise CredentialsError(f"the kubeconfig {path} is not valid YAML: {' '.join(str(error).split())}") from error
     if not isinstance(config, dict):
         raise CredentialsError(f"the kubeconfig {path} is empty")
@@ -161,6 +191,8 @@ def _read(path: Path) -> dict[str, Any]:
             for name in _FILES:
                 if entry.get(name):
                     entry[name] = str(path.parent / str(entry[name]))
+            if os.sep in (command := (entry.get("exec") or {}).get("command", "")):
+                entry["exec"]["command"] = str(path.absolute().parent / command)
     return config
 
 
@@ -170,7 +202,7 @@ def _in_cluster() -> Credentials:
         host = f"[{host}]"
     authority = SERVICE_ACCOUNT / "ca.crt"
     try:
-        tls = ssl.create_default_context(cafile=str(authority))
+        tls = _trusting(authority.read_text())
         namespace = (SERVICE_ACCOUNT / "namespace").read_text().strip()
     except OSError as error:
         raise CredentialsError(
@@ -192,6 +224,11 @@ def _from_config(config: dict[str, Any], path: str, context: str) -> Credentials
     basic = ""
     if user.get("username"):
         basic = base64.b64encode(f"{user['username']}:{user.get('password', '')}".encode()).decode()
+    if user.get("auth-provider"):
+        raise CredentialsError(f"`auth-provider` in {path} is not supported; use an `exec` credential plugin")
+    helper = user.get("exec")
+    if helper and helper.get("provideClusterInfo"):
+        helper = {**helper, "cluster": _cluster_info(cluster, path)}
     token_file = user.get("tokenFile")
     return Credentials(
         server,
@@ -199,9 +236,54 @@ def _from_config(config: dict[str, Any], path: str, context: str) -> Credentials
         tls=tls,
         token=user.get("token", ""),
         token_file=Path(token_file) if token_file else None,
-        helper=user.get("exec"),
+        helper=helper,
         basic=basic,
+        impersonation=_impersonation(user),
+        proxy=_proxy(cluster, path),
+        server_name=cluster.get("tls-server-name", "") if tls else "",
     )
+
+
+def _impersonation(user: dict[str, Any]) -> list[tuple[str, str]]:
+    headers = {"User": [user.get("as")], "Uid": [user.get("as-uid")], "Group": user.get("as-groups") or []}
+    headers |= {f"Extra-{quote(key, safe='')}": values for key, values in (user.get("as-user-extra") or {}).items()}
+    return [(f"Impersonate-{name}", str(each)) for name, values in headers.items() for each in values if each]
+
+
+def _cluster_info(cluster: dict[str, Any], path: str) -> dict[str, Any]:
+    names = ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url", "disable-compression")
+    info = {name: cluster[name] for name in names if name in cluster}
+    if authority := _data(cluster, "certificate-authority", path):
+        info["certificate-authority-data"] = base64.b64encode(authority).decode()
+    for each in cluster.get("extensions") or []:
+        if each.get("name") == "client.authentication.k8s.io/exec":
+            info["config"] = each.get("extension")
+    return info
+
+
+def _proxy(cluster: dict[str, Any], path: str) -> str:
+    proxy, source = str(cluster.get("proxy-url") or ""), f"`proxy-url` in {path}"
+    server, variables = urlsplit(cluster["server"]), getproxies_environment()
+    if not proxy and not proxy_bypass_environment(server.netloc, variables):
+        # Go also exempts loopback, and reads CIDR ranges in NO_PROXY.
+        for network in ("127.0.0.0/8", "::1", *variables.get("no", "").split(",")):
+            with contextlib.suppress(ValueError):
+                address = ipaddress.ip_address("::1" if server.hostname == "localhost" else server.hostname or "")
+                if address in ipaddress.ip_network(network.strip(), strict=False):
+                    return ""
+        proxy, source = variables.get(server.scheme, ""), f"{server.scheme.upper()}_PROXY"
+    if proxy and "://" not in proxy:
+        return f"http://{proxy}"
+    if proxy and (scheme := urlsplit(proxy).scheme) not in ("http", "https"):
+        raise CredentialsError(f"{source} names a {scheme} proxy; only http and https proxies are supported")
+    return proxy
+
+
+def _trusting(authority: str) -> ssl.SSLContext:
+    tls = ssl.create_default_context(cadata=authority or None)
+    # On by default since Python 3.13. The CAs of older clusters lack the key identifiers that it demands.
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return tls
 
 
 def _named(config: dict[str, Any], section: str, kind: str, name: str, path: str) -> dict[str, Any]:
@@ -215,7 +297,7 @@ def _named(config: dict[str, Any], section: str, kind: str, name: str, path: str
 def _tls(cluster: dict[str, Any], user: dict[str, Any], path: str) -> ssl.SSLContext:
     authority = _data(cluster, "certificate-authority", path)
     try:
-        tls = ssl.create_default_context(cadata=authority.decode() if authority else None)
+        tls = _trusting(authority.decode())
         if cluster.get("insecure-skip-tls-verify"):
             tls.check_hostname = False
             tls.verify_mode = ssl.CERT_NONE
