@@ -38,19 +38,27 @@ class Contract(msgspec.Struct, frozen=True):
     """On a cluster: apps are ours, not Flyte's, so they have the names of `alias_prefix`."""
 
 
-def _environment(contract: Contract, workload: Workload, variables: Mapping[str, str]) -> dict[str, str]:
-    """`variables` with those of the contract, which win, and some defaults, which do not."""
-    org, project, domain = workload.org, workload.project, workload.domain
-    env = {
+def default_variables(contract: Contract) -> dict[str, str]:
+    """Those that any other source overrides."""
+    return {
         "PYTHONUNBUFFERED": "1",
         "FSSPEC_FILE": '{"auto_mkdir": true}',
         "FSSPEC_LOCAL": '{"auto_mkdir": true}',
         "_F_MAX_QPS": str(contract.max_enqueues_per_second),
         **contract.extra,
-        **variables,
     }
-    for name in ("NO_PROXY", "no_proxy"):
-        env[name] = ",".join(filter(None, (env.get(name, ""), LOOPBACK)))
+
+
+def _environment(
+    contract: Contract, workload: Workload, variables: Mapping[str, str], defaults: bool = True
+) -> dict[str, str]:
+    """`variables` with those of the contract, which win, and some defaults, which do not."""
+    org, project, domain = workload.org, workload.project, workload.domain
+    env = {**(default_variables(contract) if defaults else {}), **variables}
+    # In a pod this would replace the value from the image or from `envFrom`.
+    if defaults and not contract.apps_namespace:
+        for name in ("NO_PROXY", "no_proxy"):
+            env[name] = ",".join(filter(None, (env.get(name, ""), LOOPBACK)))
     env.update(
         {
             "_U_EP_OVERRIDE": workload.endpoint(contract.endpoint, contract.signing_key),
@@ -85,10 +93,11 @@ def task_environment(
     attempt: int,
     run_variables: Mapping[str, str],
     task_variables: Mapping[str, str],
+    defaults: bool = True,
 ) -> dict[str, str]:
     """The variables of one attempt. Reserved ones win over those of the run, which win over the task's own."""
     env = _environment(
-        contract, Workload("run", id.org, id.project, id.domain, id.run), {**task_variables, **run_variables}
+        contract, Workload("run", id.org, id.project, id.domain, id.run), {**task_variables, **run_variables}, defaults
     )
     env.update(
         {

@@ -419,3 +419,50 @@ def test_settings_read_flytes_own_names() -> None:
     text = "default-cpus: 500m\ndefault-tolerations: [{key: a, operator: Exists}]\n"
     settings = msgspec.yaml.decode(text.encode(), type=PodSettings)
     assert (settings.default_cpus, settings.default_tolerations) == ("500m", [{"key": "a", "operator": "Exists"}])
+
+
+@pytest.mark.parametrize(
+    ("kind", "device", "label"),
+    [
+        ("AMAZON_NEURON", "Trn1", "aws-neuron-trn1"),
+        ("AMD_GPU", "MI300X", "amd-mi300x"),
+        ("HABANA_GAUDI", "Gaudi1", "habana-gaudi-dl1"),
+        ("NVIDIA_GPU", "H200", "nvidia-h200"),
+    ],
+)
+def test_every_accelerator_class_is_pinned_to_its_device(kind, device, label):
+    spec = build(gpu_task(device=device, device_class=kind))["spec"]
+    key = "k8s.amazonaws.com/accelerator"
+    assert spec["tolerations"] == [{"key": key, "value": label, "operator": "Equal", "effect": "NoSchedule"}]
+    (term,) = spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"]
+    assert term["matchExpressions"] == [{"key": key, "operator": "In", "values": [label]}]
+
+
+@pytest.mark.parametrize("name", ["NO_PROXY", "no_proxy", "PYTHONUNBUFFERED", "_F_MAX_QPS"])
+def test_no_default_variable_beats_a_setting(name):
+    task = template()
+    task.container.env.add(key=name, value="given")
+    base = {"spec": {"containers": [{"name": "default", "env": [{"name": name, "value": "given"}]}]}}
+    for pod in (
+        build(task),
+        build(base=base),
+        build(settings=PodSettings(default_env_vars={name: "given"})),
+        build(env_vars={name: "given"}),
+    ):
+        assert [each["value"] for each in pod["spec"]["containers"][0]["env"] if each["name"] == name] == ["given"]
+    assert "no_proxy" not in json.dumps(build()).lower(), "it would hide the value from envFrom or the image"
+
+
+def test_the_copilot_containers_get_the_default_security_context():
+    task, security = template(type="raw-container"), {"allowPrivilegeEscalation": False}
+    task.container.data_config.enabled = True
+    spec = build(task, PodSettings(default_security_context=security))["spec"]
+    assert [each["securityContext"] for each in spec["containers"] + spec["initContainers"]] == [security] * 3
+
+
+@pytest.mark.parametrize("given", [{}, {"enableServiceLinks": True}])
+def test_an_inline_pod_has_service_links_only_on_request(given):
+    task = template()
+    task.k8s_pod.primary_container_name = "main"
+    task.k8s_pod.pod_spec.update({"containers": [{"name": "main"}], **given})
+    assert build(task)["spec"]["enableServiceLinks"] is bool(given)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from wingbeat.plugins.pod import PodSettings, classify, decode_pod
+from wingbeat.plugins.pod import CoPilot, PodSettings, classify, decode_pod
 from wingbeat.plugins.pod.pods import UPLOADER
 
 NOW = dt.datetime(2026, 1, 2, 3, 10, 0, tzinfo=dt.UTC)
@@ -209,3 +209,25 @@ def test_waiting_for_a_start_ends_where_the_operator_says_so(status: dict[str, A
     verdict = judge(status, PodSettings(pod_pending_timeout=200))
     assert (verdict.error.code, verdict.error.kind) == ("PodPendingTimeout", "SYSTEM")
     assert judge(status, PodSettings(pod_pending_timeout=400)).recheck == 100
+
+
+@pytest.mark.parametrize(
+    "reason", ["OutOfcpu", "OutOfnvidia.com/gpu", "UnexpectedAdmissionError", "TopologyAffinityError"]
+)
+def test_a_kubelet_rejection_is_a_system_failure(reason):
+    error = judge(failed(reason=reason)).error
+    assert error.kind == "SYSTEM" and reason in error.message
+
+
+def test_the_upload_beside_a_running_sidecar_ends_or_times_out():
+    uploader = container(UPLOADER, running={})
+    status = {
+        "phase": "Running",
+        "containerStatuses": [ended(0), container("proxy", running={})],
+        "initContainerStatuses": [uploader],
+    }
+    assert judge(status).recheck == 3595
+    assert judge(status, PodSettings(co_pilot=CoPilot(timeout=5))).error.code == "OutputUploadFailed"
+    for code, phase in ((137, "RUNNING"), (0, "SUCCESS")):
+        uploader["lastState"] = ended(code)["state"]
+        assert judge(status, annotations={"wingbeat.dev/upload": "true"}).phase.name == phase

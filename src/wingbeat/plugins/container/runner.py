@@ -402,12 +402,19 @@ async def before(request: dict[str, Any]) -> int:
 
 
 async def after(request: dict[str, Any]) -> int:
-    """Take the outputs once the container has ended, which a cluster tells by asking this process to end."""
+    """Take the outputs once the container has ended, which a cluster tells by asking this process to end, or Wingbeat
+    by the trigger file."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     open(os.path.join(request["signs"], LISTENS), "w").close()
     import flyte.storage  # noqa: F401 (takes a while, and there is time now)
 
-    signal.sigwait([signal.SIGTERM])
+    done = os.path.join(request["signs"], "done")
+    if os.path.exists(done):  # restarted, because other containers of the pod still run
+        signal.sigwait([signal.SIGTERM])
+        return 0
+    while not signal.sigtimedwait([signal.SIGTERM], 0.5):
+        if "trigger" in request and os.path.getsize(request["trigger"]):
+            break
     if not os.path.exists(os.path.join(request["signs"], LAID_OUT)):
         return 0  # it has never started
     try:
@@ -415,6 +422,7 @@ async def after(request: dict[str, Any]) -> int:
         await take_outputs(request, request["output_path"])
     except Failure as failure:
         await tell(failure, request)
+    open(done, "w").close()
     return 0
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
+from wingbeat.execution.environment import default_variables
 from wingbeat.execution.variables import argument_variables
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.container import data_config
@@ -49,7 +50,7 @@ def build_pod(
     name = pod_name(action.metadata.name or context.id.object_name, context.attempt, context.generation)
     found = target(template, container_name(name))
     if (data := data_config(template)) is not None:
-        add_copilot(found, context, data, settings.co_pilot)
+        add_copilot(found, context, data, settings.co_pilot, settings.default_security_context)
     extended = template.extended_resources
     interruptible = template.metadata.interruptible if action.spec.interruptible is None else action.spec.interruptible
     if role is not None:
@@ -75,6 +76,12 @@ def build_pod(
         about = pod_template.get("metadata") or {}
         labels = {**(about.get("labels") or {}), **labels}
         annotations = {**(about.get("annotations") or {}), **annotations}
+    for container in [*spec["containers"], *(spec.get("initContainers") or [])]:
+        given = {entry["name"] for entry in container["env"]}
+        container["env"] += [
+            {"name": key, "value": value} for key, value in default_variables(contract).items() if key not in given
+        ]
+    spec.setdefault("enableServiceLinks", False)
     if extended.HasField("gpu_accelerator"):
         place_accelerator(spec, labels, extended.gpu_accelerator, kind, settings)
     if extended.HasField("shared_memory"):
@@ -118,6 +125,7 @@ def _environment(context: TaskExecutionContext, contract: Contract) -> dict[str,
         attempt=context.attempt,
         run_variables=context.environment,
         task_variables={},
+        defaults=False,
     )
     if context.template.HasField("id"):
         id = context.template.id

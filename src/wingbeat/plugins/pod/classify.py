@@ -14,6 +14,7 @@ import msgspec
 
 from wingbeat.plugins.common.classify import CRASHES
 from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.plugins.pod.copilot import uploaded
 from wingbeat.plugins.pod.pods import UPLOADER, Condition, ContainerStatus, Pod, Terminated, Waiting
 from wingbeat.plugins.pod.settings import PodSettings
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind, PluginPhase
@@ -57,8 +58,14 @@ def classify(pod: Pod, primary: str, settings: PodSettings, now: dt.datetime) ->
         ended = container.state.terminated
         if ended is not None:
             uploader = pod.uploader
-            if uploader is not None and uploader.state.terminated is None:
-                return Verdict(phase=PluginPhase.RUNNING, reason="its outputs are being stored", logs=True)
+            if uploader is not None and uploader.state.terminated is None and not uploaded(pod):
+                limit = settings.co_pilot.timeout
+                if (left := _left(ended.finished_at, limit, now)) > 0:
+                    return Verdict(
+                        phase=PluginPhase.RUNNING, reason="its outputs are being stored", logs=True, recheck=left
+                    )
+                message = f"the outputs were not stored within {limit} s; see `co-pilot.timeout` in the pod settings"
+                return _retryable(ErrorKind.SYSTEM, "OutputUploadFailed", message)
             # The task is over, whatever its side cars still do.
             return _container_ended(pod, container, ended)
         if container.state.running is not None:
@@ -136,6 +143,9 @@ def disruption(pod: Pod) -> tuple[str, str] | None:
     target = status.condition("DisruptionTarget")
     if target is not None and target.status == "True":
         return INTERRUPTED, f"the cluster terminated pod {pod.metadata.name}: {target.message or target.reason}"
+    rejected = status.reason.startswith("OutOf") or status.reason.endswith(("AdmissionError", "AffinityError"))
+    if rejected or status.message.startswith("Pod was rejected"):
+        return INTERRUPTED, f"the node rejected pod {pod.metadata.name}: {status.reason}: {status.message}".rstrip(": ")
     if status.reason in _BY_THE_CLUSTER:
         return INTERRUPTED, f"the cluster terminated pod {pod.metadata.name}: {status.reason}: {status.message}".rstrip(
             ": "

@@ -10,6 +10,13 @@ from wingbeat.plugins.pod.settings import AcceleratorClass, Json, PodSettings
 
 _MIG = re.compile(r"(\d+)g\.\d+gb")
 LABEL_SLICES = "platform.union.ai/gpu-partition-slices"
+_VENDORS = {
+    "nvidia": r"G?B200|H200",
+    "aws-neuron": r"INF[12]|TRN1N?|TRN2U?",
+    "amd": r"MI(100|210|250X?|300[AX]|3(25|50|55)X)",
+}
+"""The devices that the SDK sends by name and Flyte's executor translates, by the prefix of their node label."""
+_IRREGULAR = {"GAUDI1": "habana-gaudi-dl1", "H100 80G": "nvidia-h100-80gb", "H100 MEGA 80G": "nvidia-h100-mega-80gb"}
 
 
 def place(spec: Json, settings: PodSettings, *, interruptible: bool) -> None:
@@ -71,7 +78,7 @@ def place_accelerator(
         return
     if asked.device and kind.device_node_label:
         known = {name.upper(): value for name, value in settings.accelerator_devices.items()}
-        _pin(spec, kind.device_node_label, known.get(asked.device.upper(), asked.device))
+        _pin(spec, kind.device_node_label, known.get(asked.device.upper(), _node_label(asked.device)))
     part = asked.WhichOneof("partition_size_value")
     label = kind.partition_size_node_label
     if part == "unpartitioned" and asked.unpartitioned:
@@ -85,6 +92,13 @@ def place_accelerator(
             _pin(spec, label, asked.partition_size)
         if match := _MIG.fullmatch(asked.partition_size):
             labels[LABEL_SLICES] = match[1]
+
+
+def _node_label(device: str) -> str:
+    for vendor, pattern in _VENDORS.items():
+        if re.fullmatch(pattern, device.upper()):
+            return f"{vendor}-{device.lower()}"
+    return _IRREGULAR.get(device.upper(), device)
 
 
 def _pin(spec: Json, label: str, value: str) -> None:

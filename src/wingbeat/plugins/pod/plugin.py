@@ -12,9 +12,11 @@ from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.container import data_config, with_inputs
 from wingbeat.plugins.pod.build import FINALIZER, build_pod
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify
-from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin, primary_of
+from wingbeat.plugins.pod.copilot import uploaded
+from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin
 from wingbeat.plugins.pod.pods import Pod, decode_pod
 from wingbeat.plugins.pod.settings import Json, PodSettings
+from wingbeat.plugins.pod.sidecars import annotate, task_container
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
@@ -73,6 +75,8 @@ class PodPlugin(KubernetesPlugin[Pod]):
         """Besides what all launches do: tell what keeps the pod from starting, once for each cause."""
         transition = await super().handle(context)
         state = transition.state or context.state
+        if state and (pod := self.cache.get(state.get(self.kind, ""))):
+            await annotate(self._client, self._namespace, pod, context.template)
         if transition.phase is not PluginPhase.INITIALIZING or not state:
             return transition
         if transition.reason == STARTING:
@@ -111,7 +115,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         for pod in await self._of(context):
             if FINALIZER in pod.metadata.finalizers:
                 await self._free(pod)
-            if going or self._settings.delete_finished_pods or not pod.ended(primary_of(pod)):
+            if going or self._settings.delete_finished_pods or not pod.ended(task_container(pod, context.template)):
                 await self._delete(pod)
             elif not pod.finished and not pod.all_ended:
                 await self._end_side_cars(pod)
@@ -140,7 +144,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         return self._pods.of(uid)
 
     def _still_going(self, uid: str) -> str | None:
-        return next((name for name, pod in self._pods.of(uid).items() if not pod.finished), None)
+        return next((name for name, pod in self._pods.of(uid).items() if not (pod.finished or uploaded(pod))), None)
 
     async def _build(self, context: TaskExecutionContext, pod_template: Json | None) -> Json:
         template = context.template
@@ -171,7 +175,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         return {"gracePeriodSeconds": ABORT_GRACE} if found.uploader is not None else {}
 
     def _judge(self, context: TaskExecutionContext, found: Pod) -> Verdict:
-        return classify(found, primary_of(found), self._settings, context.now)
+        return classify(found, task_container(found, context.template), self._settings, context.now)
 
     def _telling(self, found: Pod) -> Pod:
         return found

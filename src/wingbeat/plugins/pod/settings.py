@@ -17,11 +17,7 @@ class AcceleratorClass(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"
 
 
 ACCELERATORS = {
-    "NVIDIA_GPU": AcceleratorClass(
-        resource_name="nvidia.com/gpu",
-        device_node_label="k8s.amazonaws.com/accelerator",
-        partition_size_node_label="k8s.amazonaws.com/gpu-partition-size",
-    ),
+    "NVIDIA_GPU": AcceleratorClass(resource_name="nvidia.com/gpu"),
     "GOOGLE_TPU": AcceleratorClass(
         resource_name="google.com/tpu",
         device_node_label="cloud.google.com/gke-tpu-accelerator",
@@ -55,6 +51,8 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     """The most that a container may ask for, by resource; more is cut to it. Without an entry: no limit."""
 
     default_env_vars: dict[str, str] = {}
+    default_env_vars_from_env: dict[str, str] = {}
+    """Variable in the pod -> the server's variable that has its value."""
     default_env_from_secrets: list[str] = []
     default_env_from_configmaps: list[str] = []
     default_labels: dict[str, str] = {}
@@ -84,6 +82,9 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     accelerator_devices: dict[str, str] = {}
     """Names of devices as tasks have them to those of the nodes' labels, without regard to case."""
     accelerator_classes: dict[str, AcceleratorClass] = msgspec.field(default_factory=lambda: dict(ACCELERATORS))
+    gpu_device_node_label: str = "k8s.amazonaws.com/accelerator"
+    gpu_partition_size_node_label: str = "k8s.amazonaws.com/gpu-partition-size"
+    """Both apply to classes without a label of their own."""
     gpu_unpartitioned_node_selector_requirement: Json | None = None
     gpu_unpartitioned_toleration: Json | None = None
 
@@ -109,4 +110,9 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     """A webhook in the cluster puts secrets into pods that carry Flyte's annotations for it."""
 
     def accelerator(self, device_class: str) -> AcceleratorClass:
-        return self.accelerator_classes.get(device_class) or ACCELERATORS["NVIDIA_GPU"]
+        found = self.accelerator_classes.get(device_class) or ACCELERATORS.get(device_class, ACCELERATORS["NVIDIA_GPU"])
+        return AcceleratorClass(
+            resource_name=found.resource_name,
+            device_node_label=found.device_node_label or self.gpu_device_node_label,
+            partition_size_node_label=found.partition_size_node_label or self.gpu_partition_size_node_label,
+        )
