@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import importlib.util
-from collections.abc import Iterator
+import os
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import rich_click as click
 
@@ -16,6 +17,8 @@ from wingbeat.installation import extra_command
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import parse_addresses
 from wingbeat.server.config.settings import Settings, SettingsError
+
+T = TypeVar("T")
 
 
 def option(name: str, **how: Any) -> Decorator:
@@ -47,6 +50,8 @@ def cluster_settings(values: dict[str, Any], server: str) -> Iterator[Settings]:
     with explained(settings.data_dir, server):
         try:
             _ = settings.pod_file, load_credentials(settings.kubeconfig, settings.context)  # Fail before any change.
+            for name, value in settings.imported.variables.items():
+                os.environ.setdefault(name, value)
             configure_logging(settings.log_level, settings.log_format)
             yield settings
         except StorageUnavailable as error:
@@ -93,3 +98,23 @@ def pod_settings(path: Path, usage: str) -> Any:
         return Settings.model_validate({"pods": path}).pod_file
     except SettingsError as error:
         raise CliError(str(error), usage, EXIT_USAGE) from None
+
+
+def with_client(settings: Settings, work: Callable[[Any], Awaitable[T]]) -> T:
+    """Run `work` with a Kubernetes client. Raises CliError."""
+    import asyncio
+
+    from wingbeat.kubernetes import ApiError, Client, CredentialsError, Unreachable, load_credentials
+
+    async def run() -> T:
+        async with Client(load_credentials(settings.kubeconfig, settings.context)) as client:
+            return await work(client)
+
+    try:
+        return asyncio.run(run())
+    except CredentialsError as error:
+        raise CliError(str(error), "kubectl config get-contexts", EXIT_USAGE) from error
+    except Unreachable as error:
+        raise CliError(str(error), "kubectl get --raw /readyz") from error
+    except ApiError as error:
+        raise CliError(str(error), "kubectl auth can-i --list") from error

@@ -43,12 +43,12 @@ def output_option(function: Callable[..., Any]) -> Callable[..., Any]:
     )
 
 
-def settings_of(values: dict[str, Any], command: str = "up") -> Settings:
+def settings_of(values: dict[str, Any], command: str = "up", *, partial: bool = False) -> Settings:
     """The effective settings for the options that were given. Raises CliError."""
     flags = {name: value for name, value in values.items() if name in NAMES[command]}
     folder = Path(flags.get("data_dir") or default_data_dir())
     with explained(folder, command):
-        return load_settings(flags, values.get("config"), command)
+        return load_settings(flags, values.get("config"), command, partial=partial)
 
 
 def folder_of(values: dict[str, Any]) -> DataFolder:

@@ -344,11 +344,13 @@ class KubernetesFields:
 
 class ServeFields:
     database_actions: bool = Field(False, description="Store TaskActions in the database, not as custom resources.")
+    metrics_port: Port = Field(0, description="Extra port for metrics, without authentication. 0: disabled.")
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
     apps_auth_port: Port = Field(0, description="Port for Kourier's authorization checks. 0: disabled.")
 
 
 class ControllerFields:
+    flyte_config: Path | None = Field(None, description="Flyte's configuration file or folder, used for defaults.")
     events: str = Field("", description="URL of Flyte's events service. Default: the endpoint.")
     cache: str = Field("", description="URL of Flyte's cache service. Default: the endpoint.")
     cluster: str = Field("", description="Name of this cluster in the control plane.")

@@ -35,6 +35,7 @@ from wingbeat.text import read_text
 
 if TYPE_CHECKING:
     from wingbeat.plugins.pod import PodSettings
+    from wingbeat.server.config.flyte import Imported
 
 ENV_PREFIX = "WINGBEAT_"
 CONFIG_NAME = "wingbeat.yaml"
@@ -78,6 +79,8 @@ class Settings(AllFields, BaseSettings):
         """What is valid, but probably not what was meant."""
         if self.ignored:
             yield f"ignoring settings that only other commands use: {', '.join(self.ignored)}"
+        if (self.pods or self.flyte_config) and self.imported.ignored:
+            yield self.imported.report
         names = [name.upper() for name in (*type(self).model_fields, "config")]
         for name in (each.removeprefix(ENV_PREFIX) for each in os.environ if each.startswith(ENV_PREFIX)):
             if name.upper() not in names and (near := difflib.get_close_matches(name, names, 1, cutoff=0.8)):
@@ -92,21 +95,21 @@ class Settings(AllFields, BaseSettings):
         return f"{os.environ.get('POD_NAME') or socket.gethostname()}_{os.getpid()}" if self.lease else ""
 
     @cached_property
-    def pod_file(self) -> PodSettings:
-        """The contents of `pods`. Raises SettingsError."""
-        from wingbeat.plugins.pod import PodSettings
+    def imported(self) -> Imported:
+        """The contents of `flyte_config` and `pods`. Raises SettingsError."""
+        return _import(self.flyte_config, self.pods)
 
-        try:
-            return msgspec.yaml.decode(self.pods.read_bytes(), type=PodSettings) if self.pods else PodSettings()
-        except OSError as error:
-            raise SettingsError(f"cannot read the pod settings {self.pods}: {error.strerror}") from None
-        except msgspec.MsgspecError as error:
-            raise SettingsError(f"invalid pod settings in {self.pods}: {error}") from None
+    @cached_property
+    def pod_file(self) -> PodSettings:
+        """Raises SettingsError."""
+        return self.imported.pods
 
     @property
     def pod_settings(self) -> PodSettings:
+        passed = {name: os.environ.get(own, "") for name, own in self.pod_file.default_env_vars_from_env.items()}
         return msgspec.structs.replace(
             self.pod_file,
+            default_env_vars=self.pod_file.default_env_vars | passed,
             secrets_webhook=self.pod_file.secrets_webhook or self.webhook_port > 0,
             disable_inject_owner_references=self.pod_file.disable_inject_owner_references or self.database_actions,
         )
@@ -215,14 +218,26 @@ class Settings(AllFields, BaseSettings):
         }
 
 
+def _import(flyte_config: Path | None, pods: Path | None) -> Imported:
+    from wingbeat.server.config.flyte import load
+
+    try:
+        return load(flyte_config, pods)
+    except ValueError as error:
+        raise SettingsError(str(error)) from None
+
+
 def _without_password(url: str) -> str:
     url = re.sub(r"([?&]\w*(?:password|secret)=)[^&]*", r"\1***", url)
     password = urlsplit(url).password
     return url.replace(f":{password}@", ":***@") if password else url
 
 
-def load_settings(flags: dict[str, Any] | None = None, config: Path | None = None, command: str = "up") -> Settings:
-    """The effective settings. `flags` are those of the command line (None is "not given"). Raises SettingsError."""
+def load_settings(
+    flags: dict[str, Any] | None = None, config: Path | None = None, command: str = "up", *, partial: bool = False
+) -> Settings:
+    """The effective settings. `flags` are those of the command line (None is "not given"). With `partial`, required
+    settings may be missing. Raises SettingsError."""
     layers: list[tuple[str, dict[str, Any]]] = []
     given = {name: value for name, value in (flags or {}).items() if value is not None and value != ()}
     layers.append(("command line", given))
@@ -243,6 +258,9 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
         layers.append((str(path), values))
 
     ignored = [name for name in layers[-1][1] if name not in NAMES[command]]
+    flyte = next((values["flyte_config"] for _, values in layers if "flyte_config" in values), None)
+    if flyte and "flyte_config" in NAMES[command]:
+        layers.append((str(flyte), _import(Path(str(flyte)), None).settings))
     layers.append(("default", DEFAULTS.get(command, {})))
     merged: dict[str, Any] = {}
     origins: dict[str, str] = {}
@@ -259,7 +277,7 @@ def load_settings(flags: dict[str, Any] | None = None, config: Path | None = Non
         settings = Settings(**merged)
     except ValidationError as error:
         raise SettingsError("; ".join(_explain(item, origins) for item in error.errors())) from None
-    if missing := [name for name in REQUIRED.get(command, ()) if not merged.get(name)]:
+    if not partial and (missing := [name for name in REQUIRED.get(command, ()) if not merged.get(name)]):
         raise SettingsError(f"set {', '.join(map(flag, missing))}, as an option, a variable or in the --config file")
     settings._origins.update(origins)
     settings._ignored.extend(ignored)
