@@ -45,3 +45,9 @@ def test_a_name_that_is_taken_is_refused_and_the_first_run_is_left_alone(server,
 def test_a_project_that_does_not_exist_is_named(server):
     refused = server.flyte("run", "--project", "nowhere", "simple_types.py", "no_value", check=False)
     assert refused.code != 0 and "nowhere" in refused.flat
+
+
+def test_an_organization_derived_from_the_host_name_is_the_default_one(server):
+    server.flyte("--org", "10", "run", "--name", "any-org", "simple_types.py", "no_value")
+    assert server.finish("any-org")["phase"] == "SUCCEEDED"
+    assert "SUCCEEDED" in server.flyte("--org", "wingbeat", "get", "run", "any-org").flat

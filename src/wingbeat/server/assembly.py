@@ -16,6 +16,7 @@ from wingbeat.apps.service import AppServing
 from wingbeat.catalog import OutputCatalog
 from wingbeat.control import ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
 from wingbeat.control.pruning.retention import RunLogs
+from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.resources import DEFAULT_ORG
@@ -112,7 +113,7 @@ class Assembly(ABC):
         settings.check_auth()
         if self.has_control_plane:
             settings.check_auth_not_forgotten()
-        urls = (self.endpoint, settings.client_url) if settings.auth else (self.endpoint,)
+        urls = (self.endpoint, settings.client_url) if settings.auth or settings.public_url else (self.endpoint,)
         gate = Gate(
             allow_remote=settings.allow_remote or settings.auth or not self.has_control_plane,
             allow_other_users=settings.allow_other_users or settings.auth,
@@ -145,6 +146,11 @@ class Assembly(ABC):
         )
         await http.start()
         self._stack.push_async_callback(http.stop)
+        if settings.metrics_port:
+            plain = Application([], health_pages({}))
+            metrics = HttpServer(plain, host=settings.host, port=settings.metrics_port, gate=Gate(allow_remote=True))
+            await metrics.start()
+            self._stack.push_async_callback(metrics.stop)
         log.info("ready", endpoint=self.endpoint, port=settings.port)
 
     async def open_data(self) -> None:
@@ -235,6 +241,7 @@ class Assembly(ABC):
         )
         routes = [*answering_pages(control.callbacks), *app_verbs(self.apps), *pruning(retention), *pages]
         services = [*control.apps, *self.apps.apps]
+        accept_any_organization(services, self.database)
         if self.command == "up":
             services = with_remote_data(services, self.storage, settings, self._links)
         return services, routes

@@ -222,10 +222,10 @@ class Gate:
             return True
         if self._local_only:
             return False
-        # A name can be rebound to our address, an address cannot.
+        # A name can be rebound to our address, an address cannot. Port forwarding and NodePorts change the port.
         name, _, port = host.rpartition(":")
         try:
-            ipaddress.ip_address(name.strip("[]"))
+            ipaddress.ip_address("::1" if name == "localhost" else name.strip("[]"))
         except ValueError:
             return False
-        return port == str(self._port)
+        return port.isdecimal()
