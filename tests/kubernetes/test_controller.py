@@ -26,6 +26,7 @@ from wingbeat.server.kubernetes.manifests import manifests
 from .flyte import Flyte
 from .installing import install, on_loopback
 from .nestboxes import FOR_EVER, create_key, hatch
+from .rival import holder, rival
 from .site import Site
 from .world import RUN, World, idle_world
 
@@ -233,9 +234,9 @@ class Operator:
     def __init__(self, programs: Path, kubeconfig: Path, namespace: str) -> None:
         text = (Path(__file__).parents[2] / "docs" / "kubernetes" / "migrate-from-flyte.md").read_text()
         section = text.partition("## Take over from Flyte's executor")[2].partition("\n## ")[0]
-        found = re.findall(r"^ +(kubectl .+)$", section, re.MULTILINE)
+        found = re.findall(r"^ +((?:kubectl|wingbeat) .+)$", section, re.MULTILINE)
         self.commands = [re.sub(r"(-n |=|secrets\.)flyte\b(?!-)", rf"\g<1>{namespace}", each) for each in found]
-        path = f"{programs}:{os.environ['PATH']}"
+        path = f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         # kubectl keeps a cache at home.
         self._env = {"PATH": path, "KUBECONFIG": str(kubeconfig), "HOME": str(kubeconfig.parent)}
 
@@ -268,6 +269,8 @@ async def test_the_guide_leads_from_flytes_executor_to_ours_and_back(
     await operator.next("create role")
     await operator.next("create rolebinding")
     await operator.next("rollout restart")
+    webhooks = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations"
+    await client.request("POST", webhooks, body={"metadata": {"name": "flyte-binary-webhook"}})
     ours = start("wingbeat-controller-0")
     await ours.says("standing by: flyte-binary-0_x")
     await outside.create()
@@ -276,7 +279,7 @@ async def test_the_guide_leads_from_flytes_executor_to_ours_and_back(
     await ours.says('"working"')
     assert (await operator.next("get lease")).startswith("wingbeat-controller-0")
     await operator.next("scale deployment/flyte-binary", "--replicas=1")
-    await operator.next("delete mutatingwebhookconfiguration flyte-pod-webhook")
+    await operator.next("delete mutatingwebhookconfiguration flyte-binary-webhook")
 
     await outside.runs()
     await client.request("DELETE", f"/api/v1/namespaces/{namespace}/pods/r1-a0-0")
@@ -284,9 +287,52 @@ async def test_the_guide_leads_from_flytes_executor_to_ours_and_back(
     await operator.next("scale deployment/wingbeat-controller", "--replicas=0")
     ours.process.send_signal(signal.SIGTERM)
     await asyncio.to_thread(ours.process.wait, 30)
-    async with asyncio.timeout(3):
-        await theirs.acquire()
-    await operator.next("delete pods")
-    assert await outside.pods() == []
+    waits = asyncio.create_task(theirs.acquire())
     await operator.next("delete mutatingwebhookconfiguration wingbeat-secrets")
+    assert not waits.done()
+    assert "pods/r1-a0-0-g1" in await operator.next("wingbeat handback")
+    await waits
+    assert await outside.pods() == []
     assert operator.commands == []
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+async def test_twenty_rollouts_never_lose_the_lease_to_client_go(
+    start, outside, api_server, client, namespace, tmp_path
+):
+    leader = start("one")
+    await leader.says('"working"')
+    root = await outside.create()
+    await outside.runs()
+    await client.request("DELETE", f"/api/v1/namespaces/{namespace}/pods/r1-a0-0")
+    uids = {"r1-a0-0-g1": (await outside.pod("r1-a0-0-g1"))["metadata"]["uid"]}
+    handback = [
+        sys.executable,
+        "-m",
+        "wingbeat.cli",
+        "handback",
+        f"--namespace={namespace}",
+        f"--kubeconfig={api_server.kubeconfig}",
+    ]
+    with rival(api_server, namespace, tmp_path) as has_led:
+        for number in range(20):
+            # Rolling updates, stops of all replicas, and one crash that outlasts every lease timeout.
+            successor = start(f"replica{number}") if number % 2 else None
+            if successor:
+                await successor.says("standing by")
+            await outside.create(f"c{number}", parent=root)
+            leader.process.send_signal(signal.SIGKILL if number == 10 else signal.SIGTERM)
+            await asyncio.to_thread(leader.process.wait)
+            leader = successor or start(f"replica{number}")
+            await leader.says('"working"')
+            uids[f"r1-c{number}-0"] = (await outside.pod(f"r1-c{number}-0"))["metadata"]["uid"]
+            assert holder(api_server, namespace).startswith(f"replica{number}_")
+        assert {name: (await outside.pod(name))["metadata"]["uid"] for name in await outside.pods()} == uids
+        refused = await asyncio.to_thread(subprocess.run, handback, capture_output=True, text=True)
+        assert refused.returncode == 1 and "still running" in refused.stderr
+        leader.process.kill()
+        assert not has_led()
+        await asyncio.to_thread(subprocess.run, handback, check=True)
+        await outside.until(lambda: asyncio.to_thread(has_led), "client-go leads")
+        assert set(await outside.pods()) == uids.keys() - {"r1-a0-0-g1"}

@@ -6,14 +6,19 @@ import asyncio
 import json
 
 import pytest
+from prometheus_client import REGISTRY
 
 from wingbeat.kubernetes import FLYTE_LEASE, Client, Election
+from wingbeat.kubernetes.client import MERGE
+from wingbeat.kubernetes.election import LEASES, UPGRADING
 
 pytestmark = pytest.mark.kubernetes
 
 
-def election(client: Client, namespace: str, identity: str, lasts: float = 30.0) -> Election:
-    return Election(client, namespace=namespace, identity=identity, lasts=lasts, every=0.05, renew_within=lasts * 2 / 3)
+def election(client: Client, namespace: str, identity: str, lasts: float = 30.0, pin: bool = False) -> Election:
+    return Election(
+        client, namespace=namespace, identity=identity, lasts=lasts, every=0.05, renew_within=lasts * 2 / 3, pin=pin
+    )
 
 
 async def holder(client: Client, namespace: str) -> str:
@@ -55,3 +60,40 @@ async def test_of_many_that_want_the_lease_at_once_one_gets_it(client: Client, n
     assert [each.leading for each in candidates].count(True) == 1
     for task in tasks:
         task.cancel()
+
+
+async def test_a_pinned_lease_passes_only_between_replicas(client, namespace):
+    first = election(client, namespace, "one_1", lasts=1, pin=True)
+    await first.acquire()
+    rival = asyncio.create_task(election(client, namespace, "flyte_x", lasts=0.1).acquire())
+    await first.release()
+    await election(client, namespace, "two_1", lasts=1000, pin=True).acquire()  # and crashes
+    await election(client, namespace, "three_1", lasts=0.5, pin=True).acquire()
+    assert not rival.done()
+    rival.cancel()
+
+
+async def test_a_leader_that_does_not_pin_stops_before_its_successor_starts(client, namespace):
+    old, new = election(client, namespace, "old_1"), election(client, namespace, "new_1", lasts=2, pin=True)
+    await old.acquire()
+    acquiring = asyncio.create_task(new.acquire())
+    await old.hold()
+    await old.release()
+    assert (await holder(client, namespace), new.leading) == (UPGRADING, False)
+    await acquiring
+    assert await holder(client, namespace) == "new_1"
+
+
+async def test_an_edited_lease_is_kept_and_a_lost_one_is_reported(client, namespace, caplog):
+    one, path = election(client, namespace, "one_1", pin=True), LEASES.path(namespace, FLYTE_LEASE)
+    await one.acquire()
+    edited = await client.request("PATCH", path, body={"metadata": {"labels": {"a": "b"}}}, content_type=MERGE)
+    holding = asyncio.create_task(one.hold())
+    while await client.request("GET", path) == edited:
+        assert not holding.done()
+    assert REGISTRY.get_sample_value("wingbeat_lease_foreign") == 0
+    taken = {"spec": {"holderIdentity": "flyte_x", "leaseDurationSeconds": 15}}
+    await client.request("PATCH", path, body=taken, content_type=MERGE)
+    await holding
+    assert REGISTRY.get_sample_value("wingbeat_lease_foreign") == 1
+    assert "flyte_x has taken over" in caplog.text

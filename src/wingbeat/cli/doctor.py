@@ -9,7 +9,7 @@ from typing import Any
 
 import rich_click as click
 
-from wingbeat.cli.checks import Level, run_checks
+from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.errors import EXIT_FAILED
 from wingbeat.cli.options import output_option, setting_options, settings_of
 
@@ -21,7 +21,11 @@ _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 @output_option
 def doctor(output: str, **values: Any) -> None:
     """Check this machine for problems that stop Wingbeat from working. Exits with code 1 if it finds any."""
-    findings = run_checks(settings_of(values))
+    report(run_checks(settings_of(values)), output)
+
+
+def report(findings: list[Finding], output: str) -> None:
+    """Print the findings and exit."""
     if output == "json":
         click.echo(json.dumps([asdict(finding) for finding in findings], indent=2))
     else:

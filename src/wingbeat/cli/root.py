@@ -26,6 +26,8 @@ COMMANDS = (
     "controller",
     "serve",
     "manifests",
+    "preflight",
+    "handback",
     "version",
 )
 

@@ -2,6 +2,9 @@
 
 Clocks of different machines are never compared: a holder is gone when its lease has not changed for as long as it
 lasts, by the clock of whoever looks. A holder that could not renew in time stops before anybody else begins.
+
+A pinned lease states a duration of 68 years and always has a holder. client-go, and so Flyte's executor, honours that
+duration and never takes it. Wingbeat's replicas recognise the value and apply their usual timeout among themselves.
 """
 
 from __future__ import annotations
@@ -10,8 +13,11 @@ import asyncio
 import datetime as dt
 import json
 import logging
+import re
 from collections.abc import Callable
 from typing import Any
+
+from prometheus_client import Gauge
 
 from wingbeat.kubernetes.client import ApiError, Client, Resource, Unreachable
 
@@ -20,6 +26,25 @@ log = logging.getLogger(__name__)
 LEASES = Resource("coordination.k8s.io", "v1", "leases")
 FLYTE_LEASE = "abf369a8.flyte.org"
 """The lease of Flyte's own executor, so that it and this engine never work at the same time."""
+PINNED = 2**31 - 1
+"""The `leaseDurationSeconds` of a pinned lease."""
+VACANT = "wingbeat-vacant"
+"""The holder of a pinned lease that any replica may take at once."""
+UPGRADING = "wingbeat-upgrading"
+"""The holder while a replica that did not pin the lease is given time to stop."""
+_REPLICA = re.compile(r".+_\d+")
+"""Wingbeat's identities end in a process id, those of client-go programs in a UUID."""
+
+FOREIGN = Gauge("wingbeat_lease_foreign", "1 while a program other than Wingbeat holds the leader lease.")
+
+
+def is_pinned(spec: dict[str, Any]) -> bool:
+    return spec.get("leaseDurationSeconds") == PINNED
+
+
+def is_foreign(spec: dict[str, Any]) -> bool:
+    holder = spec.get("holderIdentity") or ""
+    return bool(holder) and not is_pinned(spec) and not _REPLICA.fullmatch(holder)
 
 
 class Election:
@@ -36,7 +61,9 @@ class Election:
         renew_within: float = 10.0,
         every: float = 2.0,
         clock: Callable[[], float] | None = None,
+        pin: bool = False,
     ) -> None:
+        self._pin = pin
         self._client = client
         self._path = LEASES.path(namespace)
         self._name = name
@@ -60,7 +87,10 @@ class Election:
                     return
                 holder = self._spec().get("holderIdentity", "")
                 if holder != told:
-                    log.info("standing by: %s is the leader", holder)
+                    if is_foreign(self._spec()):
+                        log.warning("standing by: %s is the leader, and it is not a Wingbeat replica", holder)
+                    else:
+                        log.info("standing by: %s is the leader", holder)
                     told = holder
             except (ApiError, Unreachable) as error:
                 if isinstance(error, ApiError) and error.status == 404:
@@ -86,7 +116,7 @@ class Election:
         self.leading = False
 
     async def release(self) -> None:
-        """Give the lease back. A failure only makes the next one wait."""
+        """Give the lease up; a pinned one only to other replicas. A failure only makes the next one wait."""
         if not self.leading or self._lease is None:
             return
         self.leading = False
@@ -94,7 +124,8 @@ class Election:
             # A renewal that was cancelled may have been written all the same.
             await self._look()
             if self._spec().get("holderIdentity") == self._identity:
-                self._spec().update(holderIdentity="", leaseDurationSeconds=1, renewTime=_now())
+                holder, seconds = (VACANT, PINNED) if self._pin else ("", 1)
+                self._spec().update(holderIdentity=holder, leaseDurationSeconds=seconds, renewTime=_now())
                 await self._write()
         except (ApiError, Unreachable) as error:
             log.warning("could not release the leader lease; it will expire: %s", error)
@@ -116,14 +147,21 @@ class Election:
         spec = self._spec()
         holder = spec.get("holderIdentity", "")
         mine = holder == self._identity
-        lasts = float(spec.get("leaseDurationSeconds") or self._lasts)
-        if holder and not mine and self._clock() - self._changed_at < lasts:
+        ours = self._pin and is_pinned(spec)
+        lasts = self._lasts if ours else float(spec.get("leaseDurationSeconds") or self._lasts)
+        free = not holder or (ours and holder == VACANT)
+        if not free and not mine and self._clock() - self._changed_at < lasts:
             self.leading = False
+            if self._pin and not ours and not is_foreign(spec):
+                # Wingbeat 0.1.0 frees the lease for anyone when it stops. Deposed, it exits at its next renewal.
+                spec.update(holderIdentity=UPGRADING, leaseDurationSeconds=PINNED, renewTime=_now())
+                await self._write()
             return False
         if not mine:
             spec["leaseTransitions"] = int(spec.get("leaseTransitions") or 0) + 1
             spec["acquireTime"] = _now()
-        spec.update(holderIdentity=self._identity, leaseDurationSeconds=int(self._lasts), renewTime=_now())
+        seconds = PINNED if self._pin else int(self._lasts)
+        spec.update(holderIdentity=self._identity, leaseDurationSeconds=seconds, renewTime=_now())
         try:
             await self._write()
         except ApiError as error:
@@ -131,10 +169,13 @@ class Election:
             if error.status not in (404, 409) or no_namespace:
                 raise
             # Somebody else was faster; what is there now decides.
-            self.leading = False
             await self._look()
+            if self.leading and self._spec().get("holderIdentity") == self._identity:
+                return await self._try()  # Only a label changed, or a renewal whose response was lost.
+            self.leading = False
             return False
         self.leading = True
+        FOREIGN.set(0)
         return True
 
     async def _look(self) -> None:
@@ -148,6 +189,7 @@ class Election:
         if before is None or before["metadata"].get("resourceVersion") != found["metadata"].get("resourceVersion"):
             self._changed_at = self._clock()
         self._lease = found
+        FOREIGN.set(is_foreign(self._spec()))
 
     async def _write(self) -> None:
         assert self._lease is not None

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import msgspec
 import structlog
 from flyteidl2.core.execution_pb2 import LogContext
+from prometheus_client import Gauge
 
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.engine import Catalog, parse_template
@@ -28,6 +29,7 @@ from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore
+from wingbeat.server.kubernetes.coexistence import serve_conflict, watch_writers
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.limits import Limits
 from wingbeat.server.kubernetes.podlogs import PODS, log_context
@@ -39,6 +41,8 @@ from wingbeat.stores.kubernetes import TASKACTIONS
 from wingbeat.supervisor import Supervisor, cancel
 
 log = structlog.get_logger("wingbeat.cluster")
+
+LEADER = Gauge("wingbeat_leader", "1 on the replica that runs the engine.")
 
 AGAIN_SECONDS = 2.0
 """Until an API server is asked again that was away."""
@@ -205,20 +209,26 @@ class ClusterEngine:
 
         return {"api server": api_server, "watches": watches}
 
-    async def run(self, stop: asyncio.Event) -> None:
+    async def run(self, stop: asyncio.Event, *, replaces_flyte: bool = True) -> None:
         """Work, as soon as the lease is had, until `stop` is set; what is under way is finished. Raises LeaseLost,
         NotInstalled, and whatever else keeps the engine from working."""
         await self.check_installed()
+        settings = self._settings
+        if not replaces_flyte and (conflict := await serve_conflict(self._client, settings)):
+            raise NotInstalled(conflict)
         election: Election | None = None
         if self._settings.identity:
-            election = Election(self._client, namespace=self._settings.namespace, identity=self._settings.identity)
+            election = Election(
+                self._client, namespace=settings.namespace, identity=settings.identity, pin=replaces_flyte
+            )
             try:
                 if not await _unless(stop, election.acquire()):
                     return
             except ApiError as error:
                 raise NotInstalled(f"leader election failed: {error}") from error
         try:
-            await self._work(stop, election)
+            with LEADER.track_inprogress():
+                await self._work(stop, election)
         finally:
             if election is not None:
                 await election.release()
@@ -238,6 +248,10 @@ class ClusterEngine:
         supervisor = self._supervisor
         supervisor.lead()
         supervisor.start("pod watch", self.plugin.run, leader_only=True)
+        if not self._settings.database_actions:
+            supervisor.start(
+                "writer check", lambda: watch_writers(self._client, self._settings.namespace), leader_only=True
+            )
         for operator in self._operators:
             supervisor.start(f"{operator.kind} watch", operator.run, leader_only=True)
         # These are not restarted: an engine that cannot start, or a lost lease, ends the replica.

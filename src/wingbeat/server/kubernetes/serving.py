@@ -77,7 +77,7 @@ class _OnKubernetes(Assembly):
         return apps
 
     async def wait(self, stop: asyncio.Event) -> None:
-        await self.engine.run(stop)
+        await self.engine.run(stop, replaces_flyte=not self.has_control_plane)
 
 
 class ClusterServer(_OnKubernetes):

@@ -1,0 +1,76 @@
+"""Returns a namespace to Flyte's executor."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from wingbeat.kubernetes import FLYTE_LEASE, ApiError, Client
+from wingbeat.kubernetes.election import LEASES, VACANT, is_pinned
+from wingbeat.plugins.operators import KINDS
+from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
+from wingbeat.plugins.pod.watch import PODS
+from wingbeat.server.kubernetes.coexistence import find, find_all
+
+LEASE_SECONDS, VACANT_SECONDS = 15.0, 3.0
+"""Within these, a live leader has renewed the lease, and a live standby has taken a vacant one."""
+GRACE_SECONDS, TERMINATE_SECONDS = 30, 120.0
+_UNKNOWN_TO_FLYTE = f"{LABEL_RELAUNCHED}=true"
+_RUNNING = "a Wingbeat replica is still running; uninstall the controller or scale it to zero first"
+
+
+class NotHandedBack(Exception):
+    """Wingbeat still has the lease."""
+
+
+async def hand_back(client: Client, namespace: str, say: Callable[[str], None]) -> None:
+    """Raises NotHandedBack, ApiError and Unreachable. It is safe to repeat."""
+    path = LEASES.path(namespace, FLYTE_LEASE)
+    lease = await find(client, path)
+    if lease is None:
+        raise NotHandedBack(f"namespace {namespace} has no lease {FLYTE_LEASE}; check --namespace")
+    holder = lease["spec"].get("holderIdentity")
+    if not is_pinned(lease["spec"]):
+        say(f"Nothing to do: the lease is not reserved for Wingbeat. Its holder is {holder or 'nobody'}.")
+        return
+    say("Checking that all replicas have stopped.")
+    for _ in range(10):
+        await asyncio.sleep((VACANT_SECONDS if holder == VACANT else LEASE_SECONDS) / 10)
+        if await find(client, path) != lease:
+            raise NotHandedBack(_RUNNING)
+    await _end_relaunched(client, namespace, say)
+    lease["spec"].update(holderIdentity="", leaseDurationSeconds=1)
+    try:
+        await client.request("PUT", path, body=lease)
+    except ApiError as error:
+        if error.status == 409:
+            raise NotHandedBack(_RUNNING) from None
+        raise
+    say("Released the lease. Flyte's executor can now take it.")
+
+
+async def _end_relaunched(client: Client, namespace: str, say: Callable[[str], None]) -> None:
+    """Flyte would not find these by name, and would start their attempts again beside them."""
+
+    async def running() -> list[str]:
+        pods = await find_all(client, PODS.path(namespace), _UNKNOWN_TO_FLYTE)
+        return [pod["metadata"]["name"] for pod in pods if pod["status"].get("phase") not in ("Succeeded", "Failed")]
+
+    jobs = [
+        (resource, job["metadata"]["name"])
+        for resource in {kind.resource for kind in KINDS}
+        for job in await find_all(client, resource.path(namespace), _UNKNOWN_TO_FLYTE)
+    ]
+    for resource, name in [*jobs, *((PODS, name) for name in await running())]:
+        say(f"Deleting {resource.plural}/{name}, which Flyte cannot adopt.")
+        try:
+            await client.request("DELETE", resource.path(namespace, name), body={"gracePeriodSeconds": GRACE_SECONDS})
+        except ApiError as error:
+            if error.status != 404:
+                raise
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + TERMINATE_SECONDS
+    while left := await running():
+        if clock() > deadline:
+            raise NotHandedBack(f"pod {left[0]} has not terminated; repeat this command when it has")
+        await asyncio.sleep(1)
