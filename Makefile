@@ -37,6 +37,7 @@ rules: $(STAMP)
 
 docs: $(STAMP)
 	@$(BIN)/python scripts/reference_pages.py
+	@$(BIN)/python scripts/deploy_folder.py
 
 bench: $(STAMP)
 	@$(BIN)/python -m benchmarks

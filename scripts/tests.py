@@ -16,7 +16,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
 PYTEST = (sys.executable, "-m", "pytest")
-ELSEWHERE = ("postgresql", "ha", "slow", "browser", "oidc", "s3", "kubernetes", "podman", "install")
+ELSEWHERE = ("postgresql", "ha", "slow", "browser", "oidc", "s3", "kubernetes", "podman", "install", "helm")
 """Marks of tests that have stages of their own in `.ci/run`."""
 PARTS = (
     ("tests/conformance",),

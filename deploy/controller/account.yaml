@@ -1,9 +1,4 @@
 apiVersion: v1
-kind: Namespace
-metadata:
-  name: flyte
----
-apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: wingbeat-controller

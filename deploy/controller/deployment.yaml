@@ -4,7 +4,7 @@ metadata:
   name: wingbeat-webhook
   namespace: flyte
   labels:
-    app: wingbeat-webhook
+    app: wingbeat-controller
 spec:
   selector:
     app: wingbeat-controller
@@ -22,6 +22,11 @@ metadata:
     app: wingbeat-controller
 spec:
   replicas: 2
+  strategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 0
+      maxSurge: 1
   selector:
     matchLabels:
       app: wingbeat-controller
@@ -29,6 +34,8 @@ spec:
     metadata:
       labels:
         app: wingbeat-controller
+      annotations:
+        wingbeat.dev/settings: e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855
     spec:
       serviceAccountName: wingbeat-controller
       enableServiceLinks: false
@@ -37,7 +44,16 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
       terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+      - maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector:
+          matchLabels:
+            app: wingbeat-controller
       containers:
       - name: controller
         image: wingbeat:latest
@@ -45,33 +61,44 @@ spec:
         - wingbeat
         - controller
         env:
-        - name: WINGBEAT_STORAGE
-          value: s3://bucket/prefix
-        - name: WINGBEAT_ENDPOINT
-          value: http://flyte-binary-http.flyte:8090
-        - name: WINGBEAT_NAMESPACE
-          value: flyte
-        - name: WINGBEAT_WEBHOOK_PORT
-          value: '9443'
         - name: POD_NAME
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: WINGBEAT_NAMESPACE
+          value: flyte
+        - name: WINGBEAT_WEBHOOK_PORT
+          value: '9443'
+        - name: WINGBEAT_STORAGE
+          value: s3://bucket/prefix
+        - name: WINGBEAT_ENDPOINT
+          value: http://flyte-binary-http.flyte:8090
         ports:
         - name: health
           containerPort: 8081
         - name: webhook
           containerPort: 9443
+        startupProbe:
+          httpGet:
+            path: /healthz
+            port: health
+          periodSeconds: 2
+          timeoutSeconds: 6
+          failureThreshold: 300
         livenessProbe:
           httpGet:
             path: /healthz
             port: health
           periodSeconds: 10
+          timeoutSeconds: 6
+          failureThreshold: 3
         readinessProbe:
           httpGet:
             path: /readyz
             port: health
           periodSeconds: 10
+          timeoutSeconds: 6
+          failureThreshold: 3
         resources:
           requests:
             cpu: 200m
@@ -90,3 +117,17 @@ spec:
       volumes:
       - name: tmp
         emptyDir: {}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: wingbeat-controller
+  namespace: flyte
+  labels:
+    app: wingbeat-controller
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app: wingbeat-controller

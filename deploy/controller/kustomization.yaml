@@ -1,7 +1,7 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
-- taskactions.yaml
 - account.yaml
 - webhook.yaml
 - deployment.yaml
+- network.yaml

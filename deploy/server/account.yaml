@@ -1,9 +1,4 @@
 apiVersion: v1
-kind: Namespace
-metadata:
-  name: flyte
----
-apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: wingbeat
@@ -154,6 +149,8 @@ rules:
   - serving.knative.dev
   resources:
   - services
+  - routes
+  - domainmappings
   verbs:
   - get
   - list
@@ -182,6 +179,39 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: wingbeat
+subjects:
+- kind: ServiceAccount
+  name: wingbeat
+  namespace: flyte
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: wingbeat.flyte
+  namespace: knative-serving
+  labels:
+    app: wingbeat
+rules:
+- apiGroups:
+  - ''
+  resources:
+  - configmaps
+  resourceNames:
+  - config-kourier
+  verbs:
+  - get
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: wingbeat.flyte
+  namespace: knative-serving
+  labels:
+    app: wingbeat
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: wingbeat.flyte
 subjects:
 - kind: ServiceAccount
   name: wingbeat

@@ -4,7 +4,7 @@ metadata:
   name: wingbeat-webhook
   namespace: flyte
   labels:
-    app: wingbeat-webhook
+    app: wingbeat
 spec:
   selector:
     app: wingbeat
@@ -20,6 +20,8 @@ metadata:
   namespace: flyte
   labels:
     app: wingbeat
+  annotations:
+    helm.sh/resource-policy: keep
 spec:
   accessModes:
   - ReadWriteOnce
@@ -36,6 +38,8 @@ metadata:
     app: wingbeat
 spec:
   replicas: 1
+  strategy:
+    type: Recreate
   selector:
     matchLabels:
       app: wingbeat
@@ -43,6 +47,8 @@ spec:
     metadata:
       labels:
         app: wingbeat
+      annotations:
+        wingbeat.dev/settings: e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855
     spec:
       serviceAccountName: wingbeat
       enableServiceLinks: false
@@ -52,7 +58,15 @@ spec:
         seccompProfile:
           type: RuntimeDefault
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
       terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+      - maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector:
+          matchLabels:
+            app: wingbeat
       containers:
       - name: server
         image: wingbeat:latest
@@ -60,26 +74,34 @@ spec:
         - wingbeat
         - serve
         env:
-        - name: WINGBEAT_STORAGE
-          value: s3://bucket/prefix
-        - name: WINGBEAT_ENDPOINT
-          value: http://wingbeat.flyte:8090
-        - name: WINGBEAT_NAMESPACE
-          value: flyte
-        - name: WINGBEAT_HOST
-          value: 0.0.0.0
-        - name: WINGBEAT_ALLOW_REMOTE
-          value: 'true'
-        - name: WINGBEAT_DATA_DIR
-          value: /data
-        - name: WINGBEAT_WEBHOOK_PORT
-          value: '9443'
-        - name: WINGBEAT_APPS_URL
-          value: http://apps.example.com
         - name: POD_NAME
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: WINGBEAT_NAMESPACE
+          value: flyte
+        - name: WINGBEAT_WEBHOOK_PORT
+          value: '9443'
+        - name: WINGBEAT_STORAGE
+          value: s3://bucket/prefix
+        - name: WINGBEAT_ENDPOINT
+          value: http://wingbeat.flyte:8090
+        - name: WINGBEAT_PUBLIC_URL
+          value: https://localhost:8090
+        - name: WINGBEAT_APPS_URL
+          value: http://apps.example.com
+        - name: WINGBEAT_HOST
+          value: 0.0.0.0
+        - name: WINGBEAT_ALLOW_HOST
+          value: wingbeat,wingbeat.flyte,wingbeat.flyte.svc,wingbeat.flyte.svc.cluster.local,
+        - name: WINGBEAT_DATA_DIR
+          value: /data
+        - name: WINGBEAT_DATABASE_ACTIONS
+          value: 'true'
+        - name: WINGBEAT_AUTH
+          value: 'true'
+        - name: WINGBEAT_APPS_AUTH_PORT
+          value: '8092'
         - name: WINGBEAT_DATABASE
           valueFrom:
             secretKeyRef:
@@ -91,18 +113,31 @@ spec:
           containerPort: 8090
         - name: data
           containerPort: 8091
+        - name: apps-auth
+          containerPort: 8092
         - name: webhook
           containerPort: 9443
+        startupProbe:
+          httpGet:
+            path: /healthz
+            port: http
+          periodSeconds: 2
+          timeoutSeconds: 6
+          failureThreshold: 300
         livenessProbe:
           httpGet:
             path: /healthz
             port: http
           periodSeconds: 10
+          timeoutSeconds: 6
+          failureThreshold: 3
         readinessProbe:
           httpGet:
             path: /readyz
             port: http
           periodSeconds: 10
+          timeoutSeconds: 6
+          failureThreshold: 3
         resources:
           requests:
             cpu: 200m
@@ -116,18 +151,16 @@ spec:
             - ALL
           readOnlyRootFilesystem: true
         volumeMounts:
-        - name: data
-          mountPath: /data
         - name: tmp
           mountPath: /tmp
+        - name: data
+          mountPath: /data
       volumes:
+      - name: tmp
+        emptyDir: {}
       - name: data
         persistentVolumeClaim:
           claimName: wingbeat
-      - name: tmp
-        emptyDir: {}
-  strategy:
-    type: Recreate
 ---
 apiVersion: v1
 kind: Service
@@ -146,3 +179,6 @@ spec:
   - name: data
     port: 8091
     targetPort: data
+  - name: apps-auth
+    port: 8092
+    targetPort: apps-auth

@@ -6,6 +6,7 @@ metadata:
 data:
   ingress-class: kourier.ingress.networking.knative.dev
   domain-template: '{{.Name}}.{{.Domain}}'
+  autocreate-cluster-domain-claims: 'true'
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -42,3 +43,15 @@ data:
   kubernetes.podspec-tolerations: enabled
   kubernetes.podspec-persistent-volume-claim: enabled
   kubernetes.podspec-persistent-volume-write: enabled
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: config-kourier
+  namespace: knative-serving
+data:
+  extauthz-host: wingbeat.flyte.svc.cluster.local:8092
+  extauthz-protocol: grpc
+  extauthz-failure-mode-allow: 'false'
+  extauthz-max-request-body-bytes: '1'
+  extauthz-pack-as-bytes: 'true'

@@ -1,8 +1,8 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
-- taskactions.yaml
 - account.yaml
 - webhook.yaml
 - knative.yaml
 - deployment.yaml
+- network.yaml

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from deploy_folder import COMMON, DEPLOY, FOLDERS
+from deploy_folder import COMMON, DEPLOY, FOLDERS, generated
 
 from .conftest import Cli, Result
 
@@ -94,8 +94,6 @@ def test_an_address_for_apps_that_is_none(cli: Cli) -> None:
 def test_the_manifests_are_objects_that_kubectl_reads(cli: Cli) -> None:
     result = cli("manifests", "--image", "wingbeat:1", *NEEDED)
     assert [each["kind"] for each in yaml.safe_load_all(result.out)] == [
-        "Namespace",
-        "CustomResourceDefinition",
         "ServiceAccount",
         "Role",
         "RoleBinding",
@@ -104,6 +102,8 @@ def test_the_manifests_are_objects_that_kubectl_reads(cli: Cli) -> None:
         "ClusterRole",
         "ClusterRoleBinding",
         "Deployment",
+        "PodDisruptionBudget",
+        "NetworkPolicy",
     ]
 
 
@@ -127,3 +127,33 @@ def test_a_link_that_would_lead_nowhere(cli: Cli, links: str, words: str) -> Non
         result = cli(*command, "--log-links", links)
         assert result.code == 2
         assert words in " ".join(result.err.replace("│", " ").split())
+
+
+def test_the_chart_is_current():
+    assert {name: (DEPLOY / name).read_text() for name in generated()} == generated(), "run: make docs"
+
+
+@pytest.mark.parametrize("more", [(), ("--serve",), ("--serve", "--crd")])
+def test_manifests_hold_no_namespace_and_the_crd_only_on_request(cli, more):
+    out = cli("manifests", *more, "--image", "wingbeat:1", *NEEDED).out
+    kinds = {each["kind"] for each in yaml.safe_load_all(out)}
+    assert "Namespace" not in kinds
+    assert ("CustomResourceDefinition" in kinds) == ("--crd" in more)
+    assert ("WINGBEAT_DATABASE_ACTIONS" in out) == (more == ("--serve",))
+
+
+def test_several_servers_need_postgresql_and_then_have_no_disk(cli):
+    command = ("manifests", "--serve", "--replicas=3", "--image", "wingbeat:1", *NEEDED)
+    refused = cli(*command)
+    assert refused.code == 2 and "--database-secret" in refused.err
+    objects = {each["kind"]: each for each in yaml.safe_load_all(cli(*command, "--database-secret=db").out)}
+    spec = objects["Deployment"]["spec"]
+    assert (spec["replicas"], spec["strategy"]["type"]) == (3, "RollingUpdate")
+    assert "PersistentVolumeClaim" not in objects and "PodDisruptionBudget" in objects
+
+
+def test_passwords_in_a_flyte_file_stay_out_of_the_manifests(cli):
+    (cli.home / "flyte.yaml").write_text("plugins: {k8s: {default-cpus: 7}}\nruns: {password: hunter2}")
+    result = cli("manifests", "--image", "wingbeat:1", *NEEDED, "--pods", cli.home / "flyte.yaml")
+    assert '"default-cpus":"7"' in result.out and "runs.*" in result.err
+    assert "hunter2" not in result.out + result.err

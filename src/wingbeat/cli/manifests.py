@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
+import msgspec
 import rich_click as click
+import yaml  # type: ignore[import-untyped]
 
-from wingbeat.cli.cluster import check_packages, connector_addresses, pod_settings
-from wingbeat.cli.errors import command
+from wingbeat.cli.cluster import check_packages, checking, connector_addresses
+from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.text import read_text
 
 
 @click.command()
-@click.option("--image", required=True, help="Container image with Wingbeat and its `kubernetes` extra.")
-@click.option("--storage", required=True, metavar="URI", help="Object store for task data, e.g. s3://bucket/prefix.")
-@click.option("--endpoint", required=True, metavar="URL", help="URL of the control plane, as seen from task pods.")
+@click.option("--image", help="Container image with Wingbeat and its `kubernetes` extra.")
+@click.option("--storage", metavar="URI", help="Object store for task data, e.g. s3://bucket/prefix.")
+@click.option("--endpoint", metavar="URL", help="URL of the control plane, as seen from task pods.")
 @click.option("--namespace", default="flyte", show_default=True, help="Namespace of the TaskActions and their pods.")
-@click.option(
-    "--replicas", default=2, show_default=True, help="Controller replicas: one is the leader, the others stand by."
-)
+@click.option("--replicas", type=int, help="Default: 2, or 1 with SQLite.")
 @click.option("--serve", is_flag=True, help="Deploy the whole back end (wingbeat serve) instead of the controller.")
 @click.option(
     "--apps-url", default="", metavar="URL", help="Enable apps, each on a subdomain of this base URL. Requires Knative."
@@ -35,44 +36,80 @@ from wingbeat.text import read_text
     type=click.Path(path_type=Path, file_okay=False),
     help="Write the manifests to this folder, for `kubectl apply -k`.",
 )
+@click.option("--database-secret", metavar="NAME", help="Secret with a PostgreSQL `url`.")
+@click.option("--auth/--no-auth", default=None, help="Require a login (the default).")
+@click.option("--crd", is_flag=True, help="Install and use the TaskAction CRD. Never beside Flyte.")
+@click.option(
+    "--values",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    metavar="FILE",
+    help="Helm chart values. Options override them.",
+)
 def manifests(
-    image: str,
-    storage: str,
-    endpoint: str,
     namespace: str,
-    replicas: int,
     serve: bool,
-    apps_url: str,
     connectors: str,
+    crd: bool,
     pods: Path | None,
+    values: Path | None,
     folder: Path | None,
+    **options: Any,
 ) -> None:
     """Print the Kubernetes manifests of the controller, or of the whole back end, for `kubectl apply -f -`."""
-    import yaml  # type: ignore[import-untyped]
-
     from wingbeat.apps.settings import Addresses
     from wingbeat.server.kubernetes import manifests as made
+    from wingbeat.server.kubernetes.chart.values import Values
 
-    if apps_url:
-        if not serve:
+    given = _read_values(values) if values else {"mode": "controller"}
+    if serve:
+        given["mode"] = "serve"
+    if options["apps_url"]:
+        if given.get("mode") == "controller":
             raise click.UsageError("--apps-url requires --serve")
-        try:
-            Addresses.below(apps_url)
-        except ValueError as error:
-            raise click.BadParameter(str(error), param_hint="--apps-url") from None
-    common = {"image": image, "storage": storage, "endpoint": endpoint, "namespace": namespace}
-    common["connectors"] = ",".join(connector_addresses(connectors))
-    objects = made.back_end(**common, apps_url=apps_url) if serve else made.manifests(**common, replicas=replicas)
-    if pods is not None:
-        check_packages()
-        settings = pod_settings(pods, command("wingbeat", "manifests", "--help"))
-        objects = made.with_pod_settings(objects, read_text(pods), settings.default_env_from_secrets)
+        with checking("--apps-url"):
+            Addresses.below(options["apps_url"])
+    options["connectors"] = connector_addresses(connectors)
+    if crd:
+        options |= {"crd": True, "database_actions": False}
+    keys = {field.name: field.encode_name for field in msgspec.structs.fields(Values)}
+    given |= {keys[name]: each for name, each in options.items() if each not in (None, "", ())}
+    try:
+        chosen = msgspec.convert(given, Values)
+        objects = made.installation(_with_pods(chosen, pods) if pods else chosen, namespace)
+    except ValueError as error:
+        raise CliError(str(error), "wingbeat manifests --help", EXIT_USAGE) from None
     if folder is None:
         click.echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
         return
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        for name, chosen in made.kustomization(objects).items():
-            (folder / name).write_text(yaml.safe_dump_all(chosen, sort_keys=False))
+        for name, some in made.kustomization(objects).items():
+            (folder / name).write_text(yaml.safe_dump_all(some, sort_keys=False))
     except OSError as error:
         raise click.BadParameter(f"{folder} cannot be written: {error.strerror}", param_hint="--folder") from None
+
+
+def _read_values(path: Path) -> dict[str, Any]:
+    """Merged into the defaults, as Helm does."""
+    check_packages()
+    from wingbeat.server.config.pod_file import mapping, merged
+    from wingbeat.server.kubernetes.chart.values import Values
+
+    try:
+        return merged(msgspec.to_builtins(Values()), mapping(yaml.safe_load(read_text(path))))
+    except (OSError, ValueError, yaml.YAMLError) as error:
+        raise click.BadParameter(f"{path}: {' '.join(str(error).split())}", param_hint="--values") from None
+
+
+def _with_pods(values: Any, path: Path) -> Any:
+    """The server gets the Secrets of task pods too, because both use the bucket. Raises ValueError."""
+    check_packages()
+    from wingbeat.server.config import flyte
+
+    imported = flyte.load(None, path)
+    if imported.ignored:
+        click.echo(f"Warning: {imported.report}", err=True)
+    # The ignored parts of Flyte's files may hold passwords.
+    pods = imported.pod_values if imported.ignored else read_text(path)
+    sources = [{"secretRef": {"name": name, "optional": True}} for name in imported.pods.default_env_from_secrets]
+    return msgspec.structs.replace(values, pods=pods, env_from=[*values.env_from, *sources])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from urllib.parse import urlsplit
 
+from wingbeat.apps.knative.kourier_config import kourier_settings
 from wingbeat.kubernetes import ApiError, Client, Resource
 
 CONFIG = Resource("", "v1", "configmaps").path("knative-serving", "config-kourier")
@@ -31,14 +32,3 @@ async def kourier_problem(client: Client, namespace: str, endpoint: str, port: i
         f"run kubectl -n knative-serving patch configmap config-kourier -p '{patch}' && "
         "kubectl -n knative-serving rollout restart deployment net-kourier-controller"
     )
-
-
-def kourier_settings(address: str) -> dict[str, str]:
-    return {
-        "extauthz-host": address,
-        "extauthz-protocol": "grpc",
-        "extauthz-failure-mode-allow": "false",
-        # Envoy waits for this much of a body before it asks, which would stall streams. Zero is not allowed.
-        "extauthz-max-request-body-bytes": "1",
-        "extauthz-pack-as-bytes": "true",
-    }

@@ -7,121 +7,61 @@ from collections.abc import Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from wingbeat.resources.crd import GROUP, PLURAL, definition
+from wingbeat.apps.knative.kourier_config import kourier_settings
+from wingbeat.server.kubernetes.chart import network
+from wingbeat.server.kubernetes.chart.common import APPS_AUTH_PORT
+from wingbeat.server.kubernetes.chart.common import BACK_END as BACK_END
+from wingbeat.server.kubernetes.chart.common import CONTROLLER as CONTROLLER
+from wingbeat.server.kubernetes.chart.common import DATA_PORT as DATA_PORT
+from wingbeat.server.kubernetes.chart.common import HEALTH_PORT as HEALTH_PORT
+from wingbeat.server.kubernetes.chart.common import KNATIVE as KNATIVE
+from wingbeat.server.kubernetes.chart.common import PORT as PORT
+from wingbeat.server.kubernetes.chart.common import WEBHOOK as WEBHOOK
+from wingbeat.server.kubernetes.chart.common import WEBHOOK_PATH as WEBHOOK_PATH
+from wingbeat.server.kubernetes.chart.common import WEBHOOK_PORT as WEBHOOK_PORT
+from wingbeat.server.kubernetes.chart.deployment import DATABASE_SECRET as DATABASE_SECRET
+from wingbeat.server.kubernetes.chart.deployment import SETTINGS_FILE as SETTINGS_FILE
+from wingbeat.server.kubernetes.chart.deployment import SETTINGS_FOLDER as SETTINGS_FOLDER
+from wingbeat.server.kubernetes.chart.rbac import APP_RULES as APP_RULES
+from wingbeat.server.kubernetes.chart.rbac import JOBS as JOBS
+from wingbeat.server.kubernetes.chart.rbac import RBAC as RBAC
+from wingbeat.server.kubernetes.chart.rbac import RULES as RULES
+from wingbeat.server.kubernetes.chart.rbac import SERVE_RULES as SERVE_RULES
+from wingbeat.server.kubernetes.chart.rbac import Rules as Rules
+from wingbeat.server.kubernetes.chart.render import render
+from wingbeat.server.kubernetes.chart.template import resolve
+from wingbeat.server.kubernetes.chart.values import Json as Json
+from wingbeat.server.kubernetes.chart.values import NetworkPolicy, Values
 
-CONTROLLER, BACK_END = "wingbeat-controller", "wingbeat"
-RBAC = "rbac.authorization.k8s.io"
-HEALTH_PORT = 8081
-PORT, DATA_PORT = 8090, 8091
-DATABASE_SECRET = "wingbeat-database"
-WEBHOOK, WEBHOOK_PORT, WEBHOOK_PATH = "wingbeat-webhook", 9443, "/mutate--v1-pod"
-"""Its service, and the Secret with its certificate."""
-SETTINGS_FOLDER, SETTINGS_FILE = "/etc/wingbeat", "pods.yaml"
-KNATIVE = "knative-serving"
-"""Knative's own namespace, where its ConfigMaps are."""
 MAX_REQUEST_SECONDS = 3600
 """The longest answer that the SDK lets an app ask for."""
-Json = dict[str, Any]
-Rules = tuple[tuple[str, tuple[str, ...], tuple[str, ...]], ...]
 
-JOBS = {
-    "ray.io": ("rayjobs", "rayclusters"),
-    "sparkoperator.k8s.io": ("sparkapplications",),
-    "kubernetes.dask.org": ("daskjobs",),
-    "kubeflow.org": ("pytorchjobs", "mpijobs", "tfjobs"),
-    "jobset.x-k8s.io": ("jobsets",),
-}
-"""What operators make pods of, by API group. A cluster need not have them."""
 
-RULES: Rules = (
-    (GROUP, (PLURAL,), ("get", "list", "watch", "patch", "delete")),
-    (GROUP, (f"{PLURAL}/status",), ("patch",)),
-    # Owner references with blockOwnerDeletion need it where OwnerReferencesPermissionEnforcement is on.
-    (GROUP, (f"{PLURAL}/finalizers",), ("update",)),
-    ("", ("pods",), ("get", "list", "watch", "create", "patch", "delete")),
-    ("", ("pods/log", "podtemplates"), ("get",)),
-    ("", ("events",), ("list", "create", "patch")),
-    *((group, jobs, ("get", "list", "watch", "create", "delete")) for group, jobs in JOBS.items()),
-    ("coordination.k8s.io", ("leases",), ("get", "create", "update")),
-    # Those that pods ask for, the certificate of the webhook that gives them, and the key to shared pods.
-    ("", ("secrets",), ("get", "create", "update")),
-)
-"""API group, resources, verbs: all that the controller ever asks for, in its own namespace only."""
+def installation(values: Values, namespace: str) -> list[Json]:
+    """The chart's objects, and Knative's settings, which a Helm release cannot own. Raises ValueError."""
+    authorizer = f"{BACK_END}.{namespace}.svc.cluster.local:{APPS_AUTH_PORT}" if values.auth else ""
+    return [*render(values, namespace), *(knative_settings(values.apps_url, authorizer) if values.apps_url else [])]
 
-SERVE_RULES: Rules = (
-    *RULES,
-    (GROUP, (PLURAL,), ("create",)),
-    # `flyte create secret` and the like.
-    ("", ("secrets",), ("list", "patch", "delete")),
-)
-"""The same for the whole back end."""
 
-APP_RULES: Rules = (
-    ("serving.knative.dev", ("services",), ("get", "list", "watch", "create", "update", "patch", "delete")),
-    ("serving.knative.dev", ("revisions",), ("list", "watch", "delete")),
-)
-"""What it asks for besides where it serves apps."""
+def _minimal(namespace: str, connectors: str, **values: Any) -> list[Json]:
+    values |= {"auth": False, "network_policy": NetworkPolicy(enabled=False), "disruption_budget": False}
+    return installation(Values(connectors=connectors.split(","), **values), namespace)
 
 
 def manifests(
     *, namespace: str, image: str, storage: str, endpoint: str, connectors: str = "", replicas: int = 2
 ) -> list[Json]:
-    """For `wingbeat controller`: the custom resource, an account with its rights, and a deployment; in the order in
-    which they are applied."""
-    variables = {
-        "STORAGE": storage,
-        "ENDPOINT": endpoint,
-        "NAMESPACE": namespace,
-        "WEBHOOK_PORT": str(WEBHOOK_PORT),
-        **({"CONNECTORS": connectors} if connectors else {}),
-    }
-    ports = {"health": HEALTH_PORT, "webhook": WEBHOOK_PORT}
-    container = _container("controller", image, variables, ports, {"tmp": "/tmp"})
-    return [
-        *_common(CONTROLLER, namespace, RULES),
-        *webhook(CONTROLLER, namespace),
-        _deployment(CONTROLLER, namespace, container, {"tmp": {"emptyDir": {}}}, replicas=replicas),
-    ]
+    """The least that `wingbeat controller` needs beside Flyte. `installation` has all options."""
+    return _minimal(
+        namespace, connectors, mode="controller", image=image, storage=storage, endpoint=endpoint, replicas=replicas
+    )
 
 
 def back_end(
     *, namespace: str, image: str, storage: str, endpoint: str, connectors: str = "", apps_url: str = ""
 ) -> list[Json]:
-    """For `wingbeat serve`: the same, a disk for its keys and records, and a service under the name of the endpoint.
-    With `apps_url` apps are served below it, and Knative's settings for that are among the objects."""
-    variables = {
-        "STORAGE": storage,
-        "ENDPOINT": endpoint,
-        "NAMESPACE": namespace,
-        "HOST": "0.0.0.0",
-        "ALLOW_REMOTE": "true",
-        "DATA_DIR": "/data",
-        "WEBHOOK_PORT": str(WEBHOOK_PORT),
-        **({"CONNECTORS": connectors} if connectors else {}),
-        **({"APPS_URL": apps_url} if apps_url else {}),
-    }
-    listens = {"http": PORT, "data": DATA_PORT, "webhook": WEBHOOK_PORT}
-    container = _container("server", image, variables, listens, {"data": "/data", "tmp": "/tmp"})
-    container["args"] = ["wingbeat", "serve"]
-    url = {"secretKeyRef": {"name": DATABASE_SECRET, "key": "url", "optional": True}}
-    container["env"].append({"name": "WINGBEAT_DATABASE", "valueFrom": url})
-    volumes: dict[str, Json] = {"data": {"persistentVolumeClaim": {"claimName": BACK_END}}, "tmp": {"emptyDir": {}}}
-    metadata = _metadata(BACK_END, namespace)
-    ports = [{"name": name, "port": port, "targetPort": name} for name, port in (("http", PORT), ("data", DATA_PORT))]
-    disk = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
-    return [
-        *_common(BACK_END, namespace, (*SERVE_RULES, *(APP_RULES if apps_url else ()))),
-        *webhook(BACK_END, namespace),
-        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": disk},
-        _deployment(BACK_END, namespace, container, volumes, replicas=1),
-        {
-            "apiVersion": "v1",
-            "kind": "Service",
-            "metadata": metadata,
-            "spec": {"selector": {"app": BACK_END}, "ports": ports},
-        },
-        *(knative_settings(apps_url) if apps_url else []),
-    ]
+    """The least that `wingbeat serve` needs, without authentication. `installation` has all options."""
+    return _minimal(namespace, connectors, image=image, storage=storage, endpoint=endpoint, apps_url=apps_url)
 
 
 def with_pod_settings(objects: list[Json], text: str, secrets: Sequence[str]) -> list[Json]:
@@ -137,7 +77,7 @@ def with_pod_settings(objects: list[Json], text: str, secrets: Sequence[str]) ->
     template["spec"]["volumes"].append({"name": "settings", "configMap": {"name": name}})
     # Other settings alone would start no new pod of the deployment.
     template["metadata"]["annotations"] = {"wingbeat.dev/settings": hashlib.sha256(text.encode()).hexdigest()[:12]}
-    metadata = _metadata(name, deployment["metadata"]["namespace"])
+    metadata = dict(deployment["metadata"])
     settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {SETTINGS_FILE: text}}
     at = objects.index(deployment)
     return [*objects[:at], settings, *objects[at:]]
@@ -151,52 +91,19 @@ def webhook_name(namespace: str) -> str:
 def webhook(name: str, namespace: str) -> list[Json]:
     """What has the API server ask the pods of `name` about each new pod that wants secrets, and no others. Its
     certificate is put there by whoever serves it."""
-    own = {"name": webhook_name(namespace), "labels": {"app": name}}
-    group = "admissionregistration.k8s.io"
-    rule = {"apiGroups": [group], "resources": ["mutatingwebhookconfigurations"], "verbs": ["get", "patch"]}
-    asked: Json = {
-        "name": "secrets.wingbeat.dev",
-        "clientConfig": {"service": {"name": WEBHOOK, "namespace": namespace, "path": WEBHOOK_PATH, "port": 443}},
-        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}],
-        "objectSelector": {"matchLabels": {"inject-flyte-secrets": "true"}},
-        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
-        # A pod without its secrets would only fail later.
-        "failurePolicy": "Fail",
-        "sideEffects": "None",
-        "admissionReviewVersions": ["v1"],
-        "timeoutSeconds": 10,
-    }
-    return [
-        {
-            "apiVersion": "v1",
-            "kind": "Service",
-            "metadata": _metadata(WEBHOOK, namespace),
-            "spec": {"selector": {"app": name}, "ports": [{"name": "https", "port": 443, "targetPort": "webhook"}]},
-        },
-        {"apiVersion": f"{group}/v1", "kind": "MutatingWebhookConfiguration", "metadata": own, "webhooks": [asked]},
-        {
-            "apiVersion": f"{RBAC}/v1",
-            "kind": "ClusterRole",
-            "metadata": own,
-            "rules": [{**rule, "resourceNames": [own["name"]]}],
-        },
-        {
-            "apiVersion": f"{RBAC}/v1",
-            "kind": "ClusterRoleBinding",
-            "metadata": own,
-            "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": own["name"]},
-            "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": namespace}],
-        },
-    ]
+    scope = {"Values": {}, "Release": {"Namespace": namespace}, "$name": name}
+    return list(resolve(network.webhook(), scope))
 
 
-def knative_settings(apps_url: str) -> list[Json]:
-    """ConfigMaps of Knative, with only what apps need: applied over those that are there, the rest stays."""
+def knative_settings(apps_url: str, authorizer: str = "") -> list[Json]:
+    """ConfigMaps of Knative, with only what apps need: applied over those that are there, the rest stays. Kourier
+    asks the address `authorizer` about each request."""
     settings = {
         # Each app at `<label>.<domain>`, which Kourier leads to it.
         "network": {
             "ingress-class": "kourier.ingress.networking.knative.dev",
             "domain-template": "{{.Name}}.{{.Domain}}",
+            "autocreate-cluster-domain-claims": "true",
         },
         "domain": {urlsplit(apps_url).hostname or "": ""},
         # A stopped app has no replicas from the first moment.
@@ -214,6 +121,8 @@ def knative_settings(apps_url: str) -> list[Json]:
             )
         },
     }
+    if authorizer:
+        settings["kourier"] = kourier_settings(authorizer)
     return [
         {
             "apiVersion": "v1",
@@ -225,87 +134,6 @@ def knative_settings(apps_url: str) -> list[Json]:
     ]
 
 
-# -- parts -------------------------------------------------------------------------------------------------------------
-
-
-def _metadata(name: str, namespace: str) -> Json:
-    return {"name": name, "namespace": namespace, "labels": {"app": name}}
-
-
-def _common(name: str, namespace: str, rules: Rules) -> list[Json]:
-    metadata = _metadata(name, namespace)
-    return [
-        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}},
-        definition(),
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata},
-        {
-            "apiVersion": f"{RBAC}/v1",
-            "kind": "Role",
-            "metadata": metadata,
-            "rules": [
-                {"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}
-                for group, resources, verbs in rules
-            ],
-        },
-        {
-            "apiVersion": f"{RBAC}/v1",
-            "kind": "RoleBinding",
-            "metadata": metadata,
-            "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": name},
-            "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": namespace}],
-        },
-    ]
-
-
-def _container(name: str, image: str, settings: dict[str, str], ports: dict[str, int], mounts: dict[str, str]) -> Json:
-    """Its health is asked at the first port."""
-    environment: list[Json] = [{"name": f"WINGBEAT_{key}", "value": value} for key, value in settings.items()]
-    environment.append({"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}})
-    health = next(iter(ports))
-    return {
-        "name": name,
-        "image": image,
-        "args": ["wingbeat", name],
-        "env": environment,
-        "ports": [{"name": key, "containerPort": port} for key, port in ports.items()],
-        "livenessProbe": {"httpGet": {"path": "/healthz", "port": health}, "periodSeconds": 10},
-        "readinessProbe": {"httpGet": {"path": "/readyz", "port": health}, "periodSeconds": 10},
-        "resources": {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "capabilities": {"drop": ["ALL"]},
-            "readOnlyRootFilesystem": True,
-        },
-        "volumeMounts": [{"name": key, "mountPath": path} for key, path in mounts.items()],
-    }
-
-
-def _deployment(name: str, namespace: str, container: Json, volumes: dict[str, Json], *, replicas: int) -> Json:
-    metadata = _metadata(name, namespace)
-    user = 65532
-    security = {"runAsNonRoot": True, "runAsUser": user, "seccompProfile": {"type": "RuntimeDefault"}}
-    if any("persistentVolumeClaim" in volume for volume in volumes.values()):
-        security["fsGroup"] = user
-    pod = {
-        "serviceAccountName": name,
-        # A service named `wingbeat` would set WINGBEAT_PORT, which is an option of ours.
-        "enableServiceLinks": False,
-        "securityContext": security,
-        "terminationGracePeriodSeconds": 30,
-        "containers": [container],
-        "volumes": [{"name": key, **volume} for key, volume in volumes.items()],
-    }
-    spec: Json = {
-        "replicas": replicas,
-        "selector": {"matchLabels": {"app": name}},
-        "template": {"metadata": {"labels": {"app": name}}, "spec": pod},
-    }
-    if "fsGroup" in security:
-        # A disk is held by one at a time.
-        spec["strategy"] = {"type": "Recreate"}
-    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
-
-
 # -- as files ----------------------------------------------------------------------------------------------------------
 
 _FILES = {
@@ -313,7 +141,9 @@ _FILES = {
     "account": ("Namespace", "ServiceAccount", "Role", "RoleBinding"),
     "webhook": ("MutatingWebhookConfiguration", "ClusterRole", "ClusterRoleBinding"),
     "knative": (KNATIVE,),
-    "deployment": ("ConfigMap", "PersistentVolumeClaim", "Deployment", "Service"),
+    "deployment": ("ConfigMap", "PersistentVolumeClaim", "Deployment", "Service", "PodDisruptionBudget"),
+    "network": ("Ingress", "NetworkPolicy"),
+    "monitoring": ("PodMonitor", "PrometheusRule"),
 }
 """By their kind, or that they are Knative's."""
 
@@ -329,4 +159,8 @@ def kustomization(objects: list[Json]) -> dict[str, list[Json]]:
 
 
 def _sort(object: Json) -> str:
-    return KNATIVE if object["metadata"].get("namespace") == KNATIVE else str(object["kind"])
+    return (
+        KNATIVE
+        if (object["kind"], object["metadata"].get("namespace")) == ("ConfigMap", KNATIVE)
+        else str(object["kind"])
+    )

@@ -1,0 +1,34 @@
+"""Names, ports and derived values that several objects share."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wingbeat.server.kubernetes.chart.template import NAMESPACE, Variables, call, choose, text, value
+from wingbeat.server.kubernetes.chart.values import Json
+
+CONTROLLER, BACK_END, TASKS = "wingbeat-controller", "wingbeat", "wingbeat-tasks"
+HEALTH_PORT, PORT, DATA_PORT, APPS_AUTH_PORT = 8081, 8090, 8091, 8092
+WEBHOOK, WEBHOOK_PORT, WEBHOOK_PATH = "wingbeat-webhook", 9443, "/mutate--v1-pod"
+"""Its service, and the Secret with its certificate."""
+KNATIVE = "knative-serving"
+"""Knative's own namespace, where its ConfigMaps are."""
+KEEP = {"helm.sh/resource-policy": "keep"}
+
+let = Variables()
+SERVE = let("serve", call("eq", value("mode"), "serve"))
+NAME = let("name", choose(SERVE, BACK_END, CONTROLLER))
+AUTH = let("auth", SERVE & value("auth"))
+APPS_AUTH = let("appsAuth", AUTH & value("appsUrl"))
+DISK = let("disk", SERVE & (~value("databaseSecret") | value("persistence.keep")))
+_UNSET = call("eq", call("toRawJson", value("replicas")), "null")
+REPLICAS = let("replicas", call("int", choose(_UNSET, choose(DISK, 1, 2), value("replicas"))))
+INGRESS, MONITORING = value("ingress.enabled"), value("monitoring.enabled")
+WEBHOOK_NAME = let("webhook", text("wingbeat-secrets.%s", NAMESPACE))
+LABELS = {"app": NAME}
+
+
+def resource(version: str, kind: str, metadata: Json | None = None, **body: Any) -> Json:
+    """A namespace of None in `metadata` makes it cluster-scoped."""
+    given = {"name": NAME, "namespace": NAMESPACE, "labels": LABELS, **(metadata or {})}
+    return {"apiVersion": version, "kind": kind, "metadata": {k: v for k, v in given.items() if v is not None}, **body}

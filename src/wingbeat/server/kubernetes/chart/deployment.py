@@ -1,0 +1,210 @@
+"""The Deployment, with its settings, volume and disruption budget."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from wingbeat.server.config.fields import NAMES
+from wingbeat.server.kubernetes.chart.common import (
+    APPS_AUTH,
+    APPS_AUTH_PORT,
+    AUTH,
+    DATA_PORT,
+    DISK,
+    HEALTH_PORT,
+    INGRESS,
+    KEEP,
+    LABELS,
+    MONITORING,
+    NAME,
+    PORT,
+    REPLICAS,
+    SERVE,
+    TASKS,
+    WEBHOOK_PORT,
+    let,
+    resource,
+)
+from wingbeat.server.kubernetes.chart.template import NAMESPACE, Each, Expr, When, call, choose, optional, text, value
+from wingbeat.server.kubernetes.chart.values import Json
+
+DATABASE_SECRET = "wingbeat-database"
+SETTINGS_FOLDER, SETTINGS_FILE = "/etc/wingbeat", "pods.yaml"
+_TLS_FOLDER, _FLYTE_FOLDER = "/etc/wingbeat-tls", "/etc/flyte"
+_USER = 65532
+_POD_SECURITY = {"runAsNonRoot": True, "runAsUser": _USER, "seccompProfile": {"type": "RuntimeDefault"}}
+_SECURITY = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+
+
+def _pod_settings() -> Expr:
+    """A stream of YAML documents, of which later ones win."""
+    own, secret = value("pods"), value("storageSecret")
+    restricted = json.dumps({"default-pod-security-context": _POD_SECURITY, "default-security-context": _SECURITY})
+    return text(
+        "%s%s%s%s",
+        let("podSecret", choose(secret, text('default-env-from-secrets: ["%s"]\n---\n', secret))),
+        let("podAccount", choose(value("taskServiceAccount.annotations"), f"default-service-account: {TASKS}\n---\n")),
+        let("podSecurity", choose(value("restrictedTasks"), f"{restricted}\n---\n")),
+        let("podValues", choose(own, choose(call('kindIs "string"', own), own, call("toRawJson", own)))),
+    )
+
+
+_PODS = let("pods", _pod_settings())
+_SETTINGS = let("settings", choose(value("settings"), call("toRawJson", value("settings"))))
+_CERTIFICATE = let("certificate", AUTH & ~INGRESS & value("tlsSecret"))
+_FLYTE = value("flyte.configMap")
+
+
+def _variable(name: str, content: Any, condition: Expr | None = None) -> Any:
+    entry = {"name": f"WINGBEAT_{name}", "value": content}
+    return When(condition, entry) if condition else entry
+
+
+def _environment() -> list[Any]:
+    ingress = let("ingressUrl", choose(INGRESS, text("https://%s", value("ingress.host"))))
+    names = "wingbeat,wingbeat.%s,wingbeat.%s.svc,wingbeat.%s.svc.cluster.local,%s"
+    if_set = {
+        "STORAGE": value("storage"),
+        "ENDPOINT": let("endpoint", value("endpoint") | choose(SERVE, text(f"http://wingbeat.%s:{PORT}", NAMESPACE))),
+        "PUBLIC_URL": let("publicUrl", value("publicUrl") | ingress | choose(AUTH, f"https://localhost:{PORT}")),
+        "DATA_ENDPOINT": value("dataUrl") | choose(~AUTH, ingress),
+        "CONNECTORS": call("join", ",", value("connectors")),
+        "APPS_URL": value("appsUrl"),
+    }
+    database = {"name": value("databaseSecret") | DATABASE_SECRET, "key": "url", "optional": ~value("databaseSecret")}
+    return [
+        {"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
+        _variable("NAMESPACE", NAMESPACE),
+        _variable("WEBHOOK_PORT", str(WEBHOOK_PORT)),
+        *(_variable(name, content, content) for name, content in if_set.items()),
+        _variable("PODS", f"{SETTINGS_FOLDER}/{SETTINGS_FILE}", _PODS),
+        _variable("CONFIG", f"{SETTINGS_FOLDER}/wingbeat.yaml", _SETTINGS),
+        _variable("FLYTE_CONFIG", _FLYTE_FOLDER, _FLYTE),
+        _variable("HOST", "0.0.0.0", SERVE),
+        _variable(
+            "ALLOW_HOST", text(names, NAMESPACE, NAMESPACE, NAMESPACE, call("join", ",", value("allowHosts"))), SERVE
+        ),
+        _variable("DATA_DIR", "/data", SERVE),
+        _variable("DATABASE_ACTIONS", "true", SERVE & value("databaseActions")),
+        _variable("AUTH", choose(AUTH, "true", "false"), SERVE),
+        _variable("ALLOW_REMOTE", "true", SERVE & ~AUTH),
+        _variable("TLS", "proxy", AUTH & INGRESS),
+        _variable("TLS", f"{_TLS_FOLDER}/tls.crt", _CERTIFICATE),
+        _variable("TLS_KEY", f"{_TLS_FOLDER}/tls.key", _CERTIFICATE),
+        _variable("METRICS_PORT", str(HEALTH_PORT), SERVE & MONITORING),
+        _variable("APPS_AUTH_PORT", str(APPS_AUTH_PORT), APPS_AUTH),
+        When(SERVE, {"name": "WINGBEAT_DATABASE", "valueFrom": {"secretKeyRef": database}}),
+        Each(value("env")),
+    ]
+
+
+def free_settings() -> set[str]:
+    """The keys allowed in `settings`. The chart's own variables and ports would override or contradict the others."""
+    entries = (each.node if isinstance(each, When) else each for each in _environment() if not isinstance(each, Each))
+    managed = {each["name"].removeprefix("WINGBEAT_").lower() for each in entries}
+    return {*NAMES["serve"], *NAMES["controller"]} - managed - {"port", "data_port"}
+
+
+def _volumes() -> list[tuple[Expr, str, Json]]:
+    """Each with its condition and mount path."""
+    flyte = [{"configMap": {"name": _FLYTE}}, When(value("flyte.secret"), {"secret": {"name": value("flyte.secret")}})]
+    return [
+        (DISK, "/data", {"name": "data", "persistentVolumeClaim": {"claimName": NAME}}),
+        (SERVE & ~DISK, "/data", {"name": "scratch", "emptyDir": {}}),
+        (_PODS | _SETTINGS, SETTINGS_FOLDER, {"name": "settings", "configMap": {"name": NAME}}),
+        (_CERTIFICATE, _TLS_FOLDER, {"name": "tls", "secret": {"secretName": value("tlsSecret")}}),
+        (_FLYTE, _FLYTE_FOLDER, {"name": "flyte", "projected": {"sources": flyte}}),
+    ]
+
+
+def _container() -> Json:
+    def probe(path: str, period: int, failures: int) -> Json:
+        request = {"path": path, "port": choose(SERVE, "http", "health")}
+        return {"httpGet": request, "periodSeconds": period, "timeoutSeconds": 6, "failureThreshold": failures}
+
+    secret = value("storageSecret")
+    return {
+        "name": choose(SERVE, "server", "controller"),
+        "image": value("image"),
+        "args": ["wingbeat", value("mode")],
+        "env": _environment(),
+        "envFrom": When(
+            secret | value("envFrom"), [When(secret, {"secretRef": {"name": secret}}), Each(value("envFrom"))]
+        ),
+        "ports": [
+            When(SERVE, {"name": "http", "containerPort": PORT}),
+            When(SERVE, {"name": "data", "containerPort": DATA_PORT}),
+            When(APPS_AUTH, {"name": "apps-auth", "containerPort": APPS_AUTH_PORT}),
+            When(~SERVE | MONITORING, {"name": "health", "containerPort": HEALTH_PORT}),
+            {"name": "webhook", "containerPort": WEBHOOK_PORT},
+        ],
+        "startupProbe": probe("/healthz", 2, 300),  # A database migration may take minutes.
+        "livenessProbe": probe("/healthz", 10, 3),
+        "readinessProbe": probe("/readyz", 10, 3),
+        # Services route to a pod for a moment after its deletion.
+        "lifecycle": When(SERVE & ~DISK, {"preStop": {"exec": {"command": ["sleep", "5"]}}}),
+        "resources": value("resources"),
+        "securityContext": {**_SECURITY, "readOnlyRootFilesystem": True},
+        "volumeMounts": [
+            {"name": "tmp", "mountPath": "/tmp"},
+            *(When(condition, {"name": volume["name"], "mountPath": path}) for condition, path, volume in _volumes()),
+            Each(value("volumeMounts")),
+        ],
+    }
+
+
+def deployment() -> list[Any]:
+    selector = {"matchLabels": LABELS}
+    spread = {"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "ScheduleAnyway"}
+    pod = {
+        "serviceAccountName": NAME,
+        # A service named `wingbeat` would set WINGBEAT_PORT, which is an option of ours.
+        "enableServiceLinks": False,
+        # By default every mount would make the key files readable by the group.
+        "securityContext": {**_POD_SECURITY, "fsGroup": _USER, "fsGroupChangePolicy": "OnRootMismatch"},
+        "terminationGracePeriodSeconds": 30,
+        "topologySpreadConstraints": [{**spread, "labelSelector": selector}],
+        **{
+            key: optional(key)
+            for key in ("imagePullSecrets", "nodeSelector", "tolerations", "affinity", "priorityClassName")
+        },
+        "containers": [_container()],
+        "volumes": [
+            {"name": "tmp", "emptyDir": {}},
+            *(When(condition, volume) for condition, _, volume in _volumes()),
+            Each(value("volumes")),
+        ],
+    }
+    # Changed settings alone would start no rollout.
+    checksum = call("dict", "wingbeat.dev/settings", call("sha256sum", text("%s%s", _PODS, _SETTINGS)))
+    metadata = {
+        "labels": call("merge", call("dict", "app", NAME), value("podLabels")),
+        "annotations": call("merge", checksum, value("podAnnotations")),
+    }
+    strategy = {
+        "type": choose(DISK, "Recreate", "RollingUpdate"),
+        "rollingUpdate": When(~DISK, {"maxUnavailable": 0, "maxSurge": 1}),
+    }
+    spec = {
+        "replicas": REPLICAS,
+        "strategy": strategy,
+        "selector": selector,
+        "template": {"metadata": metadata, "spec": pod},
+    }
+    files = {SETTINGS_FILE: When(_PODS, _PODS), "wingbeat.yaml": When(_SETTINGS, _SETTINGS)}
+    disk = {
+        "accessModes": ["ReadWriteOnce"],
+        "storageClassName": optional("persistence.storageClass"),
+        "resources": {"requests": {"storage": value("persistence.size")}},
+    }
+    budget = {"maxUnavailable": 1, "unhealthyPodEvictionPolicy": "AlwaysAllow", "selector": selector}
+    return [
+        When(_PODS | _SETTINGS, resource("v1", "ConfigMap", data=files)),
+        When(DISK, resource("v1", "PersistentVolumeClaim", {"annotations": KEEP}, spec=disk)),
+        resource("apps/v1", "Deployment", spec=spec),
+        When(
+            value("disruptionBudget") & call("gt", REPLICAS, 1),
+            resource("policy/v1", "PodDisruptionBudget", spec=budget),
+        ),
+    ]

@@ -1,0 +1,108 @@
+"""How clients, task pods and the API server reach Wingbeat."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wingbeat.server.kubernetes.chart.common import (
+    APPS_AUTH,
+    APPS_AUTH_PORT,
+    DATA_PORT,
+    HEALTH_PORT,
+    INGRESS,
+    LABELS,
+    NAME,
+    PORT,
+    SERVE,
+    WEBHOOK,
+    WEBHOOK_NAME,
+    WEBHOOK_PATH,
+    WEBHOOK_PORT,
+    resource,
+)
+from wingbeat.server.kubernetes.chart.rbac import grant
+from wingbeat.server.kubernetes.chart.template import NAMESPACE, When, call, optional, value
+from wingbeat.server.kubernetes.chart.values import Json
+
+_VERSION = "networking.k8s.io/v1"
+_EXTERNAL = ~call("eq", value("service.type"), "ClusterIP")
+
+
+def _service(metadata: Json, ports: list[Any], **spec: Any) -> Json:
+    return resource("v1", "Service", metadata, spec={"selector": LABELS, "ports": ports, **spec})
+
+
+def _port(name: str, port: int) -> Json:
+    return {"name": name, "port": port, "targetPort": name}
+
+
+def _namespace(name: Any) -> Json:
+    return {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}}
+
+
+def services() -> list[Any]:
+    ports = [_port("http", PORT), _port("data", DATA_PORT)]
+    metadata = {"annotations": optional("service.annotations")}
+    return [
+        When(SERVE, _service(metadata, [*ports, When(APPS_AUTH, _port("apps-auth", APPS_AUTH_PORT))])),
+        # Separate, so that the port for Kourier stays inside the cluster.
+        When(SERVE & _EXTERNAL, _service({"name": "wingbeat-external", **metadata}, ports, type=value("service.type"))),
+        When(INGRESS, _ingress()),
+        When(value("networkPolicy.enabled"), _policy()),
+    ]
+
+
+def _ingress() -> Json:
+    host, nginx = value("ingress.host"), "nginx.ingress.kubernetes.io/proxy"
+    preset = call(
+        "dict", f"{nginx}-body-size", "0", f"{nginx}-request-buffering", "off", f"{nginx}-read-timeout", "3600"
+    )
+    paths = [
+        {"path": path, "pathType": "Prefix", "backend": {"service": {"name": NAME, "port": {"name": port}}}}
+        for path, port in (("/upload", "data"), ("/download", "data"), ("/", "http"))
+    ]
+    spec = {
+        "ingressClassName": optional("ingress.className"),
+        "tls": [{"hosts": [host], "secretName": optional("tlsSecret")}],
+        "rules": [{"host": host, "http": {"paths": paths}}],
+    }
+    return resource(
+        _VERSION, "Ingress", {"annotations": call("merge", value("ingress.annotations"), preset)}, spec=spec
+    )
+
+
+def _policy() -> Json:
+    api, clients = [{"port": PORT}, {"port": DATA_PORT}], optional("networkPolicy.clients")
+    rules = [
+        {"ports": [{"port": WEBHOOK_PORT}]},  # No portable selector matches the API server.
+        {"ports": [{"port": HEALTH_PORT}], "from": optional("networkPolicy.monitoring")},
+        When(SERVE, {"ports": api, "from": [{"podSelector": {}}]}),
+        When(SERVE & (clients.condition | INGRESS | _EXTERNAL), {"ports": api, "from": clients}),
+        When(APPS_AUTH, {"ports": [{"port": APPS_AUTH_PORT}], "from": [_namespace("kourier-system")]}),
+    ]
+    spec = {"podSelector": {"matchLabels": LABELS}, "policyTypes": ["Ingress"], "ingress": rules}
+    return resource(_VERSION, "NetworkPolicy", spec=spec)
+
+
+def webhook() -> list[Json]:
+    """The server adds the CA bundle."""
+    own = {"name": WEBHOOK_NAME, "namespace": None}
+    group = "admissionregistration.k8s.io"
+    rule = {"apiGroups": [group], "resources": ["mutatingwebhookconfigurations"], "verbs": ["get", "patch"]}
+    hook = {
+        "name": "secrets.wingbeat.dev",
+        "clientConfig": {"service": {"name": WEBHOOK, "namespace": NAMESPACE, "path": WEBHOOK_PATH, "port": 443}},
+        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}],
+        "objectSelector": {"matchLabels": {"inject-flyte-secrets": "true"}},
+        **_namespace(NAMESPACE),
+        # A pod without its secrets would only fail later.
+        "failurePolicy": "Fail",
+        "sideEffects": "None",
+        "admissionReviewVersions": ["v1"],
+        "timeoutSeconds": 10,
+    }
+    return [
+        _service({"name": WEBHOOK}, [{"name": "https", "port": 443, "targetPort": "webhook"}]),
+        resource(f"{group}/v1", "MutatingWebhookConfiguration", own, webhooks=[hook]),
+        *grant("ClusterRole", own, [{**rule, "resourceNames": [WEBHOOK_NAME]}]),
+    ]

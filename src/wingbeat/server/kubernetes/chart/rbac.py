@@ -1,0 +1,86 @@
+"""Service accounts and their permissions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wingbeat.resources.crd import GROUP, PLURAL
+from wingbeat.server.kubernetes.chart.common import APPS_AUTH, KNATIVE, NAME, SERVE, TASKS, resource
+from wingbeat.server.kubernetes.chart.template import NAMESPACE, When, optional, text, value
+from wingbeat.server.kubernetes.chart.values import Json
+
+RBAC = "rbac.authorization.k8s.io"
+Rules = tuple[tuple[str, tuple[str, ...], tuple[str, ...]], ...]
+
+JOBS = {
+    "ray.io": ("rayjobs", "rayclusters"),
+    "sparkoperator.k8s.io": ("sparkapplications",),
+    "kubernetes.dask.org": ("daskjobs",),
+    "kubeflow.org": ("pytorchjobs", "mpijobs", "tfjobs"),
+    "jobset.x-k8s.io": ("jobsets",),
+}
+"""What operators make pods of, by API group. A cluster need not have them."""
+
+RULES: Rules = (
+    (GROUP, (PLURAL,), ("get", "list", "watch", "patch", "delete")),
+    (GROUP, (f"{PLURAL}/status",), ("patch",)),
+    # Owner references with blockOwnerDeletion need it where OwnerReferencesPermissionEnforcement is on.
+    (GROUP, (f"{PLURAL}/finalizers",), ("update",)),
+    ("", ("pods",), ("get", "list", "watch", "create", "patch", "delete")),
+    ("", ("pods/log", "podtemplates"), ("get",)),
+    ("", ("events",), ("list", "create", "patch")),
+    *((group, jobs, ("get", "list", "watch", "create", "delete")) for group, jobs in JOBS.items()),
+    ("coordination.k8s.io", ("leases",), ("get", "create", "update")),
+    # Those that pods ask for, the certificate of the webhook that gives them, and the key to shared pods.
+    ("", ("secrets",), ("get", "create", "update")),
+)
+"""API group, resources, verbs: all that the controller ever asks for, in its own namespace only."""
+
+SERVE_RULES: Rules = (
+    *RULES,
+    (GROUP, (PLURAL,), ("create",)),
+    # `flyte create secret` and the like.
+    ("", ("secrets",), ("list", "patch", "delete")),
+)
+"""The same for the whole back end."""
+
+APP_RULES: Rules = (
+    (
+        "serving.knative.dev",
+        ("services", "routes", "domainmappings"),
+        ("get", "list", "watch", "create", "update", "patch", "delete"),
+    ),
+    ("serving.knative.dev", ("revisions",), ("list", "watch", "delete")),
+)
+"""What it asks for besides where it serves apps."""
+
+
+def _rules(rules: Rules) -> list[Json]:
+    return [{"apiGroups": [group], "resources": list(names), "verbs": list(verbs)} for group, names, verbs in rules]
+
+
+def grant(kind: str, metadata: Json, rules: list[Any]) -> list[Json]:
+    """A Role or ClusterRole, bound to Wingbeat's account."""
+    role = {"apiGroup": RBAC, "kind": kind, "name": metadata["name"]}
+    subjects = [{"kind": "ServiceAccount", "name": NAME, "namespace": NAMESPACE}]
+    return [
+        resource(f"{RBAC}/v1", kind, metadata, rules=rules),
+        resource(f"{RBAC}/v1", f"{kind}Binding", metadata, roleRef=role, subjects=subjects),
+    ]
+
+
+def accounts() -> list[Any]:
+    tasks = value("taskServiceAccount.annotations")
+    rules = [
+        *_rules(RULES),
+        *(When(SERVE, rule) for rule in _rules(SERVE_RULES[len(RULES) :])),
+        *(When(value("appsUrl"), rule) for rule in _rules(APP_RULES)),
+    ]
+    kourier = {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["config-kourier"], "verbs": ["get"]}
+    in_knative = {"name": text("wingbeat.%s", NAMESPACE), "namespace": KNATIVE}
+    return [
+        resource("v1", "ServiceAccount", {"annotations": optional("serviceAccount.annotations")}),
+        When(tasks, resource("v1", "ServiceAccount", {"name": TASKS, "annotations": tasks})),
+        *grant("Role", {"name": NAME}, rules),
+        *(When(APPS_AUTH, each) for each in grant("Role", in_knative, [kourier])),
+    ]

@@ -1,0 +1,60 @@
+"""All objects of an installation, and the combinations of values that are refused."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from wingbeat.resources.crd import definition
+from wingbeat.server.kubernetes.chart.common import AUTH, DISK, INGRESS, KEEP, REPLICAS, SERVE
+from wingbeat.server.kubernetes.chart.deployment import deployment, free_settings
+from wingbeat.server.kubernetes.chart.monitoring import monitoring
+from wingbeat.server.kubernetes.chart.network import services, webhook
+from wingbeat.server.kubernetes.chart.rbac import accounts
+from wingbeat.server.kubernetes.chart.template import When, call, resolve, value
+from wingbeat.server.kubernetes.chart.values import Json, Values
+
+_FLYTE = value("flyte.configMap")
+REFUSED = (
+    (~value("image"), "set `image` (--image)"),
+    (~value("storage") & ~_FLYTE, "set `storage` (--storage), such as s3://bucket/prefix"),
+    (~SERVE & ~value("endpoint") & ~_FLYTE, "the controller needs `endpoint` (--endpoint) or `flyte.configMap`"),
+    (SERVE & _FLYTE, "`flyte.configMap` needs `mode: controller`"),
+    (
+        ~SERVE & (INGRESS | value("appsUrl") | value("databaseSecret")),
+        "an Ingress, apps and a database need `mode: serve` (--serve)",
+    ),
+    (
+        DISK & call("gt", REPLICAS, 1),
+        "several replicas need PostgreSQL and no volume: set `databaseSecret` (--database-secret)",
+    ),
+    (INGRESS & ~value("ingress.host"), "set `ingress.host`"),
+    (value("tlsSecret") & ~AUTH & ~INGRESS, "`tlsSecret` needs `auth` or an Ingress"),
+    (AUTH & call("hasPrefix", "http:", value("publicUrl")), "with `auth`, `publicUrl` must start with https://"),
+    (AUTH & call("hasPrefix", "http:", value("dataUrl")), "with `auth`, `dataUrl` must start with https://"),
+)
+
+
+def templates() -> dict[str, list[Any]]:
+    """By file name, in the order in which they are applied."""
+    crd = definition()
+    crd["metadata"]["annotations"] = KEEP
+    return {
+        "crd": [When(value("crd"), crd)],
+        "rbac": accounts(),
+        "webhook": webhook(),
+        "deployment": deployment(),
+        "network": services(),
+        "monitoring": monitoring(),
+    }
+
+
+def render(values: Values, namespace: str) -> list[Json]:
+    """What `helm template` prints for the same values. Raises ValueError."""
+    if unknown := sorted(values.settings.keys() - free_settings()):
+        raise ValueError(f"`settings` cannot set {', '.join(unknown)}: misspelled, or set by another value")
+    scope = {"Values": msgspec.to_builtins(values), "Release": {"Namespace": namespace}}
+    if refused := [message for condition, message in REFUSED if condition.evaluate(scope)]:
+        raise ValueError("; ".join(refused))
+    return [each for objects in templates().values() for each in resolve(objects, scope)]

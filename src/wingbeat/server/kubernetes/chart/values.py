@@ -1,0 +1,127 @@
+"""The values of an installation: their types, defaults and descriptions."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+
+Json = dict[str, Any]
+Strings = dict[str, str]
+Name = Annotated[str, Meta(pattern=r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$", max_length=253)]
+Url = Annotated[str, Meta(pattern=r"^(https?://[^ /]+[^ ]*)?$")]
+
+
+def _doc(description: str) -> Meta:
+    return Meta(description=description)
+
+
+class _Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    pass
+
+
+class Flyte(_Section, frozen=True):
+    config_map: Annotated[Name, _doc("For example flyte-binary-config.")] = ""
+    secret: Annotated[Name, _doc("The Secret with further files, if the bucket's access key is there.")] = ""
+
+
+class Persistence(_Section, frozen=True):
+    size: str = "10Gi"
+    storage_class: Name = ""
+    keep: Annotated[bool, _doc("Mount it with PostgreSQL too, for the one start that moves its keys to a Secret.")] = (
+        False
+    )
+
+
+class Service(_Section, frozen=True):
+    type: Literal["ClusterIP", "NodePort", "LoadBalancer"] = "ClusterIP"
+    annotations: Strings = {}
+
+
+class Ingress(_Section, frozen=True):
+    enabled: bool = False
+    host: Name = ""
+    class_name: Name = ""
+    annotations: Annotated[
+        Strings, _doc("Uploads and streams need no size limit and no buffering. Preset for ingress-nginx.")
+    ] = {}
+
+
+class NetworkPolicy(_Section, frozen=True):
+    enabled: bool = True
+    clients: Annotated[
+        list[Json],
+        _doc("Peers that may reach the API, besides this namespace. Empty: all if it is exposed, else none."),
+    ] = []
+    monitoring: Annotated[list[Json], _doc("Peers that may read metrics. Empty: all.")] = []
+
+
+class ServiceAccount(_Section, frozen=True):
+    annotations: Annotated[Strings, _doc("For workload identity, such as eks.amazonaws.com/role-arn.")] = {}
+
+
+class Monitoring(_Section, frozen=True):
+    enabled: Annotated[bool, _doc("Create a PodMonitor and alert rules for the Prometheus Operator.")] = False
+    labels: Annotated[Strings, _doc("The labels by which your Prometheus selects them.")] = {}
+
+
+class Values(_Section, frozen=True):
+    mode: Annotated[
+        Literal["serve", "controller"], _doc("serve: a complete back end. controller: replaces Flyte's executor.")
+    ] = "serve"
+    image: Annotated[str, _doc("Required. Build it from deploy/Containerfile.")] = ""
+    image_pull_secrets: list[Strings] = []
+    storage: Annotated[str, _doc("For example s3://bucket/prefix. Required without flyte.configMap.")] = ""
+    storage_secret: Annotated[Name, _doc("A Secret whose variables give Wingbeat and tasks access to the bucket.")] = ""
+    endpoint: Annotated[
+        str, _doc("The internal URL, which task pods call. Default: our Service, or as in flyte.configMap.")
+    ] = ""
+    replicas: Annotated[Annotated[int, Meta(ge=0)] | None, _doc("Default: 2, or 1 with SQLite.")] = None
+    connectors: Annotated[list[Url], _doc("URLs of connector servers.")] = []
+    settings: Annotated[Json, _doc("Server settings that have no value here, such as `keep_runs: 90d`.")] = {}
+    pods: Annotated[Json | str | None, _doc("Task pod settings: a mapping, or --set-file pods=FILE.")] = None
+    restricted_tasks: Annotated[
+        bool, _doc("Run tasks as user 65532 under Pod Security `restricted`, as Wingbeat always does.")
+    ] = False
+    flyte: Annotated[Flyte, _doc("controller: Flyte's configuration, which supplies defaults.")] = Flyte()
+    crd: Annotated[bool, _doc("Install the TaskAction CRD. Never enable this in a cluster with Flyte.")] = False
+    database_actions: Annotated[
+        bool, _doc("serve: store TaskActions in the database. False needs the CRD, and no Flyte.")
+    ] = True
+    database_secret: Annotated[Name, _doc("serve: a Secret with a PostgreSQL URL under `url`. Default: SQLite.")] = ""
+    persistence: Annotated[Persistence, _doc("serve: the volume for SQLite. It survives `helm uninstall`.")] = (
+        Persistence()
+    )
+    auth: Annotated[bool, _doc("serve: require a login and TLS.")] = True
+    public_url: Annotated[Url, _doc("serve: the external URL. Default: the Ingress, else https://localhost:8090.")] = ""
+    data_url: Annotated[
+        Url, _doc("serve: the external URL for uploads. Default: the Ingress, else port 8091 of that host.")
+    ] = ""
+    allow_hosts: Annotated[list[str], _doc("serve: further host names under which clients reach it.")] = []
+    tls_secret: Annotated[
+        Name, _doc("serve: a kubernetes.io/tls Secret, for the Ingress or else the server. Default: their own.")
+    ] = ""
+    apps_url: Annotated[Url, _doc("serve: enable apps below this URL. Requires Knative.")] = ""
+    service: Service = Service()
+    ingress: Ingress = Ingress()
+    network_policy: NetworkPolicy = NetworkPolicy()
+    disruption_budget: Annotated[bool, _doc("With several replicas, evict only one at a time.")] = True
+    service_account: ServiceAccount = ServiceAccount()
+    task_service_account: Annotated[
+        ServiceAccount, _doc("With annotations, tasks run as a new account, wingbeat-tasks.")
+    ] = ServiceAccount()
+    monitoring: Monitoring = Monitoring()
+    resources: Annotated[Json, _doc("The remaining values go into Wingbeat's own pods.")] = msgspec.field(
+        default_factory=lambda: {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}
+    )
+    env: list[Json] = []
+    env_from: list[Json] = []
+    volumes: list[Json] = []
+    volume_mounts: list[Json] = []
+    pod_labels: Strings = {}
+    pod_annotations: Strings = {}
+    node_selector: Strings = {}
+    tolerations: list[Json] = []
+    affinity: Json = {}
+    priority_class_name: Name = ""

@@ -1,0 +1,128 @@
+"""The chart under real Helm, without a node."""
+
+import json
+import re
+
+import pytest
+import yaml
+from deploy_folder import DEPLOY
+from tests.cli.conftest import Cli
+
+from wingbeat.server.kubernetes.chart.monitoring import ALERTS
+
+from .tools import helm, promtool, run
+
+pytestmark = pytest.mark.helm
+
+BASE = {"image": "wingbeat:1", "storage": "s3://b/p"}
+AWKWARD = 'a: "b"\n---\n{{ .x }} <&> é %s'
+PEERS = [{"namespaceSelector": {"matchLabels": {"a": "b"}}}]
+CASES = {
+    "default": {},
+    "open": {"auth": False, "crd": True, "databaseActions": False, "networkPolicy": {"enabled": False}, "replicas": 0},
+    "controller": {"mode": "controller", "flyte": {"configMap": "c", "secret": "s"}, "pods": "default-cpus: 1\n"},
+    "load balancer": {
+        "service": {"type": "LoadBalancer"},
+        "tlsSecret": "t",
+        "publicUrl": "https://a.test:8090",
+        "persistence": {"storageClass": "fast"},
+    },
+    "everything": {
+        "databaseSecret": "db",
+        "replicas": 3,
+        "storageSecret": "123",
+        "restrictedTasks": True,
+        "appsUrl": "https://apps.test",
+        "ingress": {
+            "enabled": True,
+            "host": "a.test",
+            "annotations": {"nginx.ingress.kubernetes.io/proxy-body-size": "1g"},
+        },
+        "networkPolicy": {"clients": PEERS, "monitoring": PEERS},
+        "serviceAccount": {"annotations": {"role": "a"}},
+        "taskServiceAccount": {"annotations": {"role": "b"}},
+        "monitoring": {"enabled": True, "labels": {"release": "p"}},
+        "settings": {"gc_ttl": 10000000},
+        "pods": {"default-env-vars": {"A": AWKWARD}},
+        "podAnnotations": {"a": AWKWARD},
+        "podLabels": {"app": "other", "b": "c"},
+        "env": [{"name": "A", "value": "1"}],
+        "resources": {"limits": {"memory": "2Gi"}},
+        "connectors": ["http://a:1", "http://b:1"],
+        "tolerations": [{"operator": "Exists"}],
+    },
+}
+
+
+def manifests(folder, values, namespace="ml"):
+    (folder / "values.yaml").write_text(yaml.safe_dump(values), encoding="utf-16")
+    return Cli(folder)("manifests", "--values", folder / "values.yaml", "--namespace", namespace)
+
+
+def objects(text):
+    found = {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
+    return {key: each for key, each in found.items() if not key[1].startswith("config-")}  # Knative's own
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_helm_and_the_cli_print_the_same_valid_objects(case, tmp_path, api_server, namespace):
+    values = BASE | CASES[case]
+    helm("lint", "--strict", values=values)
+    rendered = objects(helm("template", "-n", namespace, values=values))
+    assert rendered == objects(manifests(tmp_path, values, namespace).out)
+    local = [
+        each
+        for each in rendered.values()
+        if "coreos" not in each["apiVersion"] and each["metadata"].get("namespace") == namespace
+    ]
+    kubectl = (api_server.programs / "kubectl", f"--kubeconfig={api_server.kubeconfig}", f"--cache-dir={tmp_path}")
+    run(*kubectl, "label", "namespace", namespace, "pod-security.kubernetes.io/warn=restricted")
+    run(*kubectl, "create", "-f-", "--dry-run=server", "--warnings-as-errors", input=yaml.safe_dump_all(local))
+
+
+@pytest.mark.parametrize(
+    ("values", "words"),
+    [
+        ({"image": ""}, "set `image`"),
+        ({"replicas": 2}, "need PostgreSQL"),
+        ({"replica": 2}, "replica"),
+        ({"mode": "both"}, "mode"),
+        ({"mode": "controller"}, "needs `endpoint`"),
+        ({"ingress": {"enabled": True}}, "ingress.host"),
+        ({"publicUrl": "http://a.test"}, "https://"),
+        ({"settings": {"keep_run": "1d"}}, "keep_run"),
+        ({"settings": {"allow_host": "a"}}, "allow_host"),
+    ],
+)
+def test_both_refuse_bad_values(values, words, tmp_path):
+    with pytest.raises(AssertionError, match=words):
+        helm("template", values=BASE | values)
+    result = manifests(tmp_path, BASE | values)
+    assert result.code == 2 and words in result.err
+
+
+def test_every_alert_fires_on_its_metric_and_none_when_healthy(tmp_path):
+    rules = objects(helm("template", "-n", "ml", values=BASE | CASES["everything"]))["PrometheusRule", "wingbeat"]
+    (tmp_path / "rules.json").write_text(json.dumps(rules["spec"]))
+    metrics = [re.search(r"(\w+)\{", alert[3])[1] for alert in ALERTS]
+    documented = (DEPLOY.parent / "docs/operations/monitoring.md").read_text()  # tests/docs compares it with the source
+    assert [name for name in metrics if f"`{name}`" not in documented] == ["up"]
+
+    def case(healthy, firing):
+        def samples(name):
+            if name in ("up", "wingbeat_leader"):
+                return f"{int(healthy)}x30"
+            return "0x30" if healthy else "1x30" if "foreign" in name else "2000+100x30"
+
+        labels = '{job="ml/wingbeat",code="internal",outcome="failed"}'
+        query = {"expr": 'count(ALERTS{alertstate="firing"}) or vector(0)', "eval_time": "25m"}
+        return {
+            "interval": "1m",
+            "input_series": [{"series": name + labels, "values": samples(name)} for name in metrics],
+            "promql_expr_test": [{**query, "exp_samples": [{"labels": "{}", "value": firing}]}],
+        }
+
+    (tmp_path / "test.json").write_text(
+        json.dumps({"rule_files": ["rules.json"], "tests": [case(True, 0), case(False, len(ALERTS))]})
+    )
+    assert "SUCCESS" in run(promtool(), "test", "rules", tmp_path / "test.json")
