@@ -14,6 +14,8 @@ import httpx
 import pytest
 from cluster import NAMESPACE
 
+from wingbeat.apps.conditions import IDLE
+
 SERVING = pathlib.Path(__file__).parent / "programs" / "serving"
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=serving.knative.dev%2Fservice%3Dsleeper-default-development"
 PATIENCE_SECONDS = 180
@@ -114,7 +116,7 @@ def echo(server, name, project="default", **spec):
     spec["container"] = {"image": base_image.NAME, "command": ["python3", "-c", ECHO]}
     call(server, "flyteidl2.app.AppService/Create", app={"metadata": {"id": id}, "spec": spec})
     try:
-        until(lambda: status()["conditions"][-1]["message"] == "running")
+        until(lambda: status()["conditions"][-1]["message"] in ("running", IDLE))
         yield httpx.URL(status()["ingress"]["publicUrl"]).host
     finally:
         print(status())
@@ -131,6 +133,7 @@ def test_kourier_enforces_keys_on_every_public_name_and_finds_a_long_name(server
     bearer = {"authorization": "Bearer " + call(server, "wingbeat/apps/add-key", key="phone")["key"]}
     with echo(server, name, project, ingress={"cname": "shop.example.org"}) as own:
         for host in (own, "shop.example.org"):
+            until(lambda host=host: post(gateway, host).status_code != 404)
             assert post(gateway, host).status_code == 401
             assert post(gateway, host, authorization="Bearer wbk_wrong").status_code == 401
             seen = post(gateway, host, b"\xff" * 3_000_000, **bearer, **{"x-flyte-user": "someone"}).json()

@@ -206,3 +206,17 @@ async def test_a_cache_misses_nothing_when_its_connections_are_cut(
         async with asyncio.timeout(60):
             while {a.id for a in informer.items() if a.metadata.labels.get("last") == "yes"} != left:
                 await asyncio.sleep(0.05)
+
+
+async def test_a_record_that_a_late_retry_creates_gets_the_result(client, db, namespace, store):
+    id = RUN.action("a0")
+    leader = KubernetesStore(client, RecordReceiver(db), namespace=namespace)
+    created = await leader.create(action(id))
+    event = ActionEvent(id=id, attempt=1, phase=ActionPhase.SUCCEEDED, occurred_at=NOW)
+    status = copy(created).status
+    status.state_json = '{"phase":"x"}'
+    await leader.patch_status(id, status, resource_version=created.metadata.resource_version, events=[event])
+    await leader.close()
+    with pytest.raises(AlreadyExists):
+        await store.create(action(id), record=ActionRecord(id=id, created_at=NOW))
+    assert (await Records(db).get(id)).phase is ActionPhase.SUCCEEDED

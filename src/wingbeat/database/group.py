@@ -331,6 +331,8 @@ class GroupDatabase:
         return None
 
     def _failure(self, error: BaseException) -> Exception:
+        if isinstance(error, DatabaseUnavailable):
+            return error
         explained = self._session.explain(error)
         if explained is None:
             explained = DatabaseUnavailable(f"the database refused the commit: {error}")

@@ -223,7 +223,9 @@ class Controller:
             self._writing[id] = max(self._writing[id], int(new.metadata.resource_version))
             return
         if admitted:
-            self._queue.add(id, Priority.NORMAL if self._informer.synced.is_set() else Priority.BACKLOG)
+            # Garbage collection may copy a log for each action, and must not hold up live ones.
+            urgent = self._informer.synced.is_set() and not (new.deleting and new.terminal)
+            self._queue.add(id, Priority.NORMAL if urgent else Priority.BACKLOG)
 
     def _forget(self, action: TaskAction) -> None:
         """It is gone, or there is nothing left to do for it."""

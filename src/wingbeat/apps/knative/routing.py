@@ -16,6 +16,7 @@ MAPPINGS = Resource(GROUP, "v1beta1", "domainmappings")
 ROUTES = Resource(GROUP, "v1", "routes")
 TARGET = "wingbeat.dev/service"
 """A label of both kinds: the name of the app's Service."""
+_UNCLAIMED = "another namespace has claimed it, or autocreate-cluster-domain-claims is off in Knative's config-network"
 
 
 def mappings(revision: Revision) -> list[Json]:
@@ -66,7 +67,8 @@ async def reconcile(client: Client, namespace: str, kind: Resource, service: str
 def unready(found: Iterable[Object], service: str) -> list[str]:
     """Why DomainMappings of the Service do not work yet."""
     return [
-        f"the domain {each.metadata.name} is not ready: {ready.message or ready.reason or 'waiting for Knative'}"
+        f"the domain {each.metadata.name} is not ready: "
+        + (_UNCLAIMED if ready.reason == "DomainAlreadyClaimed" else ready.message or "waiting for Knative")
         for each in found
         if each.metadata.labels[TARGET] == service and (ready := each.status.condition("Ready")).status != "True"
     ]

@@ -211,6 +211,10 @@ class KubernetesStore:
         """It is there. Maybe from an earlier try that ended before the record was written."""
         if record is not None:
             await self._receiver.created(record, spec, others)
+            # The engine may have run it meanwhile, and given up on delivering events without a record.
+            with contextlib.suppress(NotFound):
+                if events := decode(await self._call("GET", existing.metadata.name))[1]:
+                    await self.outbox.send(existing.id, events)
         raise AlreadyExists(existing.id, self._remember(existing))
 
     async def _check_owner(self, action: TaskAction, name: str, uid: str) -> None:
