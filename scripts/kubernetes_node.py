@@ -184,6 +184,7 @@ class Node:
     def _configure(self) -> None:
         bridge = {
             "type": "bridge",
+            "hairpinMode": True,
             "bridge": "cni0",
             "isGateway": True,
             "ipam": {"type": "host-local", "ranges": [[{"subnet": PODS}]], "routes": [{"dst": "0.0.0.0/0"}]},

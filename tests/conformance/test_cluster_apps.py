@@ -133,7 +133,7 @@ def test_kourier_enforces_keys_on_every_public_name_and_finds_a_long_name(server
     bearer = {"authorization": "Bearer " + call(server, "wingbeat/apps/add-key", key="phone")["key"]}
     with echo(server, name, project, ingress={"cname": "shop.example.org"}) as own:
         for host in (own, "shop.example.org"):
-            until(lambda host=host: post(gateway, host).status_code != 404)
+            until(lambda host=host: post(gateway, host, **bearer).status_code not in (404, 503))
             assert post(gateway, host).status_code == 401
             assert post(gateway, host, authorization="Bearer wbk_wrong").status_code == 401
             seen = post(gateway, host, b"\xff" * 3_000_000, **bearer, **{"x-flyte-user": "someone"}).json()

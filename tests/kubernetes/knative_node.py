@@ -1,6 +1,6 @@
 """Knative Serving and Kourier on a node: every program is the real one, only the images are not theirs.
 
-There is no DNS and no kube-proxy, so programs are told each other's addresses, and requests to apps always take the way
+DNS has no ExternalName records, so programs are told each other's addresses, and requests to apps always take the way
 through the activator: else the autoscaler would ask by the name of a service whether they do, before it goes to zero.
 """
 
@@ -21,6 +21,7 @@ from image import write_archive
 from knative_server import NAMESPACE, SERVING, Webhook, build, define, source, start
 from kubernetes_node import Node
 from kubernetes_server import ApiServer
+from kubernetes_services import services
 
 from wingbeat.apps.knative.kourier import kourier_settings
 from wingbeat.apps.local.envoy.plane import find_envoy
@@ -48,6 +49,7 @@ def serving(api: ApiServer, node: Node, folder: Path, authorizer: str) -> Iterat
     for name, data in SETTINGS.items():
         config[name] = config.get(name, {}) | data
     with contextlib.ExitStack() as stack:
+        stack.enter_context(services(api, node))  # A DomainMapping forwards to the gateway's own Service.
         stack.enter_context(Webhook(api, folder, programs / "webhook", config))
         controller = start(programs / "controller", api, folder / "controller.log")
         stack.callback(controller.wait)
@@ -63,18 +65,6 @@ def serving(api: ApiServer, node: Node, folder: Path, authorizer: str) -> Iterat
 
 def _settings() -> list[Any]:
     return knative_settings(f"http://{DOMAIN}")
-
-
-def _with_internal_service(bootstrap: str) -> str:
-    """DomainMappings forward to port 80 of a Service, which kube-proxy would lead to the gateway's port 8081."""
-    source, target = ({"socket_address": {"address": "127.0.0.1", "port_value": port}} for port in (80, 8081))
-    kind = "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy"
-    proxy = {"name": "tcp", "typed_config": {"@type": kind, "stat_prefix": "internal", "cluster": "internal"}}
-    endpoints = {"cluster_name": "internal", "endpoints": [{"lb_endpoints": [{"endpoint": {"address": target}}]}]}
-    config = yaml.safe_load(bootstrap)
-    config["static_resources"]["listeners"].append({"address": source, "filter_chains": [{"filters": [proxy]}]})
-    config["static_resources"]["clusters"].append({"name": "internal", "load_assignment": endpoints})
-    return yaml.safe_dump(config)
 
 
 def _queue_image(program: Path, folder: Path) -> Path:
@@ -134,7 +124,7 @@ class _Pods:
         bootstrap = self._folder / "gateway"
         bootstrap.mkdir()
         settings = given["data"]["envoy-bootstrap.yaml"].replace(f"net-kourier-controller.{NAMESPACE}", kourier)
-        (bootstrap / "envoy.yaml").write_text(_with_internal_service(settings))
+        (bootstrap / "envoy.yaml").write_text(settings)
         envoy = find_envoy()
         probe = {"path": "/ready", "port": 8081, "httpHeaders": [{"name": "Host", "value": "internalkourier"}]}
         container = {
@@ -142,10 +132,7 @@ class _Pods:
             "readinessProbe": {"httpGet": probe, "periodSeconds": 1},
         }
         folders = {"program": envoy.parent, "bootstrap": bootstrap}
-        aliases = [{"ip": "127.0.0.1", "hostnames": [f"kourier-internal.{GATEWAY}.svc.cluster.local"]}]
-        return self._start(
-            GATEWAY, "gateway", {"app": "3scale-kourier-gateway"}, container, folders, hostAliases=aliases
-        )
+        return self._start(GATEWAY, "gateway", {"app": "3scale-kourier-gateway"}, container, folders)
 
     def _start(
         self, namespace: str, name: str, labels: dict[str, str], container: Any, folders: dict[str, Path], **more: Any

@@ -25,7 +25,6 @@ from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.settings import Addresses
 from wingbeat.execution import Contract
-from wingbeat.kubernetes.client import MERGE
 from wingbeat.supervisor import Supervisor, cancel
 
 from .knative import Knative
@@ -180,9 +179,10 @@ async def test_domain_mappings_follow_the_app(serving, make, names, client, name
     await serving.update(await deploy(cname="new.example.com"), Spec.DESIRED_STATE_STOPPED)
     assert await names(routing.MAPPINGS) == []
 
-    await deploy(cname="theirs.example.com", subdomain="shop")
-    path = routing.MAPPINGS.path(namespace, "theirs.example.com")
-    await client.request("PATCH", path, body={"metadata": {"labels": None}}, content_type=MERGE)
+    await deploy(subdomain="shop")
+    (theirs,) = routing.mappings(serving.backend.applied[-1])
+    theirs["metadata"] = {"name": "theirs.example.com"}
+    await client.request("POST", routing.MAPPINGS.path(namespace), body=theirs)
     assert "was not created by Wingbeat" in (await refused(deploy(cname="theirs.example.com"))).message
     await serving.apps.delete(DeleteRequest(app_id=make.identifier("web")))
     assert await names(routing.MAPPINGS) == ["theirs.example.com"]
