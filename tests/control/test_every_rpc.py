@@ -25,6 +25,9 @@ SERVICES = {
     "flyteidl2.workflow.run_service_pb2": "RunService",
     "flyteidl2.workflow.state_service_pb2": "StateService",
     "flyteidl2.workflow.tracked_run_service_pb2": "TrackedRunService",
+    "flyteidl2.workflow.run_logs_service_pb2": "RunLogsService",
+    "flyteidl2.workflow.translator_service_pb2": "TranslatorService",
+    "flyteidl2.org.domain_service_pb2": "DomainService",
 }
 METHODS = [
     (f"/{service.full_name}/{method.name}", method.server_streaming)

@@ -143,6 +143,7 @@ _SERVICES = {
         "GetActionData TailLogs": viewer("action_id"),
     },
     "imagebuilder.ImageService": {"GetImage": AUTHENTICATED},  # Projects share images.
+    "org.DomainService": {"ListDomains GetDomain": AUTHENTICATED, "CreateDomain UpdateDomain DeleteDomain": admin()},
     "project.ProjectService": {
         "CreateProject UpdateProject": admin("project.id"),
         "GetProject": viewer("id"),
@@ -174,6 +175,7 @@ _SERVICES = {
         "EnqueueAction AbortQueuedAction": runner("action_id"),
         "AbortQueuedRun": runner("run_id"),
     },
+    "workflow.RunLogsService": {"TailLogs": viewer("action_id")},
     "workflow.RunService": {
         **_RUNS,
         "CreateRun": _NEW_RUN,
@@ -191,6 +193,10 @@ _SERVICES = {
         **_RUNS,
         "CreateRun": runner("run_id", "project_id", references=("task_id",)),
         "ReportActions": runner("run_id"),
+    },
+    "workflow.TranslatorService": {
+        "LiteralsToLaunchFormJson": filtered("action_id", "trigger_id.name"),
+        "LaunchFormJsonToLiterals TaskSpecToLaunchFormJson JsonValuesToLiterals": AUTHENTICATED,
     },
 }
 RPC_RULES = {

@@ -11,15 +11,18 @@ from flyteidl2.auth.identity_connect import IdentityServiceASGIApplication
 from flyteidl2.cluster.service_connect import ClusterServiceASGIApplication
 from flyteidl2.dataproxy.dataproxy_service_connect import DataProxyServiceASGIApplication
 from flyteidl2.imagebuilder.service_connect import ImageServiceASGIApplication
+from flyteidl2.org.domain_service_connect import DomainServiceASGIApplication
 from flyteidl2.project.project_service_connect import ProjectServiceASGIApplication
 from flyteidl2.secret.secret_connect import SecretServiceASGIApplication
 from flyteidl2.settings.settings_service_connect import SettingsServiceASGIApplication
 from flyteidl2.task.task_service_connect import TaskServiceASGIApplication
 from flyteidl2.trigger.trigger_service_connect import TriggerServiceASGIApplication
 from flyteidl2.workflow.queue_service_connect import QueueServiceASGIApplication
+from flyteidl2.workflow.run_logs_service_connect import RunLogsServiceASGIApplication
 from flyteidl2.workflow.run_service_connect import RunServiceASGIApplication
 from flyteidl2.workflow.state_service_connect import StateServiceASGIApplication
 from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceASGIApplication
+from flyteidl2.workflow.translator_service_connect import TranslatorServiceASGIApplication
 
 from wingbeat.control.artifacts import ArtifactApi, Publisher
 from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
@@ -29,12 +32,14 @@ from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.scheduler import Scheduler
 from wingbeat.control.deployments.tasks import TaskApi
 from wingbeat.control.deployments.triggers import TriggerApi
+from wingbeat.control.forms.api import TranslatorApi
 from wingbeat.control.notifications.notifier import MailServer, Notifier
 from wingbeat.control.rpc.cluster import ClusterApi
 from wingbeat.control.rpc.codec import mount
 from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.control.rpc.identity import IdentityApi, process_user
 from wingbeat.control.settings import ControlSettings
+from wingbeat.control.tenancy.domains import DomainApi
 from wingbeat.control.tenancy.projects import ProjectApi, Projects
 from wingbeat.control.tenancy.secrets import SecretApi, SecretKeeper, Vault
 from wingbeat.control.tenancy.stored_settings import SettingsApi
@@ -45,6 +50,7 @@ from wingbeat.control.workflow.endings import Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.control.workflow.recovery import Recovery
+from wingbeat.control.workflow.run_logs import RunLogsApi
 from wingbeat.control.workflow.runs import RunApi
 from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.tracked import TrackedRunApi, TrackedRuns
@@ -124,6 +130,10 @@ class ControlPlane:
         self.publisher = Publisher(db, storage, self.submission, user)
         self.artifacts = ArtifactApi(db, self.publisher, self.projects, user)
         tracked = TrackedRuns(db, storage, self.submission)
+        data = DataProxyApi(
+            storage, links, records, self.specs, self.projects, self.submission, tracked, logs or NoLogs(), settings
+        )
+        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed)
         runs = RunApi(
             self.submission,
             records,
@@ -134,23 +144,14 @@ class ControlPlane:
             self.signals,
             user=user,
             heartbeat=settings.heartbeat_seconds,
+            data=data,
         )
         services: list[tuple[type[Any], Any]] = [
             (ClusterServiceASGIApplication, ClusterApi()),
-            (
-                DataProxyServiceASGIApplication,
-                DataProxyApi(
-                    storage,
-                    links,
-                    records,
-                    self.specs,
-                    self.projects,
-                    self.submission,
-                    tracked,
-                    logs or NoLogs(),
-                    settings,
-                ),
-            ),
+            (DataProxyServiceASGIApplication, data),
+            (RunLogsServiceASGIApplication, RunLogsApi(data)),
+            (TranslatorServiceASGIApplication, TranslatorApi(records, storage, triggers)),
+            (DomainServiceASGIApplication, DomainApi(settings)),
             (RunServiceASGIApplication, runs),
             (TrackedRunServiceASGIApplication, TrackedRunApi(tracked, runs)),
             (
@@ -160,7 +161,7 @@ class ControlPlane:
             (QueueServiceASGIApplication, QueueApi(enqueuer, self.aborts, user)),
             (StateServiceASGIApplication, StateApi(self.watches)),
             (TaskServiceASGIApplication, TaskApi(db, self.projects, user, self.scheduler.changed)),
-            (TriggerServiceASGIApplication, TriggerApi(db, self.projects, user, self.scheduler.changed)),
+            (TriggerServiceASGIApplication, triggers),
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),
             (SecretServiceASGIApplication, SecretApi(secrets or self.vault)),
             (IdentityServiceASGIApplication, IdentityApi(user)),

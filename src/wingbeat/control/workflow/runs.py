@@ -8,12 +8,14 @@ from typing import Any
 
 import msgspec
 from flyteidl2.core.execution_pb2 import LogContext
+from flyteidl2.dataproxy.dataproxy_service_connect import DataProxyService
 from flyteidl2.workflow.run_definition_pb2 import EnrichedAction
 from flyteidl2.workflow.run_service_connect import RunService
 from flyteidl2.workflow.run_service_pb2 import (
     AbortActionResponse,
     AbortRunResponse,
     CreateRunResponse,
+    GetActionDataResponse,
     GetActionDataURIsResponse,
     GetActionDetailsResponse,
     GetActionLogContextResponse,
@@ -36,6 +38,7 @@ from wingbeat.control.rpc.errors import InvalidRequest, Missing, Unsupported
 from wingbeat.control.rpc.names import missing_action, missing_run
 from wingbeat.control.workflow.endings import Aborts, Signals, payload_literal
 from wingbeat.control.workflow.feed import Feed, Predicate
+from wingbeat.control.workflow.groups import watch_groups
 from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.tree import Tree
 from wingbeat.control.workflow.watches import Watches
@@ -54,6 +57,7 @@ RUN_ORDER = (Order("created_at", True),)
 ACTION_ORDER = (Order("created_at", False),)
 WATCH_RUNS_SNAPSHOT = 100
 WATCH_ACTIONS_PAGE = 1000
+WATCH_GROUPS_SECONDS = 5.0
 
 
 def outputs_uri(record: ActionRecord) -> str:
@@ -78,7 +82,9 @@ class RunApi(RunService):  # type: ignore[misc]
         *,
         user: str,
         heartbeat: float,
+        data: DataProxyService | None = None,
     ) -> None:
+        self._data = data
         self._submission = submission
         self._records = records
         self._specs = specs
@@ -120,7 +126,10 @@ class RunApi(RunService):  # type: ignore[misc]
         return GetActionDetailsResponse(details=await self._watches.details_of(record))
 
     async def get_action_data(self, request: Any, ctx: Any) -> Any:
-        raise Unsupported("inputs and outputs are read with DataProxyService.GetActionData")
+        if self._data is None:
+            raise Unsupported("inputs and outputs are read with DataProxyService.GetActionData")
+        data = await self._data.get_action_data(request, ctx)
+        return GetActionDataResponse(inputs=data.inputs, outputs=data.outputs if data.HasField("outputs") else None)
 
     async def get_action_data_u_r_is(self, request: Any, ctx: Any) -> Any:
         record = await self._get(wire.action_id(request.action_id))
@@ -236,6 +245,9 @@ class RunApi(RunService):  # type: ignore[misc]
                         for node, shown in page
                     ]
                     yield WatchActionsResponse(enriched_actions=enriched)
+
+    def watch_groups(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
+        return watch_groups(self._records, request, min(self._heartbeat, WATCH_GROUPS_SECONDS))
 
     async def watch_cluster_events(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
         """What happened to one attempt, in words; ends with the attempt."""

@@ -1,0 +1,1 @@
+"""Launch forms: task interfaces as JSON Schema, and literals as JSON."""

@@ -1,0 +1,110 @@
+"""What a form submits is what the real SDK hands to the task."""
+
+import dataclasses
+import datetime as dt
+import enum
+
+import pydantic
+import pytest
+from connectrpc.code import Code
+from connectrpc.errors import ConnectError
+from flyte.io import Dir, File
+from flyte.types import TypeEngine
+from flyteidl2.workflow import translator_service_pb2 as pb
+from flyteidl2.workflow.translator_service_connect import TranslatorServiceClient
+
+
+class Color(enum.Enum):
+    red = "red"
+
+
+@dataclasses.dataclass
+class Point:
+    x: int
+    weight: float
+    tags: list[str]
+
+
+class Leaf(pydantic.BaseModel):
+    id: int
+
+
+class Model(pydantic.BaseModel):
+    leaves: list[Leaf]
+    next: Leaf | None = None
+
+
+@pytest.fixture
+def translator(plane):
+    return TranslatorServiceClient(plane.url)
+
+
+async def test_values_survive_a_form(translator, make):
+    for kind, value in [
+        (int, 2**63 - 1),
+        (float, 2.0),
+        (float, float("inf")),
+        (bool, False),
+        (str, ""),
+        (int | str, "7"),
+        (int | None, None),
+        (dt.datetime, dt.datetime(2030, 1, 2, 3, 4, 5, 6, dt.UTC)),
+        (dt.timedelta, -dt.timedelta(days=2, seconds=1.5)),
+        (Color, Color.red),
+        (list[int], []),
+        (dict[str, list[float]], {"a": [1.0]}),
+        (dict, {"a": [1, 1.5, None]}),
+        (Point, Point(-(2**62) - 1, 1.0, ["a"])),
+        (Point | None, Point(1, 1.5, [])),
+        (Model, Model(leaves=[Leaf(id=2**60 + 1)])),
+        (File | Dir, Dir(path="s3://bucket/folder")),
+    ]:
+        type = TypeEngine.to_literal_type(kind)
+        variables, literal = make.variables(v=type), await TypeEngine.to_literal(value, kind, type)
+        request = pb.LiteralsToLaunchFormJsonRequest(variables=variables, literals=[{"name": "v", "value": literal}])
+        form = (await translator.literals_to_launch_form_json(request)).json
+        values = pb.JsonValuesToLiteralsRequest(variables=variables, values={"v": form["properties"]["v"]["default"]})
+        for answer in (
+            await translator.json_values_to_literals(values),
+            await translator.launch_form_json_to_literals(pb.LaunchFormJsonToLiteralsRequest(json=form)),
+        ):
+            assert repr(await TypeEngine.to_python_value(answer.literals[0].value, kind)) == repr(value)
+
+
+async def test_a_wrong_value_is_refused_by_name(translator, make):
+    for kind, value, message in [
+        (int, 1.5, "expected an integer"),
+        (int, True, "expected an integer"),
+        (int, 2.0**60, "send it as a string"),
+        (int, str(2**63), "out of range"),
+        (str, None, "it has no value"),
+        (Color, "blue", "one of red"),
+        (dt.timedelta, "soon", "duration"),
+        (File, {"uri": ""}, "the URI is empty"),
+        (Point, {"x": 1}, "'weight' is required"),
+        (Model, {"leaves": [{"id": "a"}]}, "field 'leaves': field 'id'"),
+    ]:
+        variables = make.variables(v=TypeEngine.to_literal_type(kind))
+        request = pb.JsonValuesToLiteralsRequest(variables=variables, values={"v": value})
+        with pytest.raises(ConnectError, match=f"input 'v': .*{message}") as refused:
+            await translator.json_values_to_literals(request)
+        assert refused.value.code is Code.INVALID_ARGUMENT
+
+
+async def test_a_form_has_the_defaults_of_its_task(translator, make):
+    request = pb.TaskSpecToLaunchFormJsonRequest(task_spec=make.task_spec(defaults={"n": 4}))
+    form = (await translator.task_spec_to_launch_form_json(request)).json
+    assert dict(form["properties"]["n"]) == {"type": "integer", "default": 4}
+
+
+async def test_only_the_actions_own_literals_are_read(translator, plane, make):
+    await plane.create("run")
+    request = pb.LiteralsToLaunchFormJsonRequest(
+        variables=make.task_spec().task_template.interface.inputs,
+        action_id=plane.action_id("run"),
+        literals_uri=(await plane.control.records.get(plane.id("run"))).input_uri,
+    )
+    assert (await translator.literals_to_launch_form_json(request)).json["properties"]["n"]["default"] == 3
+    request.literals_uri = plane.storage.join("other", "inputs.pb")
+    with pytest.raises(ConnectError, match="neither the inputs nor the outputs"):
+        await translator.literals_to_launch_form_json(request)
