@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.execution.usage import Usage
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
@@ -92,6 +93,8 @@ class ProcessPlugin:
             at = (status.ended_at or context.now) if state.get("imports") else status.started_at
             said += (Reason(status.imports, at),) if status.imports else ()
             transition = msgspec.structs.replace(transition, state={**state, "imports": status.imports})
+        if status.ended_at and status.max_rss and self._settings.report_usage:
+            said += (Reason(Usage(status.max_rss, status.cpu_seconds).event, status.ended_at),)
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
 
     async def _seen(self, context: TaskExecutionContext, status: ProcessStatus) -> Transition:

@@ -41,6 +41,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     namespace: str = "flyte"
     grace: float = 5.0
     """Seconds between SIGTERM and SIGKILL."""
+    report_usage: bool = False
+    """Record peak memory and CPU time. Not for containers, where the launched process is only the runtime's client."""
 
 
 class Specs:
