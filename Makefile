@@ -5,15 +5,16 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.ready
 
-.PHONY: demo test setup lint format types layers rules docs lock clean bench
+.PHONY: demo test setup lint format types console layers rules docs lock clean bench
 
-demo: $(STAMP)
+demo: setup
 	@$(BIN)/python scripts/demo.py
 
-test: $(STAMP) lint types layers rules
+test: setup lint types layers rules
 	@$(BIN)/python scripts/tests.py
 
 setup: $(STAMP)
+	@$(BIN)/python console/bundle.py
 
 $(STAMP): requirements.lock pyproject.toml scripts/setup.sh
 	@sh scripts/setup.sh "$(PYTHON)" "$(VENV)"
@@ -29,6 +30,9 @@ format: $(STAMP)
 types: $(STAMP)
 	@$(BIN)/mypy
 
+console: $(STAMP)
+	@$(BIN)/python console/check.py
+
 layers: $(STAMP)
 	@$(BIN)/lint-imports
 
@@ -39,7 +43,7 @@ docs: $(STAMP)
 	@$(BIN)/python scripts/reference_pages.py
 	@$(BIN)/python scripts/deploy_folder.py
 
-bench: $(STAMP)
+bench: setup
 	@$(BIN)/python -m benchmarks
 
 lock: $(STAMP)
@@ -49,3 +53,4 @@ lock: $(STAMP)
 clean:
 	[ ! -d .demo ] || chmod -R u+w .demo
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .demo
+	rm -rf console/node_modules console/generated src/wingbeat/server/pages/bundle

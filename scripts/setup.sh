@@ -34,6 +34,7 @@ if "$venv/bin/python" -m uv --version >/dev/null 2>&1; then :; else
 	"$venv/bin/python" -m pip install -q --disable-pip-version-check "$(grep '^uv==' requirements.lock)"
 fi
 "$venv/bin/python" -m uv pip install -q --python "$venv/bin/python" -r requirements.lock
+"$venv/bin/python" console/bundle.py
 "$venv/bin/python" -m uv pip install -q --python "$venv/bin/python" --no-deps -e .
 if [ -n "${PYTHONDONTWRITEBYTECODE:-}" ]; then
 	# Else every process would compile all that it imports, which is half the work of most commands.

@@ -9,6 +9,7 @@ from types import ModuleType
 
 _MOVES = (
     # from, to, modules
+    ("cli", "server.pages", "story"),
     ("control", "control.data", "blobs bundles cachekeys images inputs loglinks logs specs"),
     ("control", "control.deployments", "scheduler schedules tasks triggers"),
     ("control", "control.notifications", "notices notifier outgoing teams"),

@@ -13,6 +13,8 @@ from wingbeat.apps.settings import Addresses
 from wingbeat.control.data.logs import NoLogs
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Records
+from wingbeat.server.console.apps import AppMonitor
+from wingbeat.server.console.query import Query
 from wingbeat.server.pages.application import run_pages
 from wingbeat.server.web.app_verbs import app_verbs
 from wingbeat.server.web.asgi import Application
@@ -56,21 +58,21 @@ async def read(site, path, status=200):
 async def test_the_page_of_an_app_shows_its_state_its_address_and_what_it_printed(serving, site, make):
     await serving.deploy("web", make.spec(greeting="<b>ada</b>"))
     await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
-    page = await read(site, f"{APPS}/web")
-    assert 'href="http://web-default-development.localhost:30081"' in page.text
-    text = words(page)
-    assert "● running" in text and "1: deployed" in text
-    assert "hello from &lt;b&gt;ada&lt;/b&gt;" in page.text
-    assert "anyone who can reach its address: this server does not enforce requires_auth" in text
+    await read(site, f"{APPS}/web")
+    monitor, web = AppMonitor(serving.serving, counts_requests=True), Query("default", "development", name="web")
+    details = await monitor.details(web)
+    view = details["view"]
+    assert view.browser_url == "http://web-default-development.localhost:30081"
+    assert (view.state, view.wants_auth, view.asks_for_key) == ("running", True, False)
+    assert (details["revisions"][0]["reason"], details["history"][0].replicas) == ("deployed", 1)
+    assert "hello from <b>ada</b>" in str(await monitor.log(web))
 
 
 async def test_a_failed_app_says_why_on_its_page(serving, site, make):
     await serving.deploy("web", make.spec("print('in <x>\\n  no model'); raise SystemExit(3)"))
     await serving.until("web", S.DEPLOYMENT_STATUS_FAILED)
-    page = (await read(site, f"{APPS}/web")).text
-    said = re.search("<p>(.*?)</p><pre>(.*?)</pre>", page, re.S)
-    assert said and "it exited with code 3" in said[1]
-    assert said[2] == "in &lt;x&gt;\n  no model"
+    (app,) = await ask(site, "list")
+    assert "it exited with code 3" in app["message"] and "no model" in app["message"]
 
 
 async def test_a_list_of_apps_notes_what_is_no_matter_of_course(start, make):
@@ -85,13 +87,6 @@ async def test_a_list_of_apps_notes_what_is_no_matter_of_course(start, make):
         notes = {app.app.name: app.note for app in await serving.serving.overview()}
     assert notes["plain"] == ""
     assert notes["shop"].startswith("this server does not let the app 'shop' use the custom domain 'shop.test'")
-
-
-async def test_the_apps_of_a_project_are_listed_and_linked_from_the_first_page(serving, site):
-    assert "No apps in project default" in words(await read(site, APPS))
-    await serving.deploy("web")
-    for path in (APPS, "/"):
-        assert f'href="{APPS}/web"' in (await read(site, path)).text
 
 
 async def test_there_is_no_page_of_an_app_that_is_not_there(serving, site):

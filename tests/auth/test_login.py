@@ -50,7 +50,7 @@ def test_losing_access_ends_open_streams(team, change, said):
     name, key = team.user({"default": "runner"})
     run = {"project": "default", "domain": "development", "name": name}
     team.rpc(key, "workflow.TrackedRunService/CreateRun", runId=run, taskSpec={"taskTemplate": {}})
-    live = team.http.stream("GET", f"/v2/domain/development/project/default/runs/{name}/live", headers=bearer(key))
+    live = team.http.stream("GET", f"/v2/domain/development/project/default/runs/{name}/logs", headers=bearer(key))
     with team.stream(key, "workflow.RunService/WatchRuns") as rpc, live as page:
         assert page.status_code == 200
         team.wingbeat("users", change[0], name, *change[1:])

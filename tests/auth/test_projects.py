@@ -1,13 +1,15 @@
 """What the members of one project can learn of, or do to, another."""
 
 import base64
-import re
 from functools import partial
 
 import pytest
 from tests.server.support import until
 
 from wingbeat.auth.locations import Locations
+from wingbeat.control import Vault
+from wingbeat.control.workflow.callbacks import Callbacks
+from wingbeat.resources import ActionId
 
 from .conftest import bearer
 
@@ -52,12 +54,12 @@ def member(team):
         "/flyteidl2.app.AppService/List",
         "/wingbeat/apps/list",
         "/wingbeat/apps/keys",
-        "/",
+        "/wingbeat/v1/runs",
     ],
 )
 def test_lists_show_only_the_callers_projects(team, member, path):
     def shown(key):
-        answer = team.http.request("GET" if path == "/" else "POST", path, json={}, headers=bearer(key))
+        answer = team.http.request("GET" if "/v1/" in path else "POST", path, json={}, headers=bearer(key))
         assert answer.status_code == 200
         return [p for p in ("default", "other") if f'"{p}"' in answer.text or f"of-{p}" in answer.text]
 
@@ -171,17 +173,21 @@ def test_names_cannot_lead_to_the_logs_of_another_project(team, member):
         assert b"invalid_argument" in next(logs.iter_bytes())
 
 
-def test_only_runners_see_the_link_that_answers_a_condition(team, member):
-    run = id_in("default", name="approval")
-    waiting = {"taskTemplate": {"type": "python", "container": {"args": ["sleep", "100"]}}}
-    team.rpc(member, "workflow.RunService/CreateRun", runId=run, taskSpec=waiting)
-    condition = {"name": "approve", "type": {"simple": "BOOLEAN"}}
-    action = {"actionId": {"run": run, "name": "c"}, "parentActionName": "a0", "condition": condition}
-    assert team.rpc(member, "actions.ActionsService/Enqueue", action=action) == {}
-    page = "/v2/domain/development/project/default/runs/approval?i=c"
-    keys = member, team.user({"default": "viewer"})[1]
-    assert ["/signal/" in team.http.get(page, headers=bearer(key)).text for key in keys] == [True, False]
-    team.rpc(member, "workflow.RunService/AbortRun", runId=run)
+def test_the_console_api_keeps_to_the_callers_projects(team, member):
+    def status(path, **params):
+        return team.http.get(f"/wingbeat/v1/{path}", params=params, headers=bearer(member)).status_code
+
+    own, foreign = (team.data / f"storage/raw/{project}/development/previews" for project in ("default", "other"))
+    for folder in (own, foreign):
+        folder.mkdir(parents=True)
+        (folder / "a.txt").write_text("text")
+    (own / "link").symlink_to(foreign / "a.txt")
+    for path in ("default/development/file", "default/development/files"):
+        assert status(path, uri=f"wingbeat://{own}/a.txt") == 200
+        for uri in (foreign / "a.txt", own / "link", f"{own}/../../../other", team.data / "storage", team.data / "id"):
+            assert status(path, uri=str(uri)) == 403
+    assert status("default/development/actions", project="other", run="of-other") == 404
+    assert team.http.get("/wingbeat/v1/runs?project=other", headers=bearer(member)).json()["runs"] == []
 
 
 def test_viewers_do_not_see_webhook_urls(team, member):
@@ -206,7 +212,7 @@ def test_viewers_do_not_see_webhook_urls(team, member):
         assert "code" not in (seen := team.rpc(viewer, method, **body)) and "hook-secret" not in str(seen)
 
 
-def test_a_signal_from_the_web_ui_records_its_user(team):
+def test_a_callback_records_the_logged_in_user(team):
     name, key = team.user({"default": "runner"})
     run = id_in("default", name="asking")
     sleep = {"taskTemplate": {"id": {"name": "sleep"}, "type": "core-sleep"}}
@@ -218,8 +224,10 @@ def test_a_signal_from_the_web_ui_records_its_user(team):
     id = {"run": run, "name": "question"}
     action = {"actionId": id, "parentActionName": "a0", "condition": {"name": "q", "type": {"simple": "BOOLEAN"}}}
     assert team.rpc(key, "actions.ActionsService/Enqueue", action=action) == {}
-    page = "/v2/domain/development/project/default/runs/asking?i=question"
-    link = until(lambda: re.search(r'/signal/[^"]+', team.http.get(page, headers=bearer(key)).text))[0]
+    signing_key = Vault(None, team.data / "secrets.key").derive("answers to conditions")
+    link = Callbacks(None, None, signing_key, "").path(
+        ActionId("local", "default", "development", "asking", "question")
+    )
     assert team.http.post(link, json=True, headers=bearer(key)).status_code == 200
     details = partial(team.rpc, key, "workflow.RunService/GetActionDetails", actionId=id)
     assert name in str(until(lambda: details()["details"].get("signalInfo")))

@@ -25,7 +25,8 @@ PROJECT = "probed"
 NEEDS = {  # The first match counts.
     r"AuthMetadataService/|^/(healthz|readyz|oauth2/|log(in|out)|signal/|favicon|v2/static/)": "anonymous",
     r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2|app-login)?$|/apps/(list|keys)$": "outsider",
-    r"/LiteralsToLaunchFormJson$": "viewer",
+    r"^/wingbeat/v1/(session|runs)$": "outsider",
+    r"/LiteralsToLaunchFormJson$|^/wingbeat/v1/": "viewer",
     r"TranslatorService/|/(ListDomains|GetDomain)$": "outsider",
     r"DomainService/": "server admin",
     r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(prune|users/)": "server admin",

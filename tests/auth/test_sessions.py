@@ -30,7 +30,8 @@ def test_a_session_has_the_roles_of_its_key_until_it_ends(team, http, end):
     login = http.get(f"{RUNS}?a=b", headers={"accept": "text/html"}, follow_redirects=True)
     assert (login.url.path, login.url.params["next"]) == ("/login", f"{RUNS}?a=b")
     name, key = team.user({"default": "viewer"})
-    assert name in http.post("/login", data={"key": f" {key}\r\n", "next": RUNS}, follow_redirects=True).text
+    assert http.post("/login", data={"key": f" {key}\r\n", "next": RUNS}, follow_redirects=True).url.path == RUNS
+    assert http.get("/wingbeat/v1/session").json()["user"] == name
     assert http.get(RUNS.replace("default", "other")).status_code == 403
     cookie = f"{SESSION_COOKIE}={http.cookies[SESSION_COOKIE]}"
     http.post("/logout") if end == "logout" else team.users("revoke", name=name)

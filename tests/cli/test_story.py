@@ -4,7 +4,6 @@ import datetime as dt
 
 import pytest
 
-from wingbeat.cli.story import tell
 from wingbeat.control.rpc import wire
 from wingbeat.resources import (
     ActionId,
@@ -16,6 +15,7 @@ from wingbeat.resources import (
     PhaseSpan,
     Reason,
 )
+from wingbeat.server.pages.story import tell
 
 START = dt.datetime(2026, 5, 4, 10, 0, tzinfo=dt.UTC)
 

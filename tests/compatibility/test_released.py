@@ -12,6 +12,20 @@ from tests.compatibility import surface
 
 RELEASED = json.loads(Path(__file__).with_name("fb73b67.json").read_text())
 ABSENT = object()
+REPLACED_BY_THE_CONSOLE = {
+    f"wingbeat.server.pages.{module}": names.split()
+    for module, names in {
+        "lists": "*",
+        "panel": "*",
+        "tree": "*",
+        "apps": "POLL_SECONDS SHOWN_LINES SHOWN_REVISIONS badge app_links apps_page app_page",
+        "artifacts": "PAGE_VERSIONS names_page versions_page",
+        "live": "COST_FACTOR UPDATE_ROWS UPDATE_GROUPS run_events",
+        "run": "LIST_ROWS ALL POLL_SECONDS last_revision run_page run_title crumbs all_over heading pager panel_part "
+        "branch_part",
+    }.items()
+}
+"""The only exception: the internals that rendered the HTML of the former pages. The changelog names it."""
 
 
 def accepts_old_calls(old: list[str], new: list[str]) -> bool:
@@ -49,11 +63,16 @@ def test_signature_comparison(new, accepted):
 def test_modules_names_and_signatures():
     broken = []
     for path, entries in RELEASED["modules"].items():
+        replaced = REPLACED_BY_THE_CONSOLE.get(path, [])
+        if replaced == ["*"]:
+            continue
         if find_spec(path) is None:
             broken.append(f"{path} is gone; if it moved, add it to wingbeat/_aliases.py")
             continue
         for entry in entries.split():
             name, callable_, old = entry.rstrip(")").partition("(")
+            if name in replaced:
+                continue
             if name[0] != ".":
                 value = owner = getattr(import_module(path), name, ABSENT)
                 where = owner_name = f"{path}.{name}"

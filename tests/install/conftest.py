@@ -12,7 +12,7 @@ from tool_cache import conda_create
 from uv import find_uv_bin
 
 ROOT = Path(__file__).parents[2]
-NETWORK_SETTINGS = ("PIP_", "UV_", "SSL_CERT_", "REQUESTS_CA_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+NETWORK_SETTINGS = ("PIP_", "UV_", "NPM_CONFIG_", "SSL_CERT_", "REQUESTS_CA_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 
 
 class User:
@@ -36,6 +36,7 @@ class User:
             "DO_NOT_TRACK": "1",
             "PIP_CACHE_DIR": str(shared / "pip-cache"),
             "UV_CACHE_DIR": str(shared / "uv-cache"),
+            "NPM_CONFIG_CACHE": str(shared / "npm-cache"),
         }
 
     def run(self, *command, code=0):
@@ -66,6 +67,7 @@ def source(shared):
     """A git repository of the working tree's package, without the lock file."""
     source = shared / "source"
     shutil.copytree(ROOT / "src", source / "src", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(ROOT / "console", source / "console", ignore=shutil.ignore_patterns("node_modules", "generated"))
     for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore"):
         shutil.copy(ROOT / name, source)
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]

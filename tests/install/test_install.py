@@ -28,8 +28,10 @@ def uv_tool_install(user, python, requirement):
 
 
 def start(user, *options):
-    user.run("wingbeat", "up", "--detach", "--port", str(free_port()), "--apps-port", str(free_port()), *options)
+    port = free_port()
+    user.run("wingbeat", "up", "--detach", "--port", str(port), "--apps-port", str(free_port()), *options)
     user.run("wingbeat", "init")
+    return f"http://127.0.0.1:{port}"
 
 
 def doctor(user):
@@ -68,7 +70,8 @@ def test_a_plain_install_runs_tasks_serves_an_app_and_stops(user, python, method
         installed = uv_tool_install(user, python, source)
     else:
         installed = pip_install(user, python, wheel if method == "wheel" else f"git+{source.as_uri()}")
-    start(user)
+    endpoint = start(user)
+    user.run(installed, "open_console.py", endpoint)
     findings = doctor(user)
     assert [findings[check]["level"] for check in ("RPC", "project")] == ["OK", "OK"]
     assert findings["app proxy"]["detail"].startswith("Envoy 1.")

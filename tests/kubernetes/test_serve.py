@@ -70,6 +70,7 @@ async def flyte_command(
         "port": port,
         "data-port": unused_tcp_port_factory(),
         "data-dir": tmp_path / "data",
+        "queues": "gpu=1",
         "connectors": f"http://127.0.0.1:{connector_port}",
     }
     where = "--database-actions" if actions == "database" else "--no-database-actions"
@@ -121,7 +122,7 @@ async def flyte_command(
 
 @pytest.mark.parametrize("actions", ["cluster", "database"])
 async def test_a_run_that_fans_out_gives_its_result(
-    flyte_command: Callable[..., str], client: Client, namespace: str, actions: str
+    flyte_command: Callable[..., str], client: Client, namespace: str, actions: str, tmp_path: Path
 ) -> None:
     said = await asyncio.to_thread(flyte_command, "run", "--name", "squares", HELLO.name, "main", "--n", "3")
     assert "squares" in said
@@ -130,6 +131,10 @@ async def test_a_run_that_fans_out_gives_its_result(
             await asyncio.sleep(0.5)
     found = json.loads(await client.request("GET", TASKACTIONS.path(namespace)))["items"]
     assert bool(found) is (actions == "cluster")
+    endpoint = yaml.safe_load((tmp_path / "flyte.yaml").read_text())["admin"]["endpoint"]
+    async with httpx.AsyncClient(base_url=f"{endpoint}/wingbeat/v1/default/development", timeout=30) as console:
+        for resource, text in {"actions": '"square"', "values": '"text":"5"', "capacity": '"gpu"'}.items():
+            assert text in (await console.get(resource, params={"run": "squares"})).text
 
 
 @pytest.mark.parametrize("auth", ["http", pytest.param("https", marks=pytest.mark.slow)])

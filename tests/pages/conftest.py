@@ -14,6 +14,9 @@ from wingbeat.control.artifacts import ArtifactApi, Publisher
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Database, Records, open_database
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.console.apps import AppMonitor
+from wingbeat.server.console.routes import console_routes
 from wingbeat.server.pages.application import run_pages
 from wingbeat.server.web.asgi import Application
 from wingbeat.server.web.http import HttpServer
@@ -39,8 +42,13 @@ class Served:
 
 
 @pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[Served]:
-    db = await open_database(tmp_path / "test.db")
+def database_at(tmp_path):
+    return tmp_path / "test.db"
+
+
+@pytest.fixture
+async def served(tmp_path: Path, database_at) -> AsyncIterator[Served]:
+    db = await open_database(database_at)
     storage = FolderStorage(tmp_path / "data")
     logs = MemoryLogs()
     feed = Feed(db)
@@ -52,7 +60,8 @@ async def served(tmp_path: Path) -> AsyncIterator[Served]:
     artifacts = ArtifactApi(db, Publisher(db, storage, None, "ada"), projects, "ada")  # type: ignore[arg-type]
     app = Application(
         [],
-        run_pages(
+        console_routes(Settings(), db, None, storage, logs, None, AppMonitor(None, counts_requests=True), None)
+        + run_pages(
             records,
             storage,
             logs,

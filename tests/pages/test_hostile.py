@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from html.parser import HTMLParser
-from typing import Any
 from urllib.parse import quote
 
 import pytest
 
 from wingbeat.resources import ActionEvent, ErrorInfo, Reason, RunId
-from wingbeat.server.pages import run as run_module
 
 from . import made
 from .conftest import Served
@@ -18,8 +15,8 @@ from .made import START, Maker, P
 
 RUNS = "/v2/domain/development/project/shop/runs"
 _KNOWN = (
-    "a b bdi body code dd details div dl dt h1 h2 h3 h4 head header html iframe li link main meta nav ol p pre script "
-    "section span summary table tbody td th thead time title tr ul"
+    "a b bdi body code dd details div dl dt h1 h2 h3 h4 head header html iframe li link main meta nav noscript ol p "
+    "pre script section span summary table tbody td th thead time title tr ul"
 )
 ELEMENTS = frozenset(_KNOWN.split(" "))
 NASTY = (
@@ -60,6 +57,8 @@ class Checker(HTMLParser):
             assert dict(attrs)["src"].startswith("/v2/static/")  # type: ignore[union-attr]
         if tag == "iframe":
             assert dict(attrs)["sandbox"] == "allow-scripts"
+
+    handle_startendtag = handle_starttag
 
     def handle_endtag(self, tag: str) -> None:
         assert self.open.pop() == tag
@@ -109,22 +108,6 @@ async def hostile(make: Maker, text: str, index: int = 0) -> RunId:
     return root.run_id
 
 
-@pytest.mark.parametrize("index", range(len(NASTY)))
-async def test_hostile_text_is_shown_and_stays_text(served: Served, index: int) -> None:
-    text = NASTY[index]
-    run = await hostile(served.make, text, index)
-    base = f"{RUNS}/{run.run}"
-    shown = check(await served.page(base))
-    if text.isprintable():
-        assert text in shown
-    for page in ("/", RUNS, f"{base}?i=other", f"{base}?i=stopped", f"{base}?show=all", f"{base}?under=other"):
-        check(await served.page(page))
-    for part in ("panel?i=a0", "panel?i=other", "branch?i=a0"):
-        check((await served.http.get(f"{base}/{part}")).json()["html"])
-    root = await served.make.records.get(run.action("a0"))
-    check(str(run_module.heading(root, {}, START)))
-
-
 @pytest.mark.parametrize("text", NASTY)
 async def test_hostile_addresses_get_harmless_answers(served: Served, text: str) -> None:
     await made.success(served.make)
@@ -150,26 +133,3 @@ async def test_a_report_is_served_apart_and_can_reach_nothing(served: Served) ->
     assert directives["sandbox"] == "allow-scripts"
     assert directives["default-src"] == directives["connect-src"] == directives["form-action"] == "'none'"
     assert not any("'self'" in v or "http" in v for k, v in directives.items() if k != "frame-ancestors")
-
-
-async def test_events_of_a_hostile_run_are_one_line_each(served: Served) -> None:
-    root = await served.make.root("evil")
-    await served.make.go(root, P.RUNNING)
-    text = "x\n\nevent: over\ndata: {}\n\n<script>\r\n\u2028"
-    await served.make.action(root.run_id, "child", parent="a0", name=text)
-    events: list[Any] = []
-    async with served.http.stream("GET", f"{RUNS}/evil/live?after=0") as response:
-        async for line in response.aiter_lines():
-            if line.startswith("event: "):
-                events.append(line)
-            if line.startswith("data: "):
-                data = json.loads(line.removeprefix("data: "))
-                check("".join(html for _, _, html in data["rows"]))
-                break
-    assert events == ["event: update"]
-
-
-async def test_a_large_run_spec_or_error_does_not_make_a_large_page(served: Served) -> None:
-    root = await served.make.root("large", input_uri=await served.make.inputs("large", x=["y" * 50_000] * 500))
-    await served.make.go(root, P.FAILED, error=ErrorInfo(message="e" * 5_000_000, code="Big"))
-    assert len(await served.page(f"{RUNS}/large")) < 1_500_000

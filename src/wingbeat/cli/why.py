@@ -12,9 +12,9 @@ import rich_click as click
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli.errors import CliError, command, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
-from wingbeat.cli.story import Story, tell
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.pages.story import Story, tell
 
 PAGE = 200
 

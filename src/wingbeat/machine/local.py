@@ -296,6 +296,10 @@ class LocalMachine:
             if spec.token not in self._launches:
                 await self._accept(spec)
 
+    @property
+    def budget(self) -> Budget:
+        return self._budget
+
     def _free(self) -> int:
         """Bytes on the disk that this user may still write."""
         return shutil.disk_usage(self._state_dir).free

@@ -19,10 +19,13 @@ from wingbeat.control.pruning.retention import RunLogs
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
+from wingbeat.machine.budget import Budget
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.console.apps import AppMonitor
+from wingbeat.server.console.routes import console_routes
 from wingbeat.server.pages.answering import answering_pages
 from wingbeat.server.pages.application import run_pages
 from wingbeat.server.runtime import spare_cycle_collector
@@ -53,6 +56,7 @@ class Assembly(ABC):
     controller: Controller
     logs: LogSource
     run_logs: RunLogs
+    budget: Budget | None = None
 
     def __init__(self, settings: Settings, endpoint: str, listener: socket.socket | None = None) -> None:
         self.settings, self.endpoint, self.listener = settings, endpoint, listener
@@ -240,6 +244,11 @@ class Assembly(ABC):
             **self.page_options,
         )
         routes = [*answering_pages(control.callbacks), *app_verbs(self.apps), *pruning(retention), *pages]
+        monitor = AppMonitor(self.apps, counts_requests=self.command == "up")
+        self.background("app history", monitor.run)
+        routes += console_routes(
+            settings, self.database, self.store, self.storage, self.logs, self._links, monitor, self.budget
+        )
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)
         if self.command == "up":

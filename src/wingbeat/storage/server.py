@@ -25,7 +25,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import SplitResult, quote, urlsplit
 
 from wingbeat.storage.folder import FolderStorage
 from wingbeat.storage.opening import open_storage
@@ -206,7 +206,7 @@ class DataHandler(BaseHTTPRequestHandler):
         return True  # the client may go on once it was found to be allowed to: see _put
 
     def _grant(self, kind: str) -> Grant:
-        token = self.path.removeprefix(f"/{kind}/")
+        token = self.path.removeprefix(f"/{kind}/").removesuffix("?save")
         return self.server.signer.check(token, {"upload": "PUT", "download": "GET"}[kind])
 
     def _put(self) -> None:
@@ -293,6 +293,8 @@ class DataHandler(BaseHTTPRequestHandler):
         kind = mimetypes.guess_type(uri)[0] or "application/octet-stream"
         self.send_header("Content-Type", f"{kind}; charset=utf-8" if kind.startswith("text/") else kind)
         self.send_header("Content-Length", str(count))
+        if self.path.endswith("?save"):
+            self.send_header("Content-Disposition", f"attachment; filename*=UTF-8''{quote(uri.rpartition('/')[2])}")
         self.send_header("Accept-Ranges", "bytes")
         # What a task wrote may be hostile: it gets an origin of its own and no other type than it has.
         self.send_header("Content-Security-Policy", "sandbox allow-scripts")

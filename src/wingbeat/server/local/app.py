@@ -105,6 +105,7 @@ class Server(Assembly):
         )
         if self.access:
             confine(self.machine, self.access.workloads, settings, self.folder)
+        self.budget = self.machine.budget
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
         self._places, self._task_places = self._environments(self.folder.server())
@@ -125,6 +126,7 @@ class Server(Assembly):
             log_limit=settings.log_limit,
             namespace=NAMESPACE,
             grace=settings.kill_grace,
+            report_usage=settings.images not in ("podman", "docker"),
         )
         secrets = TaskSecrets(self.control.vault)
         plugin = ProcessPlugin(

@@ -11,28 +11,28 @@ from connectrpc.code import Code
 from wingbeat.apps import AppId
 from wingbeat.auth import Role, caller
 from wingbeat.control import LogLinks, LogSource
+from wingbeat.control.rpc.errors import Missing
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import DatabaseUnavailable, Records
 from wingbeat.resources import ActionId, RunId
-from wingbeat.server.pages import apps as app_pages
 from wingbeat.server.pages import artifacts as artifact_pages
-from wingbeat.server.pages import lists, live, logs, streams
+from wingbeat.server.pages import live, logs, streams
 from wingbeat.server.pages.apps import Apps
 from wingbeat.server.pages.artifacts import Artifacts
+from wingbeat.server.pages.bundled import console_asset, console_page
 from wingbeat.server.pages.markup import Html, tag
 from wingbeat.server.pages.responses import (
     REPORT_POLICY,
     Answer,
     Problem,
     Request,
-    json_answer,
     page_answer,
     read_request,
     text_answer,
     wants_html,
 )
-from wingbeat.server.pages.run import branch_part, chosen_action, panel_part, record_of, root_record, run_page
-from wingbeat.server.pages.site import Site, document
+from wingbeat.server.pages.run import chosen_action, record_of, root_record
+from wingbeat.server.pages.site import Site, action_path, document
 from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send, respond_error
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 
@@ -138,10 +138,11 @@ class Pages:
     async def _answer(self, request: Request, path: str) -> Answer | Stream:
         match request.segments:
             case () | ("v2",):
-                return page_answer(await lists.home_page(self._site, request, self._data_folder, self._first_command))
-            case ("v2", "static", _):
+                return self._console()
+            case ("v2", "static", name):
                 if asset := self._assets.get(path):
                     return Answer(asset.body, asset.content_type, cache="public, max-age=31536000, immutable")
+                return console_asset(request, name)
             case ("favicon.ico",):
                 asset = self._site.assets["icon.svg"]
                 return Answer(asset.body, asset.content_type, cache="public, max-age=86400")
@@ -149,32 +150,34 @@ class Pages:
                 return await self._project(request, domain, project, rest)
         raise Problem(404, "Page not found", "Links printed by the flyte CLI point to pages under /v2.")
 
+    def _console(self) -> Answer:
+        return console_page(data_folder=self._data_folder, first_command=self._first_command)
+
     async def _project(self, request: Request, domain: str, project: str, rest: list[str]) -> Answer | Stream:
         site = self._site
         # With escaped slashes, these segments can name another project than the decoded path that was authorized.
         if not caller().may(Role.VIEWER, project):
             raise Problem(403, "Permission denied", f"Ask an admin for a role in project {project}.")
         match rest:
-            case [] | ["runs" | "tracked-runs"]:
-                return page_answer(await lists.runs_page(site, request, domain, project))
+            case [] | ["runs" | "tracked-runs" | "tasks" | "apps" | "artifacts" | "secrets" | "capacity"]:
+                return self._console()
+            case ["tasks", _] | ["triggers", *_]:
+                return self._console()
             case ["runs" | "tracked-runs", name, *part]:
                 return await self._run(request, RunId(site.org, project, domain, name), part)
-            case ["tasks", name]:
-                return page_answer(await lists.task_page(site, request, domain, project, name))
-            case ["apps"] if site.apps is not None:
-                return page_answer(await app_pages.apps_page(site, site.apps, domain, project))
-            case ["apps", name] if site.apps is not None:
-                return page_answer(await app_pages.app_page(site, site.apps, AppId(site.org, project, domain, name)))
-            case ["artifacts"]:
-                return page_answer(await artifact_pages.names_page(site, domain, project))
+            case ["apps", name]:
+                try:
+                    if site.apps is not None:
+                        await site.apps.view(AppId(site.org, project, domain, name))
+                except Missing as error:
+                    raise Problem(404, f"App {name} not found", str(error)) from None
+                return self._console()
             case ["artifacts", name]:
-                page = await artifact_pages.versions_page(site, request, domain, project, name)
-                return page_answer(page)
+                await artifact_pages.require(site, domain, project, name)
+                return self._console()
             case ["artifacts", name, "card"]:
                 card = await artifact_pages.card(site, domain, project, name, request.query.get("version", ""))
                 return await self._file(card.uri, artifact_pages.content_type(card), "card")
-            case [kind, *name] if kind in lists.THINGS:
-                return page_answer(lists.thing_page(site, kind, domain, project, name))
         there = f"Project {project} has pages for runs, tasks, apps, artifacts and triggers."
         raise Problem(404, "Page not found", there)
 
@@ -182,16 +185,11 @@ class Pages:
         site = self._site
         match part:
             case []:
-                return page_answer(await run_page(site, request, run))
-            case ["panel"]:
-                return json_answer(await panel_part(site, request, run))
-            case ["branch"]:
-                return json_answer(await branch_part(site, request, run))
-            case ["live"]:
                 await root_record(site, run)
-                seen = request.headers.get(b"last-event-id", b"")
-                after = int(seen) if seen.isdigit() else request.number("after", 0, most=2**62)
-                return self._stream(live.run_events(site, run, after))
+                return self._console()
+            case ["panel" | "branch" | "live"]:  # Fragments of the run page in earlier releases.
+                record = await record_of(site, chosen_action(request, run))
+                return Answer(b"", "text/plain", status=303, more=((b"location", action_path(record.id).encode()),))
             case ["logs"]:
                 record = await record_of(site, chosen_action(request, run))
                 return self._stream(live.log_events(site, record.id, request.number("attempt", 1, least=1)))

@@ -29,5 +29,5 @@ def login_page(target: str, *, sso: bool, error: str = "", status: int = 200) ->
         form,
         class_="login",
     )
-    page = tag("html", page_head("Log in", script=False), tag("body", main), lang="en")
+    page = tag("html", page_head("Log in"), tag("body", main), lang="en")
     return page_answer(join(Html("<!doctype html>\n"), page), status)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from wingbeat.server.pages.artifacts import Artifacts
 
 STATIC = Path(__file__).with_name("static")
-_TYPES = {".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml"}
+_TYPES = {".css": "text/css; charset=utf-8", ".svg": "image/svg+xml"}
 
 
 class Asset(msgspec.Struct, frozen=True):
@@ -106,7 +106,7 @@ def page_title(title: str) -> str:
     return visible(f"{title} · Wingbeat")
 
 
-def page_head(title: str, *, script: bool = True) -> Html:
+def page_head(title: str) -> Html:
     assets = _load()
     return tag(
         "head",
@@ -116,7 +116,6 @@ def page_head(title: str, *, script: bool = True) -> Html:
         tag("title", page_title(title)),
         tag("link", rel="icon", href=assets["icon.svg"].address, type="image/svg+xml"),
         tag("link", rel="stylesheet", href=assets["pages.css"].address),
-        tag("script", type="module", src=assets["pages.js"].address) if script else None,
     )
 
 
@@ -128,18 +127,17 @@ def _account() -> Html | None:
 
 
 def document(site: Site, title: str, crumbs: list[tuple[str, str]], *main: Child, **data: str | int | None) -> Html:
-    """A whole page. `crumbs` are (text, address) from the home page down; `data` are data attributes of the main part,
-    which the script reads."""
+    """A whole page. `crumbs` are (text, address) from the home page down; `data` are data attributes of the main
+    part."""
     trail = tag(
         "nav",
         tag("ol", [tag("li", tag("a", text, href=address)) for text, address in [("Wingbeat", "/"), *crumbs]]),
         aria_label="Breadcrumb",
     )
-    status = tag("p", id="live", role="status", hidden=True)
     body = tag(
         "body",
         tag("a", "Skip to the content", href="#main", class_="skip"),
-        tag("header", trail, status, _account(), class_="top"),
+        tag("header", trail, _account(), class_="top"),
         tag("main", join(*main), id="main", **{f"data_{k}": v for k, v in data.items()}),
     )
     return join(Html("<!doctype html>\n"), tag("html", page_head(title), body, lang="en"))

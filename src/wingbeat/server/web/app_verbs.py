@@ -1,7 +1,4 @@
-"""What `wingbeat apps` asks of the server and the Flyte services do not offer: JSON in, JSON out, a path for each verb.
-
-Not for other programs: it changes with the command.
-"""
+"""App operations that Flyte's services lack, for `wingbeat apps` and the console: JSON in and out, a path per verb."""
 
 from __future__ import annotations
 

@@ -1,0 +1,99 @@
+import "./action.css";
+import { Group, NativeSelect, Tabs, Title } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
+import type { ActionDetailsJson } from "flyteidl2/workflow/run_definition_pb";
+import { flyte } from "../api/flyte";
+import { LIVE_MS } from "../api/queries";
+import { useMayRun } from "../api/session";
+import { visible } from "../lib/format";
+import { useNamed, useUrlState } from "../lib/location";
+import { isTerminal, phaseOf } from "../lib/phases";
+import { ActionLog } from "../logs/ActionLog";
+import { Abort } from "../runs/Abort";
+import { Loaded } from "../ui/states";
+import { Status } from "../ui/Status";
+import { ActionValues } from "../values/ActionValues";
+import { Overview } from "./Overview";
+import { Report } from "./Report";
+
+export function ActionPanel({ name }: { name: string }) {
+  const actionId = { run: useNamed(), name };
+  const query = useQuery({
+    queryKey: ["action", actionId],
+    queryFn: async () => (await flyte.runs("getActionDetails", { actionId })).details ?? {},
+    refetchInterval: ({ state }) => !state.data?.status?.endTime && LIVE_MS,
+  });
+  return (
+    <section className="card pane" aria-label="Action">
+      <Loaded query={query}>{(action) => <Details name={name} action={action} />}</Loaded>
+    </section>
+  );
+}
+
+function Details({ name, action }: { name: string; action: ActionDetailsJson }) {
+  const run = useNamed();
+  const mayRun = useMayRun()(run.project);
+  const [state, update] = useUrlState();
+  const { attempts = [], metadata } = action;
+  const attempt = attempts.find((each) => String(each.attempt) === state.attempt) ?? attempts.at(-1) ?? {};
+  const number = attempt.attempt ?? 1;
+  const phase = phaseOf(action.status?.phase);
+  const title = visible(metadata?.funtionName ?? name);
+  const tabs = Object.entries({
+    overview: "Overview",
+    logs: action.task && "Logs",
+    data: "Inputs & outputs",
+    report: attempt.outputs?.reportUri && "Report",
+  }).filter(([, label]) => label);
+  return (
+    <Tabs
+      className="pane"
+      value={tabs.some(([tab]) => tab === state.tab) ? state.tab : "overview"}
+      onChange={(tab) => update({ tab: tab ?? "" })}
+    >
+      <Group gap="xs" px="md" pt="xs" mih={42}>
+        <Title order={2}>{title}</Title>
+        <Status state={phase} />
+        <Group gap="xs" ml="auto">
+          {attempts.length > 1 && (
+            <NativeSelect
+              aria-label="Attempt"
+              value={number}
+              onChange={({ target }) => update({ attempt: target.value })}
+              data={attempts.map((each) => ({
+                value: String(each.attempt),
+                label: `Attempt ${String(each.attempt)}: ${phaseOf(each.phase)}`,
+              }))}
+            />
+          )}
+          {mayRun && metadata?.parent && !isTerminal(phase) && (
+            <Abort
+              label="Abort action"
+              title={`Abort ${title}?`}
+              abort={(reason) => flyte.runs("abortAction", { actionId: action.id, reason })}
+            />
+          )}
+        </Group>
+      </Group>
+      <Tabs.List>
+        {tabs.map(([tab, label]) => (
+          <Tabs.Tab key={tab} value={tab}>
+            {label}
+          </Tabs.Tab>
+        ))}
+      </Tabs.List>
+      <Tabs.Panel value="overview" className="action-tab" tabIndex={0}>
+        <Overview action={action} attempt={attempt} />
+      </Tabs.Panel>
+      <Tabs.Panel value="logs" className="pane">
+        <ActionLog key={number} action={name} attempt={number} live={!attempt.endTime} />
+      </Tabs.Panel>
+      <Tabs.Panel value="data" className="action-tab" tabIndex={0}>
+        <ActionValues key={phase} action={name} />
+      </Tabs.Panel>
+      <Tabs.Panel value="report" className="pane">
+        <Report action={name} attempt={number} />
+      </Tabs.Panel>
+    </Tabs>
+  );
+}

@@ -1,0 +1,125 @@
+import { Group, Stack } from "@mantine/core";
+import type { ActionAttemptJson, ActionDetailsJson, ErrorInfoJson } from "flyteidl2/workflow/run_definition_pb";
+import { LIVE_MS, useResource } from "../api/queries";
+import type { Why } from "../api/types";
+import { bytes, clock, dateTime, visible } from "../lib/format";
+import { actionPath, useScope } from "../lib/location";
+import { phaseOf } from "../lib/phases";
+import { Elapsed } from "../ui/Elapsed";
+import { CodeBlock, Facts, Section } from "../ui/layout";
+import { Link, NewTabLink } from "../ui/links";
+import { Meter } from "../ui/Meter";
+import { Loaded, Notice } from "../ui/states";
+import { Condition } from "./Condition";
+
+const MAX_ERROR = 100_000;
+
+export function Overview({ action, attempt }: { action: ActionDetailsJson; attempt: ActionAttemptJson }) {
+  const { id, status } = action;
+  const query = useResource(
+    "why",
+    { run: id?.run?.name, action: id?.name },
+    { queryKey: ["why", id, status?.endTime], refetchInterval: !status?.endTime && LIVE_MS },
+  );
+  const error = attempt.errorInfo ?? action.errorInfo;
+  return (
+    <Loaded query={query}>
+      {(why) => (
+        <Stack>
+          {why.why && <Notice state={phaseOf(status?.phase)}>{visible(why.why)}</Notice>}
+          {action.condition && <Condition action={action} />}
+          {error && <Traceback error={error} />}
+          <ActionFacts action={action} why={why} />
+          {attempt.logInfo && (
+            <Group>
+              {attempt.logInfo.map((link, index) => (
+                <NewTabLink key={index} href={link.uri}>
+                  {link.name}
+                </NewTabLink>
+              ))}
+            </Group>
+          )}
+          <Usage why={why} attempt={attempt} />
+          <Events events={why.events.filter((event) => [0, attempt.attempt].includes(event.attempt))} />
+        </Stack>
+      )}
+    </Loaded>
+  );
+}
+
+function Traceback({ error: { message = "", code = "Error", kind } }: { error: ErrorInfoJson }) {
+  return (
+    <Section
+      order={3}
+      title={visible(code)}
+      actions={<span className="dim">{kind === "KIND_SYSTEM" ? "system error" : "task error"}</span>}
+    >
+      <CodeBlock text={message.length > MAX_ERROR ? `…${message.slice(-MAX_ERROR)}` : message} />
+    </Section>
+  );
+}
+
+function ActionFacts({
+  action: { id, metadata = {}, status, signalInfo },
+  why,
+}: {
+  action: ActionDetailsJson;
+  why: Why;
+}) {
+  const scope = useScope();
+  const { task, recoveredFrom: source } = metadata;
+  return (
+    <Facts
+      facts={{
+        Action: id?.name,
+        Started: dateTime(status?.startTime),
+        "Run time": <Elapsed start={status?.startTime} end={status?.endTime} />,
+        Cache: task && (why.cache || "off"),
+        Type: metadata.trace ? "trace" : task?.taskType,
+        Task: task?.id?.name,
+        Version: task?.id?.version,
+        Group: metadata.group,
+        "Signalled by": signalInfo?.signalledBy?.user?.id?.subject,
+        "Reused from": source?.run?.name && (
+          <Link href={actionPath(scope, source.run.name, source.name)}>{source.run.name}</Link>
+        ),
+        "Last update":
+          metadata.source === "RUN_SOURCE_TRACKED" &&
+          !status?.endTime &&
+          `${dateTime(why.updated)}. If its program has exited, abort the run.`,
+      }}
+    />
+  );
+}
+
+function Usage({ why, attempt }: { why: Why; attempt: ActionAttemptJson }) {
+  const used = why.usage[attempt.attempt ?? 1];
+  if (!used) return null;
+  const running = attempt.phaseTransitions?.find(({ phase }) => phase === "ACTION_PHASE_RUNNING");
+  const seconds = (Date.parse(running?.endTime ?? "") - Date.parse(running?.startTime ?? "")) / 1000;
+  return (
+    <Section order={3} title="Resources">
+      <Meter label="Peak memory" used={used.memory} total={why.requests.memory} format={bytes} suffix="requested" />
+      {seconds > 0 && (
+        <Meter label="Average CPUs" used={used.cpu_seconds / seconds} total={why.requests.cpu} suffix="requested" />
+      )}
+    </Section>
+  );
+}
+
+function Events({ events }: Pick<Why, "events">) {
+  return (
+    <Section order={3} title="Events">
+      <ol className="events">
+        {events.map(({ at, text, warning }, index) => (
+          <li key={index} data-warning={warning}>
+            <time className="dim" title={at}>
+              {clock(at)}
+            </time>
+            {visible(text)}
+          </li>
+        ))}
+      </ol>
+    </Section>
+  );
+}

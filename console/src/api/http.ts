@@ -1,0 +1,32 @@
+export type Params = Record<string, string | number | undefined>;
+
+export class Unreachable extends Error {
+  override message = "The server cannot be reached.";
+}
+
+export function queryString(params: Params): string {
+  const pairs = Object.entries(params).filter(([, value]) => value !== undefined && value !== "");
+  return pairs.length ? `?${new URLSearchParams(pairs.map(([key, value]) => [key, String(value)])).toString()}` : "";
+}
+
+/** Throws the server's message for an error, and opens the login page when the session has ended. */
+export async function request(url: string, init?: RequestInit): Promise<Response> {
+  const response = await fetch(url, init).catch(() => {
+    throw new Unreachable();
+  });
+  if (response.ok) return response;
+  if (response.status === 401) location.assign(`/login${queryString({ next: location.pathname + location.search })}`);
+  if (response.status === 502 || response.status === 504) throw new Unreachable();
+  if (!response.headers.get("content-type")?.includes("json")) throw new Error(await response.text());
+  const body = (await response.json()) as { message?: string; error?: string };
+  throw new Error(body.message ?? body.error);
+}
+
+export async function get<T>(url: string, signal?: AbortSignal): Promise<T> {
+  return (await request(url, { signal })).json() as Promise<T>;
+}
+
+export async function post<T>(url: string, body: unknown): Promise<T> {
+  const init = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
+  return (await request(url, init)).json() as Promise<T>;
+}

@@ -1,0 +1,25 @@
+import { useQuery } from "@tanstack/react-query";
+import { get } from "./http";
+
+interface Session {
+  /** Empty without authentication. */
+  user: string;
+  roles: Record<string, "viewer" | "runner" | "admin">;
+  project: string;
+}
+
+export const sessionQuery = {
+  queryKey: ["session"],
+  queryFn: () => get<Session>("/wingbeat/v1/session", AbortSignal.timeout(10_000)),
+};
+
+export const useSession = () => useQuery({ ...sessionQuery, refetchInterval: false, staleTime: Infinity }).data;
+
+export function useMayRun(): (project: string) => boolean {
+  const roles = useSession()?.roles ?? {};
+  return (project) => [roles[project], roles["*"]].some((role) => role === "runner" || role === "admin");
+}
+
+export function pageFact(name: "style_nonce" | "first_command" | "data_folder"): string {
+  return document.querySelector<HTMLMetaElement>(`meta[name=${name}]`)?.content ?? "";
+}

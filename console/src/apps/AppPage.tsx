@@ -1,0 +1,74 @@
+import { Text } from "@mantine/core";
+import { LIVE_MS, useResource } from "../api/queries";
+import { useMayRun } from "../api/session";
+import type { App, AppDetails } from "../api/types";
+import { dateTime, visible } from "../lib/format";
+import { useNamed } from "../lib/location";
+import { AppLog } from "../logs/AppLog";
+import { Confirm } from "../ui/Dialog";
+import { Facts, Page, Section } from "../ui/layout";
+import { NewTabLink } from "../ui/links";
+import { Loaded, Notice } from "../ui/states";
+import { HistoryChart } from "./HistoryChart";
+import { operate } from "./operate";
+import { Revisions } from "./Revisions";
+
+export default function AppPage() {
+  const { project, name } = useNamed();
+  const mayRun = useMayRun()(project);
+  const query = useResource("app", { name }, { refetchInterval: 2 * LIVE_MS });
+  const app = query.data?.view;
+  return (
+    <Page title={name} state={app?.state} actions={app && mayRun && <StartOrStop app={app} />}>
+      <Loaded query={query}>
+        {(details) => (
+          <>
+            {(details.view.note || details.view.state === "failed") && (
+              <Notice state={details.view.state}>{visible(details.view.message)}</Notice>
+            )}
+            <AppFacts {...details} />
+            <div className="columns">
+              <HistoryChart title="Replicas" field="replicas" history={details.history} />
+              {details.counts_requests && (
+                <HistoryChart title="Requests per second" field="rate" history={details.history} />
+              )}
+            </div>
+            <Revisions {...details} mayRun={mayRun} />
+            <Section title="Logs">
+              <AppLog name={name} />
+            </Section>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function StartOrStop({ app }: { app: App }) {
+  return app.state === "stopped" ? (
+    <Confirm primary label="Start" title={`Start ${app.app.name}?`} perform={() => operate(app, "start")}>
+      <Text>It will serve requests again.</Text>
+    </Confirm>
+  ) : (
+    <Confirm danger label="Stop" title={`Stop ${app.app.name}?`} perform={() => operate(app, "stop")}>
+      <Text>Requests will fail until you start it again.</Text>
+    </Confirm>
+  );
+}
+
+function AppFacts({ view: app, counts_requests }: AppDetails) {
+  const open = app.wants_auth ? "Open: this server does not enforce requires_auth" : "Open";
+  return (
+    <Facts
+      facts={{
+        URL: <NewTabLink href={app.browser_url} />,
+        "API URL": app.url !== app.browser_url && app.url,
+        "Internal URL": app.internal_url,
+        Access: app.asks_for_key ? "Authentication required" : open,
+        Replicas: String(app.replicas),
+        Requests: counts_requests ? app.requests.toLocaleString() : "Not measured on Knative",
+        "Last wake": dateTime(app.last_wake),
+      }}
+    />
+  );
+}

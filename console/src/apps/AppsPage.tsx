@@ -1,0 +1,35 @@
+import { useQuery } from "@tanstack/react-query";
+import { post } from "../api/http";
+import type { App } from "../api/types";
+import { dateTime } from "../lib/format";
+import { pagePath, useScope } from "../lib/location";
+import { DataTable } from "../ui/DataTable";
+import { Page } from "../ui/layout";
+import { Link, NewTabLink } from "../ui/links";
+import { Empty, Loaded } from "../ui/states";
+import { Status } from "../ui/Status";
+
+export default function AppsPage() {
+  const { project, domain } = useScope();
+  const query = useQuery({ queryKey: ["apps"], queryFn: () => post<App[]>("/wingbeat/apps/list", {}) });
+  return (
+    <Page title="Apps">
+      <Loaded query={query}>
+        {(apps) => (
+          <DataTable
+            rows={apps.filter(({ app }) => app.project === project && app.domain === domain)}
+            empty={<Empty title="No apps yet. Serve one:" command="flyte serve FILE.py ENV" />}
+            columns={[
+              ["Status", ({ state }) => <Status state={state} />, 120],
+              ["App", ({ app }) => <Link href={pagePath(app, "apps", app.name)}>{app.name}</Link>],
+              ["URL", (app) => <NewTabLink href={app.browser_url} />],
+              ["Revision", (app) => app.revision],
+              ["Replicas", (app) => app.replicas],
+              ["Since", (app) => dateTime(app.since)],
+            ]}
+          />
+        )}
+      </Loaded>
+    </Page>
+  );
+}

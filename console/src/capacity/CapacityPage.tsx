@@ -1,0 +1,79 @@
+import { useResource } from "../api/queries";
+import type { Capacity } from "../api/types";
+import { bytes, plural } from "../lib/format";
+import { actionPath } from "../lib/location";
+import { DataTable } from "../ui/DataTable";
+import { Elapsed } from "../ui/Elapsed";
+import { Page, Section } from "../ui/layout";
+import { Link } from "../ui/links";
+import { Meter } from "../ui/Meter";
+import { Empty, Loaded } from "../ui/states";
+import { Status } from "../ui/Status";
+
+export default function CapacityPage() {
+  const query = useResource("capacity", {}, { refetchInterval: 5000 });
+  return (
+    <Page title="Capacity">
+      <Loaded query={query}>
+        {({ budget, queues, waiting, paused, running }) => (
+          <>
+            {budget && <Budget {...budget} />}
+            <Section title="Queues">
+              <DataTable
+                rows={queues}
+                empty={<Empty title="No queues are defined. Add them with the server's queues setting." />}
+                columns={[
+                  ["Queue", ({ name }) => name],
+                  ["Concurrency limit", ({ limit }) => limit || "None"],
+                  ["Priority", ({ priority }) => priority],
+                  ["Unfinished actions of this project", ({ actions }) => actions.toLocaleString()],
+                ]}
+              />
+            </Section>
+            <Actions title="Waiting to start" {...waiting} />
+            {paused.total > 0 && <Actions title="Waiting for a signal" {...paused} />}
+            <Actions title="Running" {...running} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Budget({ used, total }: NonNullable<Capacity["budget"]>) {
+  return (
+    <div className="card padded columns">
+      <Meter label="CPUs" used={used.cpus} total={total.cpus} suffix="reserved" />
+      <Meter label="Memory" used={used.memory} total={total.memory} suffix="reserved" format={bytes} />
+      {total.gpus > 0 && <Meter label="GPUs" used={used.gpus} total={total.gpus} suffix="reserved" />}
+    </div>
+  );
+}
+
+function Actions({ title, total, actions }: Capacity["waiting"] & { title: string }) {
+  const count = (
+    <span className="dim">
+      {total > actions.length && `The oldest ${actions.length} of `}
+      {plural(total, "action")}
+    </span>
+  );
+  return (
+    <Section title={title} actions={count}>
+      <DataTable
+        rows={actions}
+        empty={<Empty title="Nothing in this project." />}
+        columns={[
+          ["Status", ({ phase }) => <Status state={phase} />, 120],
+          [
+            "Action",
+            (each) => <Link href={actionPath(each, each.run, each.action)}>{each.task || each.action}</Link>,
+            220,
+          ],
+          ["Run", ({ run }) => run],
+          actions.some(({ note }) => note) && ["Reason", ({ note }) => note],
+          ["Age", ({ created }) => <Elapsed start={created} />, 90],
+        ]}
+      />
+    </Section>
+  );
+}

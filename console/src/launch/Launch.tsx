@@ -1,0 +1,107 @@
+import "./launch.css";
+import { Button, Checkbox, Divider, Group, Stack, Textarea, TextInput } from "@mantine/core";
+import { useInputState } from "@mantine/hooks";
+import { useMutation, useQuery } from "@tanstack/react-query";
+import type { TaskSpecJson } from "flyteidl2/task/task_definition_pb";
+import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
+import { useId, useState } from "react";
+import { ONCE } from "../api/queries";
+import { Failure, Loaded } from "../ui/states";
+import { inputsOf, loadDraft, type Draft } from "./draft";
+import { parseInputs } from "./numbers";
+import { useCreateRun } from "./requests";
+import { SchemaForm } from "./SchemaForm";
+
+/** Larger inputs open in the JSON editor, because a form would be slow. */
+const MAX_FIELDS = 200;
+
+interface Props {
+  spec: TaskSpecJson;
+  prepare: () => CreateRunRequestJson | Promise<CreateRunRequestJson>;
+}
+
+export default function Launch({ spec, prepare }: Props) {
+  const query = useQuery({
+    queryKey: ["draft", useId()],
+    queryFn: async () => loadDraft(spec, await prepare()),
+    ...ONCE,
+  });
+  return <Loaded query={query}>{(draft) => <LaunchForm draft={draft} />}</Loaded>;
+}
+
+function LaunchForm({ draft }: { draft: Draft }) {
+  const createRun = useCreateRun();
+  const [values, setValues] = useState(draft.initial);
+  const [json, setJson] = useState(() => {
+    const text = JSON.stringify(draft.initial, null, 2);
+    return text.split("\n").length > MAX_FIELDS ? text : undefined;
+  });
+  const [error, setError] = useState<unknown>();
+  const [name, setName] = useInputState("");
+  const [overwriteCache, setOverwriteCache] = useInputState(false);
+  const current = () => (json === undefined ? values : parseInputs(json));
+  const launch = useMutation({
+    async mutationFn() {
+      const { request } = draft;
+      const runSpec = {
+        ...request.runSpec,
+        overwriteCache,
+        cacheConfig: { ...request.runSpec?.cacheConfig, overwriteCache },
+      };
+      await createRun({ ...request, runSpec, inputs: await inputsOf(draft, current()) }, name.trim());
+    },
+    onError: setError,
+  });
+
+  function switchEditor() {
+    try {
+      setValues(current());
+      setJson(json === undefined ? JSON.stringify(values, null, 2) : undefined);
+      setError(undefined);
+    } catch (invalid) {
+      setError(invalid);
+    }
+  }
+
+  return (
+    <form
+      className="launch"
+
+      onSubmit={(event) => {
+        event.preventDefault();
+        launch.mutate();
+      }}
+    >
+      <Stack gap="sm">
+        {!draft.variables.length && <span className="dim">This task takes no inputs.</span>}
+        {json === undefined ? (
+          <SchemaForm schema={draft.schema} values={values} onChange={setValues} />
+        ) : (
+          <Textarea
+            label="Inputs"
+            autosize
+            maxRows={24}
+            spellCheck={false}
+            styles={{ input: { fontFamily: "monospace" } }}
+            value={json}
+            onChange={({ target }) => setJson(target.value)}
+          />
+        )}
+        <Divider />
+        <TextInput label="Run name" placeholder="Generated if empty" value={name} onChange={setName} />
+        <Checkbox label="Overwrite cached outputs" checked={overwriteCache} onChange={setOverwriteCache} />
+        <Stack className="launch-footer" gap="sm">
+          <Failure error={error} />
+          <Group justify="space-between">
+            <Button variant="default" onClick={switchEditor}>
+              {json === undefined ? "Edit as JSON" : "Edit as form"}
+            </Button>
+            <Button type="submit" loading={launch.isPending}>
+              Start run
+            </Button>
+          </Group>
+        </Stack>
+      </Stack>
+    </form>
+  );
+}

@@ -1,0 +1,81 @@
+import "./logs.css";
+import { Highlight, Text, UnstyledButton } from "@mantine/core";
+import { useVirtualizer } from "@tanstack/react-virtual";
+import { useLayoutEffect, useRef, type UIEvent } from "react";
+import type { LogLine } from "../api/types";
+import { clock, visible } from "../lib/format";
+
+const LINE_HEIGHT = 20;
+
+interface Props<T> {
+  lines: T[];
+  search: string;
+  /** Keeps the last line in view. Scrolling up turns this off, and scrolling to the end turns it on. */
+  pinned: boolean;
+  onPin: (pinned: boolean) => void;
+  onJump?: (line: T) => void;
+}
+
+export function LogLines<T extends LogLine>({ lines, search, pinned, onPin, onJump }: Props<T>) {
+  const scroller = useRef<HTMLDivElement>(null);
+  const lastTop = useRef(0);
+  const list = useVirtualizer({
+    count: lines.length,
+    getScrollElement: () => scroller.current,
+    estimateSize: () => LINE_HEIGHT,
+    overscan: 10,
+  });
+  const height = list.getTotalSize();
+  useLayoutEffect(() => {
+    if (!pinned || !scroller.current) return;
+    scroller.current.scrollTop = height;
+    lastTop.current = scroller.current.scrollTop;
+  }, [pinned, height, lines]);
+
+  function onScroll({ currentTarget: { scrollTop, scrollHeight, clientHeight } }: UIEvent) {
+    if (scrollHeight - scrollTop - clientHeight < 2) onPin(true);
+    else if (scrollTop < lastTop.current) onPin(false);
+    lastTop.current = scrollTop;
+  }
+
+  return (
+    <div ref={scroller} className="log" role="log" aria-label="Log" aria-live="off" tabIndex={0} onScroll={onScroll}>
+      {!lines.length && (
+        <Text c="dimmed" p="md">
+          {search ? "No lines match." : "No output."}
+        </Text>
+      )}
+      <div style={{ height }}>
+        {list.getVirtualItems().map(({ index, start }) => {
+          const line = lines[index];
+          return (
+            line && (
+              <div
+                key={index}
+                ref={list.measureElement}
+                data-index={index}
+                data-system={line.system}
+                style={{ top: start }}
+              >
+                {search && onJump ? (
+                  <UnstyledButton title="Show in context" onClick={() => onJump(line)}>
+                    {clock(line.at)}
+                  </UnstyledButton>
+                ) : (
+                  <time title={line.at}>{clock(line.at)}</time>
+                )}
+                {search ? (
+                  <Highlight inherit highlight={search}>
+                    {visible(line.text)}
+                  </Highlight>
+                ) : (
+                  <span>{visible(line.text)}</span>
+                )}
+              </div>
+            )
+          );
+        })}
+      </div>
+    </div>
+  );
+}

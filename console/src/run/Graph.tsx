@@ -1,0 +1,100 @@
+import "@xyflow/react/dist/style.css";
+import "./graph.css";
+import { useComputedColorScheme } from "@mantine/core";
+import {
+  Background,
+  Controls,
+  Handle,
+  Position,
+  ReactFlow,
+  type Node as FlowNode,
+  type NodeProps,
+} from "@xyflow/react";
+import { useMemo } from "react";
+import { visible } from "../lib/format";
+import { useUrlState } from "../lib/location";
+import { Elapsed } from "../ui/Elapsed";
+import { StateIcon } from "../ui/Status";
+import { layOut, MAX_NODES, NODE_SIZE } from "./graphLayout";
+import type { ViewProps } from "./Timeline";
+import { remark } from "./TimelineRow";
+import type { Node } from "./tree";
+import { useSelected } from "./useSelected";
+
+const NODE_TYPES = { step: Step };
+
+export default function Graph({ tree, critical, matches }: ViewProps) {
+  const scheme = useComputedColorScheme();
+  const { nodes, edges, truncated } = useMemo(() => {
+    const layout = layOut(tree.root, matches);
+    return {
+      truncated: layout.truncated,
+      nodes: layout.placed.map(({ node, center: { x, y } }) => ({
+        id: node.id,
+        type: "step",
+        data: { node },
+        position: { x, y },
+        ...NODE_SIZE,
+        measured: NODE_SIZE,
+      })),
+      edges: layout.edges.map(({ from, to }) => ({
+        id: `${from.id} ${to.id}`,
+        source: from.id,
+        target: to.id,
+        style: {
+          stroke: "var(--dim)",
+          strokeWidth: critical.has(from) && critical.has(to) ? 2.5 : 1,
+          strokeDasharray: to.parent === from ? 4 : 0,
+        },
+      })),
+    };
+  }, [tree, critical, matches]);
+  return (
+    <>
+      <ReactFlow
+        className="graph"
+        nodes={nodes}
+        edges={edges}
+        nodeTypes={NODE_TYPES}
+        forceColorMode={scheme}
+        fitView
+        fitViewOptions={{ maxZoom: 1 }}
+        minZoom={0.1}
+        nodesDraggable={false}
+        nodesConnectable={false}
+        nodesFocusable={false}
+        edgesFocusable={false}
+      >
+        <Background />
+        <Controls showInteractive={false} />
+      </ReactFlow>
+      <div className="timeline-legend dim">
+        Dashed: calls. Solid: ran after. Bold: critical path.
+        {truncated && ` Only the first ${MAX_NODES} nodes are shown.`}
+      </div>
+    </>
+  );
+}
+
+function Step({ data: { node } }: NodeProps<FlowNode<{ node: Node }>>) {
+  const [selected, select] = useSelected();
+  const [, update] = useUrlState();
+  const open = () => (node.action ? select(node.id) : update({ view: "", q: node.name }, "push"));
+  return (
+    <>
+      <Handle type="target" position={Position.Top} />
+      <button
+        className="step"
+        data-state={node.phase}
+        data-group={!node.action}
+        aria-current={node.id === selected}
+        onClick={open}
+      >
+        <StateIcon state={node.phase} />
+        <b className="truncate">{visible(node.name)}</b>
+        <span className="dim truncate">{remark(node) || <Elapsed start={node.start} end={node.action?.end} />}</span>
+      </button>
+      <Handle type="source" position={Position.Bottom} />
+    </>
+  );
+}

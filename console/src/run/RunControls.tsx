@@ -1,0 +1,57 @@
+import { Button, Text } from "@mantine/core";
+import type { RunDetailsJson } from "flyteidl2/workflow/run_definition_pb";
+import { lazy, useMemo } from "react";
+import { flyte } from "../api/flyte";
+import { useMayRun } from "../api/session";
+import { rerunRequest, useCreateRun } from "../launch/requests";
+import { useNamed, useUrlState } from "../lib/location";
+import { isFailure, isTerminal } from "../lib/phases";
+import { Abort } from "../runs/Abort";
+import { Confirm, Dialog } from "../ui/Dialog";
+import { firstFailure } from "./analysis";
+import type { Tree } from "./tree";
+
+const Launch = lazy(() => import("../launch/Launch"));
+
+export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) {
+  const runId = useNamed();
+  const mayRun = useMayRun()(runId.project);
+  const createRun = useCreateRun();
+  const [, update] = useUrlState();
+  const failure = useMemo(() => firstFailure(tree), [tree]);
+  const { phase } = tree.root;
+  const mayRepeat = mayRun && run.action?.metadata?.source !== "RUN_SOURCE_TRACKED";
+  return (
+    <>
+      {failure && (
+        <Button
+          variant="default"
+          onClick={() => update({ i: failure.id, attempt: "", tab: "", show: "", q: "" }, "push")}
+        >
+          Jump to first failure
+        </Button>
+      )}
+      {mayRun && !isTerminal(phase) && (
+        <Abort
+          label="Abort"
+          title={`Abort ${runId.name}?`}
+          abort={(reason) => flyte.runs("abortRun", { runId, reason })}
+        />
+      )}
+      {mayRepeat && (isFailure(phase) || phase === "aborted") && (
+        <Confirm
+          label="Recover"
+          title={`Recover ${runId.name}?`}
+          perform={() => rerunRequest(run, "RELATION_TYPE_RECOVER").then(createRun)}
+        >
+          <Text>A new run reuses the outputs of the actions that succeeded, and runs the rest.</Text>
+        </Confirm>
+      )}
+      {mayRepeat && (
+        <Dialog primary label="Rerun" title={`Rerun ${runId.name}`}>
+          {() => <Launch spec={run.action?.task ?? {}} prepare={() => rerunRequest(run, "RELATION_TYPE_RERUN")} />}
+        </Dialog>
+      )}
+    </>
+  );
+}

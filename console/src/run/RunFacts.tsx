@@ -1,0 +1,31 @@
+import type { RunDetailsJson } from "flyteidl2/workflow/run_definition_pb";
+import type { Action } from "../api/types";
+import { dateTime } from "../lib/format";
+import { pagePath, useScope } from "../lib/location";
+import { Elapsed } from "../ui/Elapsed";
+import { Facts } from "../ui/layout";
+import { Link } from "../ui/links";
+
+export function RunFacts({ run, root }: { run?: RunDetailsJson; root?: Action }) {
+  const scope = useScope();
+  const { task, executedBy, triggerName, relation } = run?.action?.metadata ?? {};
+  const taskName = task?.id?.name ?? "";
+  const origin = relation?.relatedTo?.name;
+  const related = relation?.relationType === "RELATION_TYPE_RECOVER" ? "Recovers" : "Follows";
+  return (
+    <Facts
+      facts={{
+        Task: taskName && <Link href={pagePath(scope, "tasks", taskName)}>{taskName}</Link>,
+        Created: dateTime(root?.start),
+        Duration: <Elapsed start={root?.start} end={root?.end} />,
+        "Started by": executedBy?.user?.id?.subject,
+        Trigger: triggerName && <Link href={pagePath(scope, "triggers", taskName, triggerName)}>{triggerName}</Link>,
+        [related]: origin && <Link href={pagePath(scope, "runs", origin)}>{origin}</Link>,
+        Queue: run?.runSpec?.queue,
+        Labels: Object.entries(run?.runSpec?.labels?.values ?? {})
+          .map((pair) => pair.join("="))
+          .join(", "),
+      }}
+    />
+  );
+}

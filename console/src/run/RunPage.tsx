@@ -1,0 +1,46 @@
+import "./run.css";
+import { useQuery } from "@tanstack/react-query";
+import { useMemo } from "react";
+import { ActionPanel } from "../action/ActionPanel";
+import { flyte } from "../api/flyte";
+import { useNamed, useUrlState } from "../lib/location";
+import { Page } from "../ui/layout";
+import { Loaded } from "../ui/states";
+import { Explorer } from "./Explorer";
+import { RunControls } from "./RunControls";
+import { RunFacts } from "./RunFacts";
+import { buildTree } from "./tree";
+import { useActions } from "./useActions";
+import { useSelected } from "./useSelected";
+
+export function RunPage() {
+  const runId = useNamed();
+  const [selected] = useSelected();
+  const [{ tab }] = useUrlState();
+  const actions = useActions();
+  const { data } = useQuery({
+    queryKey: ["run", runId],
+    queryFn: () => flyte.runs("getRunDetails", { runId }),
+    refetchInterval: false,
+  });
+  const byId = actions.data?.byId;
+  const tree = useMemo(() => byId && buildTree(byId.values()), [byId]);
+  const run = data?.details;
+  return (
+    <Page title={runId.name} state={tree?.root.phase} actions={run && tree && <RunControls run={run} tree={tree} />}>
+      <Loaded query={actions}>
+        {({ more }) =>
+          tree && (
+            <>
+              <RunFacts run={run} root={tree.root.action} />
+              <div className="run" data-tab={tab}>
+                <Explorer tree={tree} loading={more} />
+                <ActionPanel key={selected} name={selected} />
+              </div>
+            </>
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}

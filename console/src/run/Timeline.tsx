@@ -1,0 +1,114 @@
+import "./timeline.css";
+import { Text } from "@mantine/core";
+import { useVirtualizer } from "@tanstack/react-virtual";
+import { useCallback, useEffect, useMemo, useRef, useState, type KeyboardEvent } from "react";
+import { useNow } from "../ui/Elapsed";
+import { Axis, Legend } from "./TimelineGuides";
+import { ROW_HEIGHT, TimelineRow } from "./TimelineRow";
+import type { Node, Row, Tree } from "./tree";
+import { useRows } from "./useRows";
+import { useSelected } from "./useSelected";
+
+export interface ViewProps {
+  tree: Tree;
+  critical: Set<Node>;
+  matches?: Set<Node>;
+}
+
+export function Timeline({ tree, critical, matches }: ViewProps) {
+  const [selected, select] = useSelected();
+  const { rows, setOpen } = useRows(tree, selected, matches);
+  const [focused, setFocused] = useState(selected);
+  const index = useMemo(() => rows.findIndex(({ node }) => node.id === focused), [rows, focused]);
+  const scroller = useRef<HTMLDivElement>(null);
+  const list = useVirtualizer({
+    count: rows.length,
+    getScrollElement: () => scroller.current,
+    estimateSize: () => ROW_HEIGHT,
+    overscan: 5,
+  });
+  const { start, end } = tree.root;
+  const now = useNow(end === Infinity);
+  const until = Math.max(start + 1, end === Infinity ? now : end);
+
+  useEffect(() => setFocused(selected), [selected]);
+  // Scroll when the focus moves, but not when live updates shift the focused row.
+  const scrolledTo = useRef("");
+  useEffect(() => {
+    if (index < 0 || scrolledTo.current === focused) return;
+    scrolledTo.current = focused;
+    list.scrollToIndex(index);
+  }, [focused, index, list]);
+
+  const activate = useCallback(
+    ({ node, open }: Row) => {
+      setFocused(node.id);
+      if (node.action) select(node.id);
+      else setOpen(node.id, !open);
+    },
+    [select, setOpen],
+  );
+
+  function onKeyDown(event: KeyboardEvent) {
+    const row = rows[Math.max(index, 0)];
+    if (!row || event.altKey || event.metaKey) return;
+    const focus = (node = row.node) => setFocused(node.id);
+    const keys: Partial<Record<string, () => void>> = {
+      ArrowDown: () => focus(rows[index + 1]?.node),
+      ArrowUp: () => focus(rows[index - 1]?.node),
+      ArrowRight: () => (row.open ? focus(rows[index + 1]?.node) : setOpen(row.node.id, true)),
+      ArrowLeft: () => (row.open ? setOpen(row.node.id, false) : focus(row.node.parent)),
+      Home: () => focus(tree.root),
+      End: () => focus(rows.at(-1)?.node),
+      Enter: () => activate(row),
+      " ": () => activate(row),
+    };
+    if (event.key in keys) event.preventDefault();
+    keys[event.key]?.();
+  }
+
+  if (!rows.length)
+    return (
+      <Text c="dimmed" ta="center" p="xl">
+        No actions match.
+      </Text>
+    );
+  const items = list.getVirtualItems();
+  return (
+    <>
+      <Axis length={until - start} />
+      <div
+        ref={scroller}
+        className="timeline"
+        role="tree"
+        aria-label="Actions"
+        tabIndex={0}
+        onKeyDown={onKeyDown}
+        aria-activedescendant={items.some((item) => item.index === index) ? `row-${index}` : undefined}
+      >
+        <div style={{ height: list.getTotalSize() }}>
+          {items.map(({ index: at }) => {
+            const row = rows[at];
+            return (
+              row && (
+                <TimelineRow
+                  key={row.node.id}
+                  row={row}
+                  index={at}
+                  from={start}
+                  until={until}
+                  selected={row.node.id === selected}
+                  focused={at === index}
+                  critical={critical.has(row.node)}
+                  onActivate={activate}
+                  onToggle={setOpen}
+                />
+              )
+            );
+          })}
+        </div>
+      </div>
+      <Legend />
+    </>
+  );
+}

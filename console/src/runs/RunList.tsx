@@ -1,0 +1,89 @@
+import { Checkbox, Group, Text } from "@mantine/core";
+import { useSet } from "@mantine/hooks";
+import type { ReactNode } from "react";
+import type { Params } from "../api/http";
+import { useMayRun } from "../api/session";
+import type { Summary } from "../api/types";
+import { dateTime, plural, visible } from "../lib/format";
+import { pagePath, useScope, useUrlState } from "../lib/location";
+import { isTerminal } from "../lib/phases";
+import { DataTable, type Column } from "../ui/DataTable";
+import { Elapsed } from "../ui/Elapsed";
+import { Link } from "../ui/links";
+import { PAGE_SIZE, Pager, useOffset } from "../ui/Pager";
+import { Empty, Loaded } from "../ui/states";
+import { Status } from "../ui/Status";
+import { Abort, abortRuns } from "./Abort";
+import { RunFilters } from "./RunFilters";
+import { useRuns } from "./useRuns";
+
+const runPath = (run: Summary) => pagePath(run, "runs", run.run);
+
+const COLUMNS: Column<Summary>[] = [
+  ["Status", (run) => <Status state={run.phase} />, 120],
+  [
+    "Run",
+    (run) => (
+      <>
+        <Link href={runPath(run)}>{run.run}</Link>
+        <Text size="xs" c="dimmed" maw={340} truncate title={run.note}>
+          {visible(run.note)}
+        </Text>
+      </>
+    ),
+  ],
+  ["Task", (run) => run.task && <Link href={pagePath(run, "tasks", run.task)}>{run.task}</Link>],
+  ["Created", (run) => dateTime(run.created), 180],
+  ["Duration", (run) => <Elapsed start={run.created} end={run.ended} />, 90],
+  ["Started by", (run) => (run.trigger ? `trigger ${run.trigger}` : run.user)],
+];
+
+export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
+  const { project } = useScope();
+  const [{ q, show, hours }] = useUrlState();
+  const start = useOffset();
+  const query = useRuns({ ...of, search: q, phase: show, hours, start, limit: PAGE_SIZE });
+  const { selected, column } = useSelection(query.data?.runs ?? []);
+  const label = `Abort ${plural(selected.length, "run")}`;
+  return (
+    <>
+      <Group gap="xs">
+        <RunFilters />
+        {selected.length > 0 && (
+          <Abort label={label} title={`${label}?`} abort={(reason) => abortRuns(selected, reason)} />
+        )}
+      </Group>
+      <Loaded query={query}>
+        {({ runs }) => (
+          <DataTable<Summary>
+            rows={runs}
+            rowKey={runPath}
+            columns={[column, ...COLUMNS, !project && ["Project", (run) => `${run.project}/${run.domain}`]]}
+            empty={q || show || hours || start ? <Empty title="No runs match." /> : empty}
+          />
+        )}
+      </Loaded>
+      <Pager more={query.data?.more ?? false} />
+    </>
+  );
+}
+
+/** Only listed runs that the user can abort count as selected. */
+function useSelection(runs: Summary[]) {
+  const mayRun = useMayRun();
+  const checked = useSet<string>();
+  const abortable = runs.filter((run) => !isTerminal(run.phase) && mayRun(run.project));
+  const box = (label: string, members: Summary[]) => (
+    <Checkbox
+      aria-label={label}
+      checked={members.every((run) => checked.has(runPath(run)))}
+      onChange={({ target }) => members.forEach((run) => checked[target.checked ? "add" : "delete"](runPath(run)))}
+    />
+  );
+  const column: Column<Summary> = [
+    box("Select all unfinished runs", abortable),
+    (run) => abortable.includes(run) && box(`Select ${run.run}`, [run]),
+    36,
+  ];
+  return { selected: abortable.filter((run) => checked.has(runPath(run))), column: abortable.length > 0 && column };
+}

@@ -1,0 +1,49 @@
+import "./shell.css";
+import { Button, useComputedColorScheme, useMantineColorScheme } from "@mantine/core";
+import { Outlet } from "@tanstack/react-router";
+import { LogOut, Moon, Sun } from "lucide-react";
+import { useSession } from "../api/session";
+import { Link } from "../ui/links";
+import { Connection } from "./Connection";
+import { Navigation } from "./Navigation";
+
+export function Shell() {
+  const user = useSession()?.user;
+  return (
+    <div className="shell">
+      <header className="sidebar">
+        <a className="skip" href="#main">
+          Skip to the content
+        </a>
+        <Link href="/" className="brand">
+          <img src="/favicon.ico" alt="" width={28} height={28} />
+          Wingbeat
+        </Link>
+        <Navigation />
+        {user && (
+          <form className="account" method="post" action="/logout">
+            {user}
+            <Button type="submit" variant="default" leftSection={<LogOut size={14} />}>
+              Log out
+            </Button>
+          </form>
+        )}
+        <ThemeSwitch />
+      </header>
+      <main id="main">
+        <Connection />
+        <Outlet />
+      </main>
+    </div>
+  );
+}
+
+function ThemeSwitch() {
+  const { toggleColorScheme } = useMantineColorScheme();
+  const dark = useComputedColorScheme() === "dark";
+  return (
+    <Button variant="default" onClick={toggleColorScheme} leftSection={dark ? <Sun size={14} /> : <Moon size={14} />}>
+      {dark ? "Light theme" : "Dark theme"}
+    </Button>
+  );
+}

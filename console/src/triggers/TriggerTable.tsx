@@ -1,0 +1,72 @@
+import { Switch, Text } from "@mantine/core";
+import { useMutation } from "@tanstack/react-query";
+import { flyte } from "../api/flyte";
+import { useMayRun } from "../api/session";
+import type { Trigger } from "../api/types";
+import { dateTime } from "../lib/format";
+import { pagePath, useScope } from "../lib/location";
+import { DataTable } from "../ui/DataTable";
+import { Link } from "../ui/links";
+import { Empty, Failure } from "../ui/states";
+
+export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
+  const scope = useScope();
+  const mayRun = useMayRun()(scope.project);
+  const toggle = useMutation({
+    mutationFn: ({ task, name, active }: Trigger) =>
+      flyte.triggers("updateTriggers", { names: [{ ...scope, taskName: task, name }], active: !active }),
+  });
+  const path = ({ task, name }: Trigger) => pagePath(scope, "triggers", task, name);
+  return (
+    <>
+      <Failure error={toggle.error} />
+      <DataTable
+        rows={triggers}
+        rowKey={path}
+        empty={
+          <Empty
+            title="No triggers found. Add triggers= to a task and deploy it:"
+            command="flyte deploy hello.py env"
+          />
+        }
+        columns={[
+          [
+            "Active",
+            (trigger) => (
+              <Switch
+                aria-label={`${trigger.name} is active`}
+                checked={trigger.active}
+                disabled={!mayRun}
+                onChange={() => toggle.mutate(trigger)}
+              />
+            ),
+            70,
+          ],
+          ["Trigger", (trigger) => <Link href={path(trigger)}>{trigger.name}</Link>],
+          ["Task", ({ task }) => <Link href={pagePath(scope, "tasks", task)}>{task}</Link>],
+          ["Fires", ({ when }) => when],
+          [
+            "Next (local time)",
+            ({ next }) =>
+              next.map((at, index) => (
+                <div key={at} className={index ? "dim" : undefined}>
+                  <time dateTime={at}>{dateTime(at)}</time>
+                </div>
+              )),
+          ],
+          [
+            "Last fired",
+            ({ last, error }) => (
+              <>
+                {dateTime(last) || "Never"}
+                <Text size="xs" c="var(--red)">
+                  {error}
+                </Text>
+              </>
+            ),
+          ],
+        ]}
+      />
+    </>
+  );
+}

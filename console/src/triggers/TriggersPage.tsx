@@ -1,0 +1,24 @@
+import { useResource } from "../api/queries";
+import { usePathParams } from "../lib/location";
+import { RunList } from "../runs/RunList";
+import { Page, Section } from "../ui/layout";
+import { Empty, Loaded } from "../ui/states";
+import { TriggerTable } from "./TriggerTable";
+
+/** All triggers, or one with its runs. */
+export default function TriggersPage() {
+  const { task, name } = usePathParams();
+  const query = useResource("triggers", { task });
+  return (
+    <Page title={name ?? "Triggers"}>
+      <Loaded query={query}>
+        {(triggers) => <TriggerTable triggers={triggers.filter((each) => !name || each.name === name)} />}
+      </Loaded>
+      {name && (
+        <Section title="Runs">
+          <RunList of={{ task, trigger: name }} empty={<Empty title="This trigger has started no runs." />} />
+        </Section>
+      )}
+    </Page>
+  );
+}

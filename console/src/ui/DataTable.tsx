@@ -1,0 +1,44 @@
+import { Table } from "@mantine/core";
+import type { ReactNode } from "react";
+import { visible } from "../lib/format";
+
+export type Column<T> = [heading: ReactNode, cell: (row: T) => ReactNode, width?: number];
+
+interface Props<T> {
+  rows: T[];
+  columns: (Column<NoInfer<T>> | false)[];
+  rowKey?: (row: T) => string;
+  empty?: ReactNode;
+  maxHeight?: number;
+}
+
+const shown = (content: ReactNode) => (typeof content === "string" ? visible(content) : content);
+
+export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight }: Props<T>) {
+  if (!rows.length && empty) return empty;
+  const present = columns.filter((column) => column !== false);
+  return (
+    <div className="card table" tabIndex={0} style={{ maxHeight }}>
+      <Table highlightOnHover horizontalSpacing="sm" verticalSpacing={8}>
+        <Table.Thead>
+          <Table.Tr>
+            {present.map(([heading, , width], index) => (
+              <Table.Th key={index} w={width} miw={width}>
+                {shown(heading)}
+              </Table.Th>
+            ))}
+          </Table.Tr>
+        </Table.Thead>
+        <Table.Tbody>
+          {rows.map((row, index) => (
+            <Table.Tr key={rowKey?.(row) ?? index}>
+              {present.map(([, cell], column) => (
+                <Table.Td key={column}>{shown(cell(row))}</Table.Td>
+              ))}
+            </Table.Tr>
+          ))}
+        </Table.Tbody>
+      </Table>
+    </div>
+  );
+}

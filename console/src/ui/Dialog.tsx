@@ -1,0 +1,63 @@
+import { Button, Group, Modal, Stack } from "@mantine/core";
+import { useDisclosure } from "@mantine/hooks";
+import { useMutation } from "@tanstack/react-query";
+import { Suspense, type ReactNode } from "react";
+import { Failure, Loading } from "./states";
+
+interface Opener {
+  label: string;
+  title: string;
+  primary?: boolean;
+}
+
+/** A button that opens a dialog. Its content is mounted only while it is open. */
+export function Dialog({ label, title, primary, children }: Opener & { children: (close: () => void) => ReactNode }) {
+  const [opened, { open, close }] = useDisclosure();
+  return (
+    <>
+      <Button variant={primary ? "filled" : "default"} onClick={open}>
+        {label}
+      </Button>
+      <Modal opened={opened} onClose={close} title={<b>{title}</b>} size="lg" closeOnClickOutside={false}>
+        <Suspense fallback={<Loading />}>{children(close)}</Suspense>
+      </Modal>
+    </>
+  );
+}
+
+interface Operation {
+  label: string;
+  danger?: boolean;
+  /** Receives the values of the named fields among the children. */
+  perform: (fields: Partial<Record<string, string>>) => Promise<unknown>;
+  children: ReactNode;
+}
+
+export function Confirm(props: Opener & Operation) {
+  return <Dialog {...props}>{(close) => <ConfirmForm {...props} close={close} />}</Dialog>;
+}
+
+function ConfirmForm({ label, danger, perform, children, close }: Operation & { close: () => void }) {
+  const operation = useMutation({ mutationFn: perform, onSuccess: close });
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault();
+        operation.mutate(Object.fromEntries(new FormData(event.currentTarget)) as Record<string, string>);
+      }}
+    >
+      <Stack>
+        {children}
+        <Failure error={operation.error} />
+        <Group justify="end" gap="xs">
+          <Button variant="default" onClick={close}>
+            Cancel
+          </Button>
+          <Button type="submit" color={danger ? "red.9" : undefined} loading={operation.isPending}>
+            {label}
+          </Button>
+        </Group>
+      </Stack>
+    </form>
+  );
+}

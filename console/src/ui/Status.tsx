@@ -1,0 +1,49 @@
+import {
+  Ban,
+  CircleCheck,
+  CircleDashed,
+  CirclePause,
+  CirclePlay,
+  CircleX,
+  Hourglass,
+  LoaderCircle,
+  Moon,
+  RotateCcw,
+  TimerOff,
+} from "lucide-react";
+import type { App } from "../api/types";
+import { phaseLabel, type Phase } from "../lib/phases";
+
+export type State = Phase | App["state"];
+
+const ICONS = {
+  unknown: CircleDashed,
+  queued: CircleDashed,
+  waiting: Hourglass,
+  starting: LoaderCircle,
+  waking: LoaderCircle,
+  running: CirclePlay,
+  paused: CirclePause,
+  succeeded: CircleCheck,
+  recovered: RotateCcw,
+  failed: CircleX,
+  "timed-out": TimerOff,
+  aborted: Ban,
+  stopped: Ban,
+  idle: Moon,
+};
+
+export function StateIcon({ state }: { state: State }) {
+  const Icon = ICONS[state];
+  return <Icon size={15} className="state-icon" data-state={state} role="img" aria-label={phaseLabel(state)} />;
+}
+
+export function Status({ state }: { state: State }) {
+  const Icon = ICONS[state];
+  return (
+    <span className="status" data-state={state}>
+      <Icon size={13} />
+      {phaseLabel(state)}
+    </span>
+  );
+}

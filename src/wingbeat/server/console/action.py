@@ -1,0 +1,105 @@
+"""One action: why it waits or failed, what it used, and its inputs and outputs in bounded size."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from flyteidl2.core.tasks_pb2 import Resources
+from flyteidl2.task.common_pb2 import Inputs, Outputs
+from google.protobuf.message import DecodeError
+
+from wingbeat.control.data.specs import Specs
+from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.clock import now
+from wingbeat.control.workflow.runs import outputs_uri
+from wingbeat.database import RecordQuery, Records
+from wingbeat.execution.usage import Usage
+from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.server.console.query import Query
+from wingbeat.server.pages import literals, words
+from wingbeat.server.pages.story import tell
+from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage
+
+MAX_LITERALS = 10 * 2**20
+MAX_FILES = 10
+
+
+async def explain(records: Records, query: Query) -> dict[str, Any]:
+    id = query.action_id
+    record, attempts = await records.get(id), await records.attempts(id)
+    details = wire.action_details(record, attempts, await Specs(records).of(record))
+    story = tell(details, [], now())
+    why = story.why
+    if not why and not record.phase.terminal:
+        children = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action)
+        live = sum(count for phase, count in (await records.phase_counts(children)).items() if not phase.terminal)
+        why = f"waiting for {words.plural(live, 'child', 'children')}" if live else ""
+    return {
+        "why": why,
+        "cache": story.cache,
+        "events": story.lines,
+        "updated": record.updated_at,
+        "requests": _requests(details.task.task_template.container.resources),
+        "usage": {a.attempt: usage for a in attempts for r in a.reasons if (usage := Usage.from_event(r.message))},
+    }
+
+
+def _requests(resources: Any) -> dict[str, float]:
+    found = {}
+    for entry in (*resources.limits, *resources.requests):
+        with contextlib.suppress(ValueError):
+            found[Resources.ResourceName.Name(entry.name).lower()] = parse_quantity(entry.value)
+    return found
+
+
+async def values(records: Records, storage: Storage, query: Query) -> dict[str, Any]:
+    record = await records.get(query.action_id)
+    if record.value:
+        signal = Outputs()
+        signal.literals.add(name="value").value.ParseFromString(record.value)
+        return {"inputs": {}, "outputs": _describe(signal)}
+    return {
+        "inputs": await _read(storage, record.input_uri, Inputs),
+        "outputs": await _read(storage, outputs_uri(record), Outputs),
+    }
+
+
+async def _read(storage: Storage, uri: str, kind: Any) -> dict[str, Any]:
+    try:
+        data = await storage.get(uri, limit=MAX_LITERALS) if uri else b""
+    except ObjectMissing:
+        return {"problem": f"The file {uri} does not exist or was deleted."}
+    except OutsideStorage as error:
+        return {"problem": f"Not shown: {error}"}
+    except ValueError:
+        return {"problem": f"Too large to show (over {words.size_words(MAX_LITERALS)}). Stored at {uri}"}
+    try:
+        return await asyncio.to_thread(lambda: _describe(kind.FromString(data)))
+    except (DecodeError, ValueError) as error:
+        return {"problem": f"The file {uri} cannot be decoded: {error}"}
+
+
+def _describe(message: Any) -> dict[str, Any]:
+    found = []
+    for each in islice(message.literals, literals.MAX_VALUES):
+        value, files = literals.describe(each.name, each.value), list(islice(_files(each.value), MAX_FILES))
+        found.append({"name": value.name, "kind": value.kind, "text": value.text, "files": files})
+    for pair in islice(getattr(message, "context", ()), literals.MAX_VALUES):
+        found.append({"name": pair.key, "kind": "context", "text": pair.value[: literals.MAX_TEXT], "files": []})
+    return {"values": found}
+
+
+def _files(literal: Any) -> Iterator[dict[str, str]]:
+    scalar, frame = literal.scalar, literal.scalar.structured_dataset
+    if scalar.blob.uri:
+        yield {"uri": scalar.blob.uri, "format": scalar.blob.metadata.type.format}
+    elif frame.uri:
+        yield {"uri": frame.uri, "format": frame.metadata.structured_dataset_type.format or "parquet"}
+    elif scalar.HasField("union"):
+        yield from _files(scalar.union.value)
+    for each in islice(literal.collection.literals or literal.map.literals.values(), literals.MAX_ITEMS):
+        yield from _files(each)

@@ -1,0 +1,61 @@
+"""The resource budget, the queues, and a project's actions that run or wait."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+import msgspec
+
+from wingbeat.database import Connection, Database, rows
+from wingbeat.machine.budget import Amount, Budget
+from wingbeat.resources import ActionPhase
+from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
+from wingbeat.server.console.query import Query
+from wingbeat.server.console.runs import summary
+from wingbeat.stores import Store
+
+_STATES = {
+    "running": (ActionPhase.INITIALIZING, ActionPhase.RUNNING),
+    "waiting": (ActionPhase.QUEUED, ActionPhase.WAITING_FOR_RESOURCES),
+    "paused": (ActionPhase.PAUSED,),
+}
+_SCOPE = "org = ? AND project = ? AND domain = ?"
+_LIVE = ", ".join(str(int(phase)) for phases in _STATES.values() for phase in phases)
+_OF_LIVE_RUNS = f"{_SCOPE} AND run IN (SELECT run FROM actions WHERE {_SCOPE} AND parent = '' AND phase IN ({_LIVE}))"
+
+
+async def capacity(
+    db: Database, store: Store, queues: dict[str, tuple[int, int]], budget: Budget | None, query: Query
+) -> dict[str, Any]:
+    result: dict[str, Any] = await db.read(lambda c: {name: _actions(c, query, name) for name in _STATES})
+    members = await _members(store, query) if queues else Counter()
+    result["queues"] = [
+        {"name": name, "limit": limit, "priority": priority, "actions": members[name]}
+        for name, (limit, priority) in queues.items()
+    ]
+    if budget is not None:
+        total = Amount(cpus=budget.settings.cpus, memory=budget.settings.memory, gpus=budget.settings.gpus)
+        result["budget"] = {"used": budget.used(), "total": total}
+    return result
+
+
+def _actions(c: Connection, query: Query, state: str) -> dict[str, Any]:
+    source = f"actions WHERE {_OF_LIVE_RUNS} AND phase IN ({', '.join(str(int(phase)) for phase in _STATES[state])})"
+    oldest = c.query(
+        f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*query.scope * 2, query.limit)
+    )
+    total = c.query(f"SELECT COUNT(*) FROM {source}", query.scope * 2)[0][0]
+    return {"total": total, "actions": [summary(rows.to_record(row)) for row in oldest]}
+
+
+async def _members(store: Store, query: Query) -> Counter[str]:
+    """Unfinished actions by queue. Only their TaskActions name it."""
+    labels = ((LABEL_PROJECT, query.project), (LABEL_DOMAIN, query.domain))
+    selector, token = msgspec.structs.replace(store.work, labels=labels), ""
+    members: Counter[str] = Counter()
+    while True:
+        page = await store.list(selector, limit=500, continue_token=token)
+        members.update(each.metadata.annotations.get(ANNOTATION_QUEUE, "") for each in page.items if not each.terminal)
+        if not (token := page.continue_token):
+            return members

@@ -1,0 +1,109 @@
+"""The actions of a run with the phases of every attempt: first all of them in pages, then those that change.
+
+The cursor holds all state, so any replica can answer. Times are milliseconds since 1970.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.control.rpc.names import missing_run
+from wingbeat.database import Connection, Database, rows
+from wingbeat.database.projection import AttemptState, decode_attempt
+from wingbeat.resources import ActionPhase, CacheStatus
+from wingbeat.server.console.query import Query
+from wingbeat.server.pages.words import phase_class
+
+Span = tuple[int, str, int, int | None]
+"""Attempt, kind, start and end."""
+_KINDS: dict[int, str] = {
+    ActionPhase.QUEUED: "queued",
+    ActionPhase.WAITING_FOR_RESOURCES: "queued",
+    ActionPhase.INITIALIZING: "starting",
+    ActionPhase.RUNNING: "running",
+    ActionPhase.PAUSED: "paused",
+}
+_BACKOFF = re.compile(r"attempt \d+ of \d+ queued, starting in (\d+(?:\.\d+)?) s")
+_SELECT = (
+    "SELECT revision, created_at, name, parent, display_name, group_name, phase, attempts, cache_status, ended_at, "
+    "newest_attempt FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
+    "AND ({0}, name) > (?, ?) ORDER BY {0}, name LIMIT ?"
+)
+
+
+class _Cursor(msgspec.Struct, array_like=True):
+    revision: int
+    created: int | None = None
+    """None once the snapshot is complete."""
+    name: str = ""
+
+
+async def actions(db: Database, query: Query) -> dict[str, Any]:
+    run = query.action_id.run_id
+    try:
+        cursor = msgspec.json.decode(query.cursor, type=_Cursor) if query.cursor else _Cursor(db.revision, -(2**62))
+    except msgspec.DecodeError:
+        raise InvalidRequest("invalid cursor; pass the one from the previous response") from None
+    page = await db.read(lambda c: _page(c, (*query.scope, run.run), cursor, query.limit))
+    if not query.cursor and not page["actions"]:
+        raise missing_run(run)
+    return page
+
+
+def _page(c: Connection, run: Sequence[str], cursor: _Cursor, limit: int) -> dict[str, Any]:
+    column, after = ("revision", cursor.revision) if cursor.created is None else ("created_at", cursor.created)
+    found = c.query(_SELECT.format(column), (*run, after, cursor.name, limit))
+    more = len(found) == limit
+    if cursor.created is not None:
+        cursor = _Cursor(cursor.revision, *found[-1][1:3]) if more else _Cursor(cursor.revision + 1)
+    elif found:
+        cursor = _Cursor(found[-1][0], name=found[-1][2])
+    encoded = msgspec.json.encode(cursor).decode()
+    return {"actions": [_action(c, run, row) for row in found], "cursor": encoded, "more": more}
+
+
+def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> dict[str, Any]:
+    _, created, id, parent, name, group, phase, attempts, cache, ended, newest = row
+    bodies = {}
+    if attempts > 1 or newest is None:
+        bodies = dict(c.query(f"SELECT attempt, body FROM attempts WHERE {rows.KEY}", (*run, id)))
+    if newest is not None:
+        bodies[attempts] = newest
+    found = [span for number in sorted(bodies) for span in spans(number, decode_attempt(bodies[number]), created)]
+    start, end = created // 1000, ended and max(ended, created) // 1000
+    return {
+        "id": id,
+        "parent": parent,
+        "name": name or id,
+        "group": group,
+        "phase": phase_class(phase),
+        "attempts": attempts,
+        "cached": cache == CacheStatus.HIT,
+        "start": start,
+        "end": end,
+        "spans": found or [(1, _KINDS.get(phase, "running"), start, end)],
+    }
+
+
+def spans(attempt: int, state: AttemptState, created: int) -> Iterator[Span]:
+    """A retry's backoff is recorded as queued time, with an event that gives its length. It may end in the future."""
+    starts = {"queued": created // 1000} if attempt == 1 else {}
+    for phase, at in sorted(state.starts.items()):
+        if phase in _KINDS:
+            starts.setdefault(_KINDS[phase], at // 1000)
+    for at, message, _ in state.reasons if attempt > 1 else ():
+        if backoff := _BACKOFF.match(message):
+            starts = {"backoff": at // 1000, **starts, "queued": at // 1000 + round(float(backoff[1]) * 1000)}
+            break
+    end = state.starts[state.phase] // 1000 if state.terminal else None
+    found: list[Span] = []
+    for kind, start in reversed(starts.items()):
+        if end is None or start < end:
+            found.append((attempt, kind, start, end))
+            end = start
+    return reversed(found)

@@ -1,0 +1,61 @@
+"""The triggers of a project, with their next fire times."""
+
+from __future__ import annotations
+
+import datetime as dt
+from typing import Any
+
+from flyteidl2.task.common_pb2 import TriggerAutomationSpec
+
+from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, SecondsField, schedule_of
+from wingbeat.control.rpc.clock import now
+from wingbeat.database import Database
+from wingbeat.database.times import from_micros, optional_time
+from wingbeat.server.console.query import Query
+from wingbeat.server.pages.words import span_words
+
+UPCOMING = 3
+_SELECT = (
+    "SELECT task_name, name, active, automation, updated_at, triggered_at, trouble FROM triggers "
+    "WHERE org = ? AND project = ? AND domain = ? AND deleted = 0 ORDER BY task_name, name"
+)
+
+
+async def triggers(db: Database, query: Query) -> list[dict[str, Any]]:
+    found = await db.read(lambda c: c.query(_SELECT, query.scope))
+    return [_trigger(*row) for row in found if query.task in ("", row[0])]
+
+
+def _trigger(task: str, name: str, active: int, spec: bytes, updated: int, fired: int, error: str) -> dict[str, Any]:
+    automation, schedule = TriggerAutomationSpec.FromString(bytes(spec)), None
+    if automation.HasField("schedule"):
+        try:
+            schedule = schedule_of(automation, from_micros(updated))
+        except SecondsField as old:
+            schedule = old.schedule
+        except BadSchedule as bad:
+            error = str(bad)
+    return {
+        "task": task,
+        "name": name,
+        "active": bool(active),
+        "when": _describe(automation, schedule),
+        "next": _upcoming(schedule) if schedule and active else [],
+        "last": optional_time(fired),
+        "error": error,
+    }
+
+
+def _describe(automation: Any, schedule: Schedule | None) -> str:
+    if isinstance(schedule, Cron):
+        return f"{automation.schedule.cron.expression or automation.schedule.cron_expression} ({schedule.zone})"
+    if isinstance(schedule, Every):
+        return f"every {span_words(schedule.seconds)}"
+    return f"new version of {automation.artifact.artifact_name}" if automation.HasField("artifact") else "on demand"
+
+
+def _upcoming(schedule: Schedule) -> list[dt.datetime]:
+    times = [now()]
+    while len(times) <= UPCOMING and (due := schedule.after(times[-1])):
+        times.append(due)
+    return times[1:]

@@ -1,0 +1,141 @@
+"""/wingbeat/v1 on both databases."""
+
+import pytest
+
+from wingbeat.resources import Reason
+from wingbeat.server.console import log_files
+
+from . import made
+from .made import START, P
+
+API = "/wingbeat/v1/shop/development"
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
+def database_at(request, tmp_path):
+    return tmp_path / "test.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+
+
+async def get(served, resource, status=200, **params):
+    answer = await served.http.get("/wingbeat/v1/runs" if resource == "runs" else f"{API}/{resource}", params=params)
+    assert answer.status_code == status, answer.text
+    return answer.json()
+
+
+async def test_the_cursor_misses_no_change(served):
+    run = await made.fan_out(served.make, size=20)
+    page, seen = {"cursor": ""}, {}
+
+    async def advance():
+        page.update(await get(served, "actions", run=run.run, cursor=page["cursor"], limit=4))
+        seen.update({each["id"]: each["phase"] for each in page["actions"]})
+        return len(page["actions"])
+
+    await advance()
+    await served.make.go(run.action("a0"), P.FAILED)
+    await served.make.action(run, "backdated", parent="a0", at=-5)
+    while await advance():
+        pass
+    assert (len(seen), seen["a0"], seen["backdated"]) == (27, "failed", "queued")
+    seen.clear()
+    changed = await served.make.records.set_abort(run, "all in one revision", "")
+    while await advance():
+        pass
+    assert len(seen) == changed > 4
+
+
+async def test_backoff_is_separated_from_queued_time(served):
+    root = await served.make.root(at=-2)
+    await served.make.go(root, P.FAILED, at=-1, final=False)
+    retry = Reason("attempt 2 of 2 queued, starting in 1.5 s", START)
+    await served.make.go(root, P.QUEUED, attempt=2, reasons=(retry,))
+    await served.make.go(root, P.SUCCEEDED, attempt=2, at=2)
+    (action,) = (await get(served, "actions", run="run-1"))["actions"]
+    assert [(attempt, kind, end - start) for attempt, kind, start, end in action["spans"]] == [
+        *[(1, "queued", 1020), (1, "starting", 20), (1, "running", 960)],
+        *[(2, "backoff", 1500), (2, "queued", 520), (2, "starting", 20), (2, "running", 960)],
+    ]
+
+
+async def test_runs_are_searched_filtered_and_paged(served):
+    await made.success(served.make, "good")
+    await made.failure(served.make, "bad")
+    await served.make.root("newest", project="other", at=9, name="train")
+    for params, names in [
+        ({}, "newest good bad"),
+        ({"start": 1, "limit": 1}, "good"),
+        ({"project": "other"}, "newest"),
+        ({"task": "env.main", "phase": "failed"}, "bad"),
+        ({"search": "TRAIN"}, "newest"),
+        ({"search": "team=ml"}, "good"),
+        ({"search": "%'"}, ""),
+    ]:
+        assert [run["run"] for run in (await get(served, "runs", **params))["runs"]] == names.split()
+
+
+async def test_what_waits_says_why(served):
+    run = (await made.fan_out(served.make, size=10)).run
+    assert (await get(served, "why", run=run))["why"] == "waiting for 5 children"
+    assert "8 of 8 CPUs" in (await get(served, "why", run=run, action="sq00009"))["why"]
+    waiting = (await get(served, "capacity", limit=1))["waiting"]
+    assert (waiting["total"], [each["action"] for each in waiting["actions"]]) == (3, ["sq00007"])
+
+
+async def test_unreadable_values_are_explained(served, tmp_path):
+    storage = served.make.storage
+    await storage.put(storage.join("broken"), b"\xff\xff\xff")
+    await storage.put(storage.join("large"), bytes(11 * 2**20))
+    for name, uri in {
+        "was deleted": storage.join("gone"),
+        "cannot be decoded": storage.join("broken"),
+        "Too large": storage.join("large"),
+        "Not shown": str(tmp_path / "outside"),
+    }.items():
+        await served.make.root(name, input_uri=uri)
+        assert name in (await get(served, "values", run=name))["inputs"]["problem"]
+
+
+async def test_bad_requests_get_clear_errors(served, tmp_path):
+    (tmp_path / "outside").write_text("private")
+    for resource, status, params, message in [
+        ("runs", 400, {"phase": "happy"}, "unknown phase"),
+        ("runs", 400, {"limit": 10**30}, "limit"),
+        ("runs", 400, {"colour": "red"}, "colour"),
+        ("actions", 400, {}, "run is required"),
+        ("actions", 400, {"run": "x", "cursor": "{"}, "invalid cursor"),
+        ("actions", 404, {"run": "x"}, "not found"),
+        ("log", 404, {"run": "../x"}, "not found"),
+        ("file", 400, {"uri": str(tmp_path / "outside")}, "storage"),
+        ("files", 400, {"uri": str(tmp_path)}, "storage"),
+        ("gadgets", 404, {}, "there are: actions"),
+    ]:
+        assert message in (await get(served, resource, status, **params))["message"]
+
+
+async def test_a_log_that_cannot_seek_has_pages_too(served):
+    served.make.logs.write(await served.make.root(), 1, *"abcdA")
+    for params, text, more in [
+        ({}, "dA", True),
+        ({"before": 2}, "ab", False),
+        ({"start": 1}, "bc", True),
+        ({"search": "a"}, "aA", False),
+    ]:
+        page = await get(served, "log", run="run-1", limit=2, **params)
+        assert ("".join(line["text"] for line in page["lines"]), page["more"]) == (text, more)
+
+
+@pytest.mark.parametrize("block", [1, 7, 8, 1000])
+def test_log_files_are_read_across_blocks_and_pieces(tmp_path, monkeypatch, block):
+    monkeypatch.setattr(log_files, "BLOCK", block)
+    (tmp_path / "1.log").write_text("1 U one\n2 U \n3 U Ärger in a long line\n")
+    (tmp_path / "1.log.4").write_text("torn\n4 S four\n5 U half writ")
+
+    def scan(search="", start=None, before=None):
+        return [(at, line.text) for at, line in log_files.scan(str(tmp_path / "1.log"), search, start, before)]
+
+    lines = scan(start=0)
+    assert [text for _, text in lines] == ["one", "", "Ärger in a long line", "torn", "four"]
+    for index, (position, _) in enumerate(lines):
+        assert scan(start=position + 1) == lines[index + 1 :]
+        assert scan(before=position) == lines[:index][::-1]
+    assert (scan("äR"), scan("4")) == ([lines[2]], [])
