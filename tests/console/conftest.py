@@ -1,0 +1,121 @@
+"""Chromium against a live server. Every test also fails on a script error, a CSP violation or a foreign request."""
+
+import contextlib
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+from tests.conformance.conftest import Server
+from tests.pages.browser import find
+
+PROGRAMS = Path(__file__).with_name("programs")
+PROJECT = "/v2/domain/development/project/default"
+SCOPE = {"project": "default", "domain": "development"}
+FLAGS = ["--disable-gpu", "--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+expect.set_options(timeout=30_000)
+
+
+class Shop(Server):
+    @property
+    def url(self):
+        return f"http://127.0.0.1:{self.options[1]}"
+
+    def submit(self, name, task, *arguments):
+        self.flyte("run", "--name", name, "shop.py", task, *arguments, cwd=PROGRAMS)
+        return f"{PROJECT}/runs/{name}"
+
+    def fill(self):
+        self.flyte("deploy", "shop.py", "env", cwd=PROGRAMS)
+        self.submit("bad-depth", "retrain")
+        assert self.finish("bad-depth")["phase"] == "FAILED"
+        self.submit("weekly-forecast", "forecast")
+        assert self.finish("weekly-forecast")["phase"] == "SUCCEEDED"
+        for name in ("backfill-may", "backfill-june", "backfill-july"):
+            self.submit(name, "backfill")
+        self.flyte("abort", "run", "backfill-july")
+        self.submit("release-candidate", "release")
+        self.flyte("create", "secret", "price-key", "--value", "hidden-value")
+        (orders := self.home / "orders.csv").write_text("city,orders\nOslo,12\nLima,7\n")
+        self.flyte("create", "artifact", "orders", "--from-file", str(orders), "--partition", "region=eu")
+        for edition in "12":
+            self.flyte("serve", "web.py", "env", cwd=PROGRAMS, EDITION=edition)
+
+
+@pytest.fixture(scope="package")
+def shop(tmp_path_factory, unused_tcp_port_factory):
+    home = tmp_path_factory.mktemp("console")
+    options = ("--cpus", "5", "--memory", "8Gi", "--queues", "serial=1", "--apps-port", str(unused_tcp_port_factory()))
+    server = Shop(home / "data", home, *options, "--log-links", "Archive=https://logs.example/{{ .runName }}")
+    server.up()
+    try:
+        server.fill()
+        yield server
+    finally:
+        server.stop()
+
+
+@pytest.fixture(scope="package")
+def chromium():
+    assert find(), "these tests need Chromium on PATH"
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=find(), args=FLAGS)
+
+
+@contextlib.contextmanager
+def watched_page(chromium, url):
+    problems = []
+
+    def note_violation(message):
+        # The SDK's report template links to a web font, which the report's own policy blocks.
+        if "Content Security Policy" in message.text and "/report?" not in message.location["url"]:
+            problems.append(message.text)
+
+    with chromium.new_context(
+        base_url=url, viewport={"width": 1440, "height": 860}, ignore_https_errors=True
+    ) as context:
+        page = context.new_page()
+        page.on("pageerror", lambda error: problems.append(error))
+        page.on("console", note_violation)
+        page.on("requestfinished", lambda request: request.url.startswith(url) or problems.append(request.url))
+        yield page
+    assert problems == []
+
+
+@pytest.fixture
+def page(chromium, shop):
+    with watched_page(chromium, shop.url) as page:
+        yield page
+
+
+def button(page, name):
+    return page.get_by_role("button", name=name, exact=True)
+
+
+def confirm(page, name, fields=()):
+    button(page, name).click()
+    dialog = page.get_by_role("dialog")
+    for label, value in dict(fields).items():
+        dialog.get_by_label(label).fill(value)
+    button(dialog, name).click()
+    expect(dialog).to_be_hidden()
+
+
+def row(page, name):
+    return page.get_by_role("treeitem").filter(has_text=name)
+
+
+def region(page, name):
+    return page.get_by_role("region", name=name, exact=True)
+
+
+def tab(page, name):
+    page.get_by_role("tab", name=name).click()
+
+
+def heading_says(page, text):
+    expect(page.get_by_test_id("heading")).to_contain_text(text)
+
+
+def returns(page, text):
+    tab(page, "Inputs & outputs")
+    expect(region(page, "Outputs")).to_contain_text(text)

@@ -1,0 +1,57 @@
+"""Every view in both themes, with axe. Set CONSOLE_SCREENSHOTS to a folder to keep pictures of them."""
+
+import os
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from .conftest import PROJECT
+
+pytestmark = pytest.mark.browser
+AXE = Path(__file__).parents[2] / "console/node_modules/axe-core/axe.min.js"
+VIEWS = {  # The path, what to click, and a text that shows that the view has loaded.
+    "runs": ("runs", "", "ValueError: depth must be positive"),
+    "run": ("runs/weekly-forecast", "2 attempts", "attempt 2 of 2 queued"),
+    "graph": ("runs/weekly-forecast?view=graph&tab=data", "evaluate", "Lima"),
+    "failure": ("runs/bad-depth", "Jump to first failure", "in train"),
+    "log": ("runs/bad-depth?tab=logs", "train", "in train"),
+    "report": ("runs/weekly-forecast?tab=report", "evaluate", "Open in a new tab"),
+    "condition": ("runs/release-candidate", "approve", "Ship it?"),
+    "tasks": ("tasks", "", "Takes inputs of many types"),
+    "task": ("tasks/shop.retrain", "", "Duration history"),
+    "launch": ("tasks/shop.configure", "Launch", "Edit as JSON"),
+    "triggers": ("triggers", "", "0 6 29 2 *"),
+    "apps": ("apps", "", "web-default-development"),
+    "app": ("apps/web", "", "Serving HTTP"),
+    "artifacts": ("artifacts", "", "region"),
+    "artifact": ("artifacts/orders", "View", "Oslo"),
+    "secrets": ("secrets", "", "price-key"),
+    "capacity": ("capacity", "", "waiting for a concurrency slot"),
+}
+
+
+def audit(page, name):
+    page.evaluate(AXE.read_text())
+    for theme, options in {"light": {}, "dark": {"runOnly": ["color-contrast"]}}.items():
+        page.emulate_media(color_scheme=theme)
+        page.wait_for_selector(f"html[data-mantine-color-scheme={theme}], .login")
+        if folder := os.environ.get("CONSOLE_SCREENSHOTS"):
+            page.screenshot(path=f"{folder}/{name}-{theme}.png")
+        options |= {"iframes": False, "preload": False, "resultTypes": ["violations"]}
+        found = page.evaluate("async (options) => (await axe.run(options)).violations", options)
+        serious = [each for each in found if each["impact"] in ("serious", "critical")]
+        assert not serious, str([(theme, each["id"], each["nodes"][0]["html"]) for each in serious])
+
+
+@pytest.mark.parametrize("name", VIEWS)
+def test_view_is_accessible_and_fits_a_phone(page, name):
+    path, click, text = VIEWS[name]
+    page.goto(f"{PROJECT}/{path}")
+    if click:
+        page.get_by_text(click, exact=True).click()
+    expect(page.get_by_text(text).first).to_be_visible()
+    expect(page.locator("[aria-busy]")).to_have_count(0)
+    audit(page, name)
+    page.set_viewport_size({"width": 390, "height": 800})
+    expect(page.locator("html")).to_have_js_property("scrollWidth", 390)

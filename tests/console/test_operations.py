@@ -1,0 +1,127 @@
+import re
+import sys
+
+import httpx
+import pytest
+from playwright.sync_api import expect
+
+from .conftest import PROGRAMS, PROJECT, SCOPE, button, confirm, heading_says, region, returns, row
+
+pytestmark = pytest.mark.browser
+
+
+def test_filters_stay_in_the_url_and_runs_abort_in_bulk(page, shop):
+    page.goto(f"{PROJECT}/runs")
+    page.get_by_label("Search runs").fill("BULK")
+    expect(page.get_by_text("No runs match.")).to_be_visible()
+    for name in ("bulk-1", "bulk-2"):
+        shop.submit(name, "backfill")
+    rows = page.locator("tbody tr")
+    expect(rows).to_have_count(2)
+    page.get_by_label("Select all unfinished runs").check()
+    confirm(page, "Abort 2 runs")
+    page.get_by_label("Status").select_option("aborted")
+    expect(page).to_have_url(f"{PROJECT}/runs?q=BULK&show=aborted")
+    page.reload()
+    expect(rows).to_have_count(2)
+    page.goto(f"{PROJECT}/runs?show=paused")
+    expect(rows).to_contain_text(["release-candidate"])
+    page.get_by_label("Domain").select_option("staging")
+    expect(page.locator("pre")).to_contain_text(re.compile("flyte .* run "))
+
+
+def test_launch_from_the_form_and_rerun_from_json(page):
+    page.goto(f"{PROJECT}/tasks/shop.configure")
+    button(page, "Launch").click()
+    page.get_by_label("rate", exact=True).press_sequentially("0.05")
+    page.get_by_label("seed").fill("1.5")
+    button(page, "Start run").click()
+    expect(page.get_by_role("alert")).to_contain_text("input 'seed': expected an integer")
+    page.get_by_label("seed").fill(str(2**63 - 1))
+    page.locator("#input_tags__add").click()
+    page.locator("#input_tags_0").fill("a\nb")
+    for field, option in {"mode": "exact", "limit": "integer"}.items():
+        page.get_by_role("combobox", name=field).click()
+        page.get_by_role("option", name=option).click()
+    page.get_by_role("textbox", name="limit").fill("7")
+    button(page, "Start run").click()
+    rest = r"Options(rate=0.05, steps=10) ['a\nb'] False exact 7 {'a': 1.0}"
+    returns(page, f"{2**63 - 1} {rest}")
+    button(page, "Rerun").click()
+    button(page, "Edit as JSON").click()
+    editor = page.get_by_role("textbox", name="Inputs")
+    editor.fill(editor.input_value().replace(f'"{2**63 - 1}"', str(2**62 + 1)))
+    page.get_by_label("Run name").fill("edited")
+    button(page, "Start run").click()
+    heading_says(page, "edited")
+    returns(page, f"{2**62 + 1} {rest}")
+
+
+def test_toggle_a_trigger_and_rerun_its_run_for_another_time(page, shop):
+    page.goto(f"{PROJECT}/triggers/shop.audit/leap-day")
+    expect(page.locator("time").first).to_have_attribute("datetime", re.compile("-02-29T06:00:00Z"))
+    for upcoming in (0, 3):
+        page.get_by_role("switch").press("Space")
+        expect(page.locator("time")).to_have_count(upcoming)
+    fired = {
+        "runId": {**SCOPE, "name": "fired"},
+        "triggerName": {**SCOPE, "taskName": "shop.audit", "name": "leap-day"},
+        "runStartTime": "2020-02-29T06:00:00Z",
+    }
+    httpx.post(f"{shop.url}/flyteidl2.workflow.RunService/CreateRun", json=fired).raise_for_status()
+    page.get_by_role("link", name="fired").click()
+    button(page, "Rerun").click()
+    expect(page.get_by_label("day")).to_have_value(fired["runStartTime"])
+    page.get_by_label("day").fill("2024-02-29T06:00:00Z")
+    button(page, "Start run").click()
+    expect(page.get_by_role("dialog")).to_be_hidden()
+    returns(page, "audited 2024")
+
+
+def test_operate_an_app(page, shop):
+    page.goto(f"{PROJECT}/apps/web")
+    expect(region(page, "Requests per second").locator("svg")).to_be_visible()
+    (app,) = httpx.post(f"{shop.url}/wingbeat/apps/list").json()
+    with page.expect_response(lambda got: "/app?" in got.url and any(s["rate"] for s in got.json()["history"])):
+        httpx.get(f"{app['url']}/?from-the-test", timeout=60).raise_for_status()
+    expect(page.get_by_role("log")).to_contain_text("from-the-test")
+    confirm(page, "Split traffic", {"Revision 1": "30"})
+    revisions = region(page, "Revisions").locator("tbody tr")
+    expect(revisions).to_contain_text(["70%", "30%"])
+    confirm(page, "Roll back")
+    expect(revisions).to_have_count(3)
+    confirm(page, "Stop")
+    heading_says(page, "Stopped")
+    confirm(page, "Start")
+    heading_says(page, re.compile("Running|Idle"))
+
+
+def test_queues_count_their_actions_and_the_theme_is_kept(page):
+    page.goto(f"{PROJECT}/capacity")
+    expect(region(page, "Queues").get_by_role("cell")).to_have_text(["serial", "1", "0", "2"])
+    button(page, "Dark theme").click()
+    page.reload()
+    expect(page.locator("html")).to_have_attribute("data-mantine-color-scheme", "dark")
+
+
+def test_a_rerun_keeps_unedited_inputs_and_its_fan_out_appears_live(page, shop):
+    def inputs(run):
+        request = {"actionId": {"run": {**SCOPE, "name": run}, "name": "a0"}}
+        answer = httpx.post(f"{shop.url}/flyteidl2.workflow.RunService/GetActionData", json=request)
+        return [each for each in answer.json()["inputs"]["literals"] if each["name"] != "steps"]
+
+    shop.run(sys.executable, "varied.py", str(shop.data / "flyte.yaml"), cwd=PROGRAMS)
+    page.goto(f"{PROJECT}/runs/varied")
+    button(page, "Rerun").click()
+    page.get_by_label("steps").fill("120")
+    page.get_by_label("Run name").fill("wide")
+    expect(page.get_by_role("dialog")).not_to_contain_text("Unsupported")
+    button(page, "Start run").click()
+    expect(row(page, "120 succeeded")).to_be_visible()
+    assert inputs("wide") == inputs("varied")
+    page.reload()  # Now it takes two pages.
+    expect(row(page, "120 succeeded")).to_be_visible()
+    assert page.get_by_role("treeitem").count() < 50
+    for key in ("End", "Enter"):
+        page.get_by_role("tree").press(key)
+    returns(page, "119")
