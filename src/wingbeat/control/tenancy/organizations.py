@@ -6,6 +6,7 @@ Unless configured, the SDK takes the organization from the server's host name: `
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing
 from functools import cache
@@ -19,6 +20,8 @@ from wingbeat.resources import DEFAULT_ORG
 
 _DEPTH = 5
 """How deep identifiers are nested in requests. The limit keeps literals and types out of the search."""
+_HOST_LABEL = re.compile(r"[\w-]+")
+"""Other values are left for the services to reject."""
 
 
 @cache
@@ -38,7 +41,7 @@ def _others(message: Any, depth: int = _DEPTH) -> Iterator[tuple[Any, str]]:
     for name in _fields(message.DESCRIPTOR, depth):
         value = getattr(message, name)
         if isinstance(value, str):
-            if value not in ("", DEFAULT_ORG):
+            if value != DEFAULT_ORG and _HOST_LABEL.fullmatch(value):
                 yield message, name
         elif not isinstance(value, Message):
             for each in value:
