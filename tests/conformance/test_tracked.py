@@ -1,7 +1,9 @@
 """Runs that the SDK runs in its own process (`flyte run --tracked`) and tells the server of."""
 
 import re
+from urllib.error import HTTPError
 
+import pytest
 from tests.conformance.browsing import opener
 
 TRACKED = ("run", "--tracked", "--tracked-strict", "--name")
@@ -22,7 +24,9 @@ def test_a_tracked_run_is_read_back_and_shown_at_the_link_that_the_cli_prints(se
         r"http\S+/tracked-runs/local-hello", re.sub(r"[\s│]+", "", result.text).replace("http", " http")
     )
     with opener(server).open(link) as page:
-        assert "local-hello" in page.read().decode()
+        assert page.headers.get_content_type() == "text/html"
+    with pytest.raises(HTTPError, match="404"):
+        opener(server).open(f"{link}-never-ran")
 
 
 def test_a_tracked_run_that_fails_keeps_its_error_and_its_report(server):

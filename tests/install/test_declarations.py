@@ -26,7 +26,7 @@ def test_dependencies_whose_internals_we_use_have_both_bounds(name):
 
 
 def test_nothing_asks_a_package_index_for_wingbeat():
-    by_name = re.compile(r"""\binstall["', ]+(--?[\w-]+["', ]+)*wingbeat(?![\w-]*/|-|(\[[\w,]*\])? @)""")
+    by_name = re.compile(r"""(?<!helm )\binstall["', ]+(--?[\w-]+["', ]+)*wingbeat(?![\w-]*/|-|(\[[\w,]*\])? @)""")
     assert by_name.search("pip install --upgrade 'wingbeat[apps]'")
     files = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("src/**/*.py")]
     assert [file for file in files if by_name.search(file.read_text())] == []

@@ -100,9 +100,9 @@ async def outside(client: Client, namespace: str, tmp_path: Path) -> AsyncIterat
         yield it
 
 
-async def finished(world: World, name: str) -> Any:
+async def finished(world: World, name: str, run: RunId = RUN) -> Any:
     async def check() -> Any:
-        action = await world.store.get(RUN.action(name))
+        action = await world.store.get(run.action(name))
         return action if action.metadata.labels.get(LABEL_TERMINATION_STATUS) else None
 
     return await world.until(check, f"{name} is finished")
@@ -153,11 +153,9 @@ async def test_a_cached_task_runs_once(start: Start, outside: World, flyte: Flyt
     await finished(outside, "a0")
     again = RunId("local", "p", "d", "r2")
     await outside.create(run=again, cache_key="k")
-
-    async def ended() -> bool:
-        return (await outside.store.get(again.action("a0"))).terminal
-
-    await outside.until(ended, "the second run has ended")
+    await finished(
+        outside, "a0", again
+    )  # The label follows the delivery of the events; the terminal status precedes it.
     assert await outside.pods() == ["r1-a0-0"]
     assert [event.cache_status for event in flyte.events if event.id.run.name == "r2"] == [CacheStatus.HIT]
 
