@@ -3,7 +3,11 @@
 
 def main() -> None:
     """The entry point of the command."""
+    import gc
     import sys
+
+    # Imports allocate many objects and leave almost no garbage. A server sets its own thresholds once it has started.
+    gc.set_threshold(200_000)
 
     from wingbeat.cli.errors import CliError
     from wingbeat.cli.root import cli
