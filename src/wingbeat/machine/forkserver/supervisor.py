@@ -353,7 +353,8 @@ class Zygote:
         self.shutdown = Shutdown()
         gc.collect()
         gc.freeze()
-        sys._clear_type_cache()  # In a child, evicting an entry would copy the page that holds its name.
+        # In a child, evicting an entry of the type cache would copy the page that holds its name.
+        (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
         host.collapse_heap()
         return self.preloaded.describe()
 
