@@ -118,4 +118,5 @@ DASK = Kind(
     build=build,
     judge=judge,
     page=page,
+    runner=lambda status: status.get("jobRunnerPodName") or "",
 )

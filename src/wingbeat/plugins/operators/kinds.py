@@ -63,6 +63,8 @@ class Kind(msgspec.Struct, frozen=True, kw_only=True):
     """What its jobs may need and share."""
     restarts_pods: bool = False
     """The operator replaces all pods within one attempt, and its status then looks like that of a first start."""
+    runner: Callable[[Json], str] = lambda status: ""
+    """The name of the task's pod once it exists, if the operator neither replaces it nor notices its deletion."""
 
 
 def custom(template: Any, message: M) -> M:

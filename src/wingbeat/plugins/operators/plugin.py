@@ -13,6 +13,7 @@ from wingbeat.plugins.operators.build import build_job
 from wingbeat.plugins.operators.kinds import Json, Kind, failed
 from wingbeat.plugins.operators.objects import JobObject, decode_job
 from wingbeat.plugins.operators.pods import telling, with_pods
+from wingbeat.plugins.operators.runner import lost
 from wingbeat.plugins.operators.shared import BeingDeleted, SharedObjects
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
@@ -196,6 +197,13 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         if restarting and verdict.error is None:
             verdict = Verdict(phase=PluginPhase.RUNNING, reason=verdict.reason, recheck=verdict.recheck, logs=True)
         return msgspec.structs.replace(verdict, recheck=min(verdict.recheck or LOOK_AGAIN, LOOK_AGAIN))
+
+    async def _transition(
+        self, context: TaskExecutionContext, found: JobObject | None, verdict: Verdict, state: Json | None
+    ) -> Transition:
+        if found is not None and not verdict.ended and (runner := self._kind.runner(found.status)):
+            verdict = await lost(runner, self.cluster, context.now) or verdict
+        return await super()._transition(context, found, verdict, state)
 
     def _telling(self, found: JobObject) -> Pod | None:
         return telling(self._pods(found))
