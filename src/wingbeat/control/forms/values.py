@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import contextlib
 import datetime as dt
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -99,6 +101,8 @@ def _simple(value: Any, type: Any) -> dict[str, Any]:
     match type.simple, value:
         case SimpleType.NONE, None:
             return {"none_type": {}}
+        case _, None:
+            pass
         case SimpleType.INTEGER, _:
             return {"primitive": {"integer": numbers.integer(value)}}
         case SimpleType.FLOAT, _:
@@ -108,14 +112,23 @@ def _simple(value: Any, type: Any) -> dict[str, Any]:
         case SimpleType.BOOLEAN, bool():
             return {"primitive": {"boolean": value}}
         case SimpleType.DATETIME, str():
-            return {"primitive": {"datetime": dt.datetime.fromisoformat(value)}}
+            at = _parsed(dt.datetime.fromisoformat, value, "a time such as 2030-01-31T09:00:00Z")
+            return {"primitive": {"datetime": at}}
         case SimpleType.DURATION, str():
-            return {"primitive": {"duration": msgspec.convert(value, dt.timedelta)}}
+            duration = partial(msgspec.convert, type=dt.timedelta)
+            return {"primitive": {"duration": _parsed(duration, value, "an ISO 8601 duration such as PT1H30M")}}
         case SimpleType.BINARY, str():
             return {"binary": {"value": base64.b64decode(value, validate=True)}}
         case SimpleType.STRUCT, dict():
             return {"binary": {"value": msgspec.msgpack.encode(typed(value, schema_of(type))), "tag": "msgpack"}}
     raise _mismatch(value, type)
+
+
+def _parsed(parse: Callable[[str], Any], text: str, expected: str) -> Any:
+    try:
+        return parse(text)
+    except ValueError:
+        raise ValueError(f"expected {expected}, not {text!r:.60}") from None
 
 
 def _mismatch(value: Any, type: Any) -> ValueError:
