@@ -8,10 +8,15 @@ import {
 import { queryString } from "./api/http";
 import { RunPage } from "./run/RunPage";
 import { RunsPage } from "./runs/RunsPage";
+import { Broken } from "./shell/Broken";
 import { Shell } from "./shell/Shell";
-import { Empty, Failure } from "./ui/states";
+import { Empty } from "./ui/states";
 
-const TriggersPage = lazyRouteComponent(() => import("./triggers/TriggersPage"));
+/** Left to itself, the router reloads when a script fails to load, which loses the console if the server is down. */
+const lazyPage = (load: () => Promise<{ default: RouteComponent }>) =>
+  lazyRouteComponent(() => load().catch((error: unknown) => ({ default: () => <Broken error={error} /> })));
+
+const TriggersPage = lazyPage(() => import("./triggers/TriggersPage"));
 
 /** The SDK prints links to these paths. */
 const projectPages: Record<string, RouteComponent> = {
@@ -20,17 +25,17 @@ const projectPages: Record<string, RouteComponent> = {
   "/runs/$name": RunPage,
   "/tracked-runs": RunsPage,
   "/tracked-runs/$name": RunPage,
-  "/tasks": lazyRouteComponent(() => import("./tasks/TasksPage")),
-  "/tasks/$name": lazyRouteComponent(() => import("./tasks/TaskPage")),
+  "/tasks": lazyPage(() => import("./tasks/TasksPage")),
+  "/tasks/$name": lazyPage(() => import("./tasks/TaskPage")),
   "/triggers": TriggersPage,
   "/triggers/$task": TriggersPage,
   "/triggers/$task/$name": TriggersPage,
-  "/apps": lazyRouteComponent(() => import("./apps/AppsPage")),
-  "/apps/$name": lazyRouteComponent(() => import("./apps/AppPage")),
-  "/artifacts": lazyRouteComponent(() => import("./artifacts/ArtifactsPage")),
-  "/artifacts/$name": lazyRouteComponent(() => import("./artifacts/ArtifactPage")),
-  "/secrets": lazyRouteComponent(() => import("./secrets/SecretsPage")),
-  "/capacity": lazyRouteComponent(() => import("./capacity/CapacityPage")),
+  "/apps": lazyPage(() => import("./apps/AppsPage")),
+  "/apps/$name": lazyPage(() => import("./apps/AppPage")),
+  "/artifacts": lazyPage(() => import("./artifacts/ArtifactsPage")),
+  "/artifacts/$name": lazyPage(() => import("./artifacts/ArtifactPage")),
+  "/secrets": lazyPage(() => import("./secrets/SecretsPage")),
+  "/capacity": lazyPage(() => import("./capacity/CapacityPage")),
 };
 
 const root = createRootRoute({ component: Shell });
@@ -46,6 +51,6 @@ export const router = createRouter({
   parseSearch: (search) => Object.fromEntries(new URLSearchParams(search)),
   stringifySearch: queryString,
   defaultRemountDeps: ({ params }) => JSON.stringify(params),
-  defaultErrorComponent: ({ error }) => <Failure error={error} />,
+  defaultErrorComponent: Broken,
   defaultNotFoundComponent: () => <Empty title="Page not found" />,
 });

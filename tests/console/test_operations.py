@@ -5,7 +5,7 @@ import httpx
 import pytest
 from playwright.sync_api import expect
 
-from .conftest import PROGRAMS, PROJECT, SCOPE, button, confirm, heading_says, region, returns, row
+from .conftest import PROGRAMS, PROJECT, SCOPE, button, confirm, heading_says, region, returns, row, tab
 
 pytestmark = pytest.mark.browser
 
@@ -25,14 +25,29 @@ def test_filters_stay_in_the_url_and_runs_abort_in_bulk(page, shop):
     page.reload()
     expect(rows).to_have_count(2)
     page.goto(f"{PROJECT}/runs?show=paused")
-    expect(rows).to_contain_text(["release-candidate"])
+    expect(rows).to_contain_text([re.compile("Paused.*release-candidate.*waiting for a signal")])
     page.get_by_label("Domain").select_option("staging")
-    expect(page.locator("pre")).to_contain_text(re.compile("flyte .* run "))
+    expect(page.locator("pre")).to_contain_text(" run -p default -d staging hello.py")
+
+
+def test_a_typo_in_the_project_or_domain_is_reported(page):
+    page.goto("/v2/domain/development/project/typo/runs")
+    expect(page.get_by_role("alert")).to_contain_text("project 'typo' not found")
+    page.goto("/v2/domain/a;b/project/default/runs")
+    expect(page.get_by_role("alert")).to_contain_text('no domain "a;b"')
+    expect(page.locator("pre")).to_contain_text(" run hello.py")
 
 
 def test_launch_from_the_form_and_rerun_from_json(page):
     page.goto(f"{PROJECT}/tasks/shop.configure")
+    expect(region(page, "Inputs")).to_contain_text("dict[str, float]")
     button(page, "Launch").click()
+    expect(page.get_by_label("seed")).to_have_accessible_description("int, required")
+    button(page, "Edit as JSON").click()
+    expect(page.get_by_role("textbox", name="Inputs")).to_have_value(re.compile('"seed": null'))
+    button(page, "Edit as form").click()
+    button(page, "Start run").click()
+    expect(page.get_by_role("alert")).to_have_text("Enter a value for: seed.")
     page.get_by_label("rate", exact=True).press_sequentially("0.05")
     page.get_by_label("seed").fill("1.5")
     button(page, "Start run").click()
@@ -40,9 +55,9 @@ def test_launch_from_the_form_and_rerun_from_json(page):
     page.get_by_label("seed").fill(str(2**63 - 1))
     page.locator("#input_tags__add").click()
     page.locator("#input_tags_0").fill("a\nb")
-    for field, option in {"mode": "exact", "limit": "integer"}.items():
-        page.get_by_role("combobox", name=field).click()
-        page.get_by_role("option", name=option).click()
+    page.get_by_label("mode").select_option("exact")
+    page.get_by_role("combobox", name="limit").click()
+    page.get_by_role("option", name="integer").click()
     page.get_by_role("textbox", name="limit").fill("7")
     button(page, "Start run").click()
     rest = r"Options(rate=0.05, steps=10) ['a\nb'] False exact 7 {'a': 1.0}"
@@ -70,12 +85,38 @@ def test_toggle_a_trigger_and_rerun_its_run_for_another_time(page, shop):
     }
     httpx.post(f"{shop.url}/flyteidl2.workflow.RunService/CreateRun", json=fired).raise_for_status()
     page.get_by_role("link", name="fired").click()
+    tab(page, "Inputs & outputs")
+    expect(region(page, "Inputs")).to_have_text(f"Inputsday datetime{fired['runStartTime']}")
     button(page, "Rerun").click()
     expect(page.get_by_label("day")).to_have_value(fired["runStartTime"])
     page.get_by_label("day").fill("2024-02-29T06:00:00Z")
     button(page, "Start run").click()
     expect(page.get_by_role("dialog")).to_be_hidden()
     returns(page, "audited 2024")
+    page.get_by_role("link", name="Triggers").click()
+    confirm(page, "Run now")
+    returns(page, re.compile("audited 20(?!2[04])"))
+    expect(page.get_by_role("link", name="leap-day")).to_be_visible()
+
+
+def test_a_viewer_is_offered_no_operation(page):
+    """test_session.py has real roles, on a server without tasks and apps."""
+    page.route("**/v1/session", lambda route: route.fulfill(json={"user": "guest", "roles": {"default": "viewer"}}))
+    operations = re.compile("Abort|Rerun|Recover|Yes|Launch|Run now|Stop|Split|Roll back")
+    for path, loaded in {
+        "tasks/shop.audit": ("leap-day", "datetime"),
+        "apps/web": ("Revisions",),
+        "runs/bad-depth": ("Jump to first failure",),
+        "runs/release-candidate": ("Needs a signal",),
+    }.items():
+        page.goto(f"{PROJECT}/{path}")
+        for text in ("guest", *loaded):
+            expect(page.get_by_text(text).first).to_be_visible()
+        expect(page.get_by_role("button", name=operations)).to_have_count(0)
+        expect(page.get_by_role("switch", disabled=False)).to_have_count(0)
+    button(page, "Needs a signal").click()
+    expect(page.get_by_text("Ship it?")).to_be_visible()
+    expect(page.get_by_role("button", name=operations)).to_have_count(0)
 
 
 def test_operate_an_app(page, shop):

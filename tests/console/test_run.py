@@ -15,10 +15,16 @@ def test_timeline_attempts_and_graph(page):
     expect(row(page, "load_orders")).to_have_attribute("aria-description", "on the critical path")
     row(page, "cached").click()
     expect(region(page, "Action")).to_contain_text("cache hit")
+    expect(page.get_by_role("link", name="bad-depth")).to_have_attribute("href", re.compile(r"/bad-depth\?i=\w+$"))
     retried = row(page, "2 attempts")
     for span in ("1: queued", "1: running", "2: backoff", "2: running"):
         expect(retried.get_by_title(f"Attempt {span}")).to_be_visible()
     retried.click()
+    button(page, "Zoom to row").click()
+    expect(row(page, "train").locator("[data-span]")).to_have_count(0)
+    expect(retried.locator("[data-span]").first).to_have_css("left", "0px")
+    button(page, "Reset zoom").click()
+    expect(row(page, "train").locator("[data-span=running]")).to_be_visible()
     expect(region(page, "Resources")).to_contain_text(re.compile(r"\d+ MiB of 512 MiB requested.* of 1 requested"))
     expect(page.get_by_role("link", name="Archive")).to_have_attribute("href", re.compile("^https://logs.example/"))
     tab(page, "Logs")
@@ -80,7 +86,7 @@ def test_find_the_failure_then_recover_and_rerun(page):
 
 def test_signal_conditions(page, shop):
     page.goto(shop.submit("signals", "release"))
-    row(page, "approve").click()
+    button(page, "Needs a signal").click()
     button(page, "No").click()
     row(page, "build").click()
     button(page, "Send signal").click()
@@ -129,5 +135,6 @@ def test_html_stays_text(page, shop):
         tab(page, name)
         expect(page.get_by_role("tabpanel", name=name)).to_contain_text(f"{html}⟨U+202E⟩")
         expect(page.locator("#injected")).to_have_count(0)
+    expect(page.locator(".step")).to_have_count(3)  # A small group shows its members.
     page.goto("/")
     expect(page.get_by_role("table")).to_contain_text(html)

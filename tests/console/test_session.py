@@ -68,3 +68,12 @@ def test_reconnect_after_a_restart(page, team):
     expect(page.get_by_role("status")).not_to_contain_text("Reconnecting")
     team.rpc(team.owner, "workflow.RunService/AbortRun", runId={**SCOPE, "name": "restart"})
     heading_says(page, "Aborted")
+
+
+def test_a_view_opened_without_a_connection_appears_with_it(page, team):
+    open_run(page, team, "offline", "viewer")
+    page.context.set_offline(True)
+    page.get_by_role("link", name="Secrets").click()
+    expect(page.get_by_text("It will open when the server is back.")).to_be_visible()
+    page.context.set_offline(False)
+    heading_says(page, "Secrets")

@@ -81,6 +81,14 @@ async def test_what_waits_says_why(served):
     assert (waiting["total"], [each["action"] for each in waiting["actions"]]) == (3, ["sq00007"])
 
 
+async def test_a_run_with_an_open_condition_is_marked_as_paused(served):
+    for name in ("asks", "gave-up", "works"):
+        root = await served.make.root(name, phase=P.RUNNING)
+        await served.make.action(root.run_id, "child", parent="a0", phase=P.RUNNING if name == "works" else P.PAUSED)
+    await served.make.go(served.make.run_id("gave-up").action("a0"), P.FAILED)
+    assert [run["run"] for run in (await get(served, "runs"))["runs"] if run["paused"]] == ["asks"]
+
+
 async def test_unreadable_values_are_explained(served, tmp_path):
     storage = served.make.storage
     await storage.put(storage.join("broken"), b"\xff\xff\xff")

@@ -92,7 +92,7 @@ function Details({ name, action }: { name: string; action: ActionDetailsJson }) 
         <ActionValues key={phase} action={name} />
       </Tabs.Panel>
       <Tabs.Panel value="report" className="pane">
-        <Report action={name} attempt={number} />
+        <Report key={phase} action={name} attempt={number} />
       </Tabs.Panel>
     </Tabs>
   );

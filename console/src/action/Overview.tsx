@@ -1,8 +1,9 @@
 import { Group, Stack } from "@mantine/core";
+import { keepPreviousData } from "@tanstack/react-query";
 import type { ActionAttemptJson, ActionDetailsJson, ErrorInfoJson } from "flyteidl2/workflow/run_definition_pb";
 import { LIVE_MS, useResource } from "../api/queries";
 import type { Why } from "../api/types";
-import { bytes, clock, dateTime, visible } from "../lib/format";
+import { bytes, clock, dateTime, visible, withoutRepeatedMessage } from "../lib/format";
 import { actionPath, useScope } from "../lib/location";
 import { phaseOf } from "../lib/phases";
 import { Elapsed } from "../ui/Elapsed";
@@ -19,7 +20,11 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
   const query = useResource(
     "why",
     { run: id?.run?.name, action: id?.name },
-    { queryKey: ["why", id, status?.endTime], refetchInterval: !status?.endTime && LIVE_MS },
+    {
+      queryKey: ["why", id, status?.endTime],
+      refetchInterval: !status?.endTime && LIVE_MS,
+      placeholderData: keepPreviousData,
+    },
   );
   const error = attempt.errorInfo ?? action.errorInfo;
   return (
@@ -54,7 +59,9 @@ function Traceback({ error: { message = "", code = "Error", kind } }: { error: E
       title={visible(code)}
       actions={<span className="dim">{kind === "KIND_SYSTEM" ? "system error" : "task error"}</span>}
     >
-      <CodeBlock text={message.length > MAX_ERROR ? `…${message.slice(-MAX_ERROR)}` : message} />
+      <CodeBlock
+        text={message.length > MAX_ERROR ? `…${message.slice(-MAX_ERROR)}` : withoutRepeatedMessage(message)}
+      />
     </Section>
   );
 }
@@ -68,13 +75,15 @@ function ActionFacts({
 }) {
   const scope = useScope();
   const { task, recoveredFrom: source } = metadata;
+  const cached = why.cached_from;
   return (
     <Facts
       facts={{
         Action: id?.name,
-        Started: dateTime(status?.startTime),
-        "Run time": <Elapsed start={status?.startTime} end={status?.endTime} />,
+        Created: dateTime(why.created),
+        Duration: <Elapsed start={why.created} end={why.ended} />,
         Cache: task && (why.cache || "off"),
+        "Cached from": cached && <Link href={actionPath(cached, cached.run, cached.action)}>{cached.run}</Link>,
         Type: metadata.trace ? "trace" : task?.taskType,
         Task: task?.id?.name,
         Version: task?.id?.version,

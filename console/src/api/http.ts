@@ -4,6 +4,8 @@ export class Unreachable extends Error {
   override message = "The server cannot be reached.";
 }
 
+export class NotFound extends Error {}
+
 export function queryString(params: Params): string {
   const pairs = Object.entries(params).filter(([, value]) => value !== undefined && value !== "");
   return pairs.length ? `?${new URLSearchParams(pairs.map(([key, value]) => [key, String(value)])).toString()}` : "";
@@ -19,7 +21,7 @@ export async function request(url: string, init?: RequestInit): Promise<Response
   if (response.status === 502 || response.status === 504) throw new Unreachable();
   if (!response.headers.get("content-type")?.includes("json")) throw new Error(await response.text());
   const body = (await response.json()) as { message?: string; error?: string };
-  throw new Error(body.message ?? body.error);
+  throw new (response.status === 404 ? NotFound : Error)(body.message ?? body.error);
 }
 
 export async function get<T>(url: string, signal?: AbortSignal): Promise<T> {

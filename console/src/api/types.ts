@@ -16,6 +16,8 @@ export interface Summary extends Scope {
   user: string;
   trigger: string;
   note: string;
+  /** In the list of runs: one of its conditions waits for a signal. */
+  paused?: boolean;
 }
 
 export type SpanKind = "queued" | "starting" | "running" | "backoff" | "paused";
@@ -37,6 +39,9 @@ export interface Action {
 export interface Why {
   why: string;
   cache: string;
+  cached_from: (Scope & { run: string; action: string }) | null;
+  created: string;
+  ended: string | null;
   updated: string | null;
   events: { at: string; attempt: number; text: string; warning: boolean }[];
   requests: { cpu?: number; memory?: number };
@@ -65,6 +70,7 @@ export interface Trigger {
   name: string;
   active: boolean;
   when: string;
+  on_artifact: boolean;
   next: string[];
   last: string | null;
   error: string;

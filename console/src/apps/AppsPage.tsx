@@ -1,13 +1,13 @@
 import { useQuery } from "@tanstack/react-query";
 import { post } from "../api/http";
 import type { App } from "../api/types";
-import { dateTime } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
 import { Link, NewTabLink } from "../ui/links";
 import { Empty, Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
+import { When } from "../ui/When";
 
 export default function AppsPage() {
   const { project, domain } = useScope();
@@ -25,7 +25,7 @@ export default function AppsPage() {
               ["URL", (app) => <NewTabLink href={app.browser_url} />],
               ["Revision", (app) => app.revision],
               ["Replicas", (app) => app.replicas],
-              ["Since", (app) => dateTime(app.since)],
+              ["Since", (app) => <When at={app.since} />],
             ]}
           />
         )}

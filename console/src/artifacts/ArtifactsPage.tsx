@@ -1,12 +1,12 @@
 import { useQuery } from "@tanstack/react-query";
 import { flyte, projectId } from "../api/flyte";
-import { dateTime } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
 import { Link } from "../ui/links";
 import { PAGE_SIZE, Pager, useOffset } from "../ui/Pager";
 import { Empty, Loaded } from "../ui/states";
+import { When } from "../ui/When";
 
 export default function ArtifactsPage() {
   const scope = useScope();
@@ -39,7 +39,7 @@ export default function ArtifactsPage() {
                   [schema?.timePartition?.key ?? [], schema?.partitionKeys ?? []].flat().join(", "),
               ],
               ["Versions", ({ versions }) => versions],
-              ["Updated", ({ latest }) => dateTime(latest?.createdAt)],
+              ["Updated", ({ latest }) => <When at={latest?.createdAt} />],
             ]}
           />
         )}

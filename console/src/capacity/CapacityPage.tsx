@@ -1,7 +1,7 @@
 import { useResource } from "../api/queries";
 import type { Capacity } from "../api/types";
 import { bytes, plural } from "../lib/format";
-import { actionPath } from "../lib/location";
+import { actionPath, pagePath } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Elapsed } from "../ui/Elapsed";
 import { Page, Section } from "../ui/layout";
@@ -67,10 +67,10 @@ function Actions({ title, total, actions }: Capacity["waiting"] & { title: strin
           [
             "Action",
             (each) => <Link href={actionPath(each, each.run, each.action)}>{each.task || each.action}</Link>,
-            220,
+            190,
           ],
-          ["Run", ({ run }) => run],
-          actions.some(({ note }) => note) && ["Reason", ({ note }) => note],
+          ["Run", (each) => <Link href={pagePath(each, "runs", each.run)}>{each.run}</Link>, 190],
+          ["Reason", ({ note }) => note],
           ["Age", ({ created }) => <Elapsed start={created} />, 90],
         ]}
       />

@@ -1,4 +1,5 @@
 import "./launch.css";
+import type { JsonObject } from "@bufbuild/protobuf";
 import { Button, Checkbox, Divider, Group, Stack, Textarea, TextInput } from "@mantine/core";
 import { useInputState } from "@mantine/hooks";
 import { useMutation, useQuery } from "@tanstack/react-query";
@@ -29,6 +30,12 @@ export default function Launch({ spec, prepare }: Props) {
   return <Loaded query={query}>{(draft) => <LaunchForm draft={draft} />}</Loaded>;
 }
 
+/** Shows inputs that have no value yet as null, so that the user need not recall their names. */
+const withEveryInput = ({ variables }: Draft, values: JsonObject) => ({
+  ...Object.fromEntries(variables.map(({ key = "" }) => [key, null])),
+  ...Object.fromEntries(Object.entries<unknown>(values).filter(([, value]) => value !== undefined)),
+});
+
 function LaunchForm({ draft }: { draft: Draft }) {
   const createRun = useCreateRun();
   const [values, setValues] = useState(draft.initial);
@@ -56,7 +63,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
   function switchEditor() {
     try {
       setValues(current());
-      setJson(json === undefined ? JSON.stringify(values, null, 2) : undefined);
+      setJson(json === undefined ? JSON.stringify(withEveryInput(draft, values), null, 2) : undefined);
       setError(undefined);
     } catch (invalid) {
       setError(invalid);
@@ -66,7 +73,6 @@ function LaunchForm({ draft }: { draft: Draft }) {
   return (
     <form
       className="launch"
-
       onSubmit={(event) => {
         event.preventDefault();
         launch.mutate();

@@ -1,7 +1,7 @@
 import type { JsonObject } from "@bufbuild/protobuf";
 import { Validator, type Schema } from "@cfworker/json-schema";
 import Form from "@rjsf/mantine";
-import type { RJSFSchema, ValidatorType } from "@rjsf/utils";
+import { englishStringTranslator, TranslatableString, type RJSFSchema, type ValidatorType } from "@rjsf/utils";
 import { FIELDS } from "./fields";
 
 /** The server validates inputs; the form only needs to match values to union variants. Ajv would need `eval`. */
@@ -17,6 +17,9 @@ const validator: ValidatorType = {
 
 const UI = { "ui:submitButtonOptions": { norender: true } };
 
+const translate = (text: TranslatableString, params?: string[]) =>
+  text === TranslatableString.KeyLabel ? "Key" : englishStringTranslator(text, params);
+
 interface Props {
   schema: RJSFSchema;
   values: JsonObject;
@@ -31,6 +34,7 @@ export function SchemaForm({ schema, values, onChange }: Props) {
       schema={schema}
       uiSchema={UI}
       fields={FIELDS}
+      translateString={translate}
       validator={validator}
       formData={values}
       onChange={({ formData }) => onChange(formData as JsonObject)}

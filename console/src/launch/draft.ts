@@ -5,6 +5,7 @@ import type { InputsJson } from "flyteidl2/task/common_pb";
 import type { TaskSpecJson } from "flyteidl2/task/task_definition_pb";
 import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
 import { flyte } from "../api/flyte";
+import { typeName } from "../lib/typeName";
 import { forForm } from "./schema";
 
 /** This context entry names the input that the SDK sets to a schedule's fire time. */
@@ -26,9 +27,11 @@ export async function loadDraft(taskSpec: TaskSpecJson, request: CreateRunReques
   const form = json as unknown as { properties: Record<string, RJSFSchema>; required: string[] };
   const properties: Record<string, RJSFSchema> = {};
   const initial: JsonObject = {};
-  for (const { key = "" } of variables) {
+  for (const { key = "", value: variable } of variables) {
     const { default: value, ...field } = form.properties[key] ?? {};
-    properties[key] = forForm(field);
+    const required = value === undefined && form.required.includes(key) && field.type !== "boolean";
+    const about = [typeName(variable?.type) + (required ? ", required" : ""), field.description];
+    properties[key] = { ...forForm(field), description: about.filter(Boolean).join(". ") };
     if (value !== undefined) initial[key] = value;
   }
   const kickoff = request.inputs?.context?.find(({ key }) => key === KICKOFF)?.value;
@@ -37,9 +40,17 @@ export async function loadDraft(taskSpec: TaskSpecJson, request: CreateRunReques
 }
 
 /** Only edited inputs are converted from JSON. The others keep their literals, and with them their cache keys. */
-export async function inputsOf({ request, variables, initial }: Draft, values: JsonObject): Promise<InputsJson> {
+export async function inputsOf(
+  { request, variables, initial, schema }: Draft,
+  values: JsonObject,
+): Promise<InputsJson> {
   const unknown = Object.keys(values).find((name) => !variables.some(({ key }) => key === name));
   if (unknown) throw new Error(`This task has no input "${unknown}".`);
+  const missing = variables
+    .filter(({ key = "", value }) => schema.required?.includes(key) && value?.type?.simple !== "NONE")
+    .map(({ key = "" }) => key)
+    .filter((key) => (values[key] ?? null) === null);
+  if (missing.length) throw new Error(`Enter a value for: ${missing.join(", ")}.`);
   const edited = variables.filter(({ key = "" }) => !(key in initial) || !deepEquals(initial[key], values[key]));
   const { literals = [] } = await flyte.translator("jsonValuesToLiterals", {
     variables: { variables: edited },

@@ -1,25 +1,23 @@
-import { Checkbox, Textarea, TextInput } from "@mantine/core";
+import { Checkbox, NativeSelect, Textarea, TextInput } from "@mantine/core";
 import { getDefaultRegistry } from "@rjsf/core";
 import type { Field, FieldProps, RegistryFieldsType } from "@rjsf/utils";
 import { parse } from "lossless-json";
 import { useEffect, useState } from "react";
 import { exactNumber } from "./numbers";
 
-const { ObjectField, StringField } = getDefaultRegistry().fields as unknown as {
-  ObjectField: Field<{ uri?: string }>;
-  StringField: Field<string>;
-};
+const { ObjectField } = getDefaultRegistry().fields as unknown as { ObjectField: Field<{ uri?: string }> };
 
 const EXAMPLES: Partial<Record<string, string>> = {
   datetime: "2030-01-31T09:00:00Z",
   "date-time": "2030-01-31T09:00:00Z",
   date: "2030-01-31",
-  duration: "PT1H30M",
+  duration: "ISO 8601, such as PT1H30M",
   binary: "Base64",
 };
 
 function labelled({ fieldPathId, name, schema }: Pick<FieldProps, "fieldPathId" | "name" | "schema">) {
-  return { id: fieldPathId.$id, label: name, description: schema.description };
+  const inList = typeof fieldPathId.path.at(-1) === "number";
+  return { id: fieldPathId.$id, [inList ? "aria-label" : "label"]: name, description: schema.description };
 }
 
 /** The built-in field would round 64-bit integers. */
@@ -43,7 +41,17 @@ function ExactNumber(props: FieldProps<number | string>) {
 /** Keeps line breaks, time zones and the empty string, which the built-in widgets drop. */
 function ExactText(props: FieldProps<string>) {
   const { formData, schema, onChange, fieldPathId } = props;
-  if (schema.enum) return <StringField {...props} />;
+  const options = schema.enum as string[] | undefined;
+  if (options)
+    return (
+      <NativeSelect
+        {...labelled(props)}
+        size="sm"
+        data={options.includes(formData ?? "") ? options : [formData ?? "", ...options]}
+        value={formData ?? ""}
+        onChange={({ target }) => onChange(target.value, fieldPathId.path)}
+      />
+    );
   return (
     <Textarea
       {...labelled(props)}
@@ -102,7 +110,7 @@ function ObjectOrStored(props: FieldProps<{ uri?: string }>) {
   return (
     <TextInput
       {...labelled(props)}
-      placeholder="URI of stored data"
+      placeholder="URI in the server's storage, such as an output of another run"
       value={formData?.uri ?? ""}
       onChange={({ target }) => onChange({ ...formData, uri: target.value }, fieldPathId.path)}
     />

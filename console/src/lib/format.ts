@@ -21,6 +21,29 @@ const DATE_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", time
 export const clock = (at: string | number) => CLOCK.format(new Date(at));
 export const dateTime = (at?: string | number | null) => (at ? DATE_TIME.format(new Date(at)) : "");
 
+const UNITS = [
+  ["d", 86_400_000],
+  ["h", 3_600_000],
+  ["min", 60_000],
+] as const;
+const MAX_RELATIVE = 7 * 86_400_000;
+
+export function relative(at: number, now: number): string {
+  const distance = Math.abs(now - at);
+  if (distance > MAX_RELATIVE) return dateTime(at);
+  const unit = UNITS.find(([, size]) => distance >= size);
+  if (!unit) return "just now";
+  const amount = `${Math.floor(distance / unit[1])} ${unit[0]}`;
+  return at < now ? `${amount} ago` : `in ${amount}`;
+}
+
+/** The SDK puts an exception's message before its traceback, which ends with it again. */
+export function withoutRepeatedMessage(error: string): string {
+  const start = error.indexOf("Traceback (most recent call last):");
+  const traceback = error.slice(Math.max(start, 0));
+  return traceback.trimEnd().endsWith(error.slice(0, Math.max(start, 0)).trim()) ? traceback : error;
+}
+
 const DECEIVING = /(?![\t\n\r])[\p{Cc}\p{Bidi_Control}\u200b\u2060-\u206f\ufeff]/gu;
 
 /** Shows characters that are invisible, or that reorder others, as code points. */

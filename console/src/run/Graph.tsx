@@ -5,12 +5,14 @@ import {
   Background,
   Controls,
   Handle,
+  MarkerType,
   Position,
   ReactFlow,
+  useReactFlow,
   type Node as FlowNode,
   type NodeProps,
 } from "@xyflow/react";
-import { useMemo } from "react";
+import { useEffect, useMemo, useState } from "react";
 import { visible } from "../lib/format";
 import { useUrlState } from "../lib/location";
 import { Elapsed } from "../ui/Elapsed";
@@ -22,9 +24,18 @@ import type { Node } from "./tree";
 import { useSelected } from "./useSelected";
 
 const NODE_TYPES = { step: Step };
+const ARROW = {
+  type: MarkerType.ArrowClosed,
+  color: "var(--dim)",
+  markerUnits: "userSpaceOnUse",
+  width: 26,
+  height: 26,
+};
+const FIT = { maxZoom: 1 };
 
 export default function Graph({ tree, critical, matches }: ViewProps) {
   const scheme = useComputedColorScheme();
+  const [moved, setMoved] = useState(false);
   const { nodes, edges, truncated } = useMemo(() => {
     const layout = layOut(tree.root, matches);
     return {
@@ -41,6 +52,7 @@ export default function Graph({ tree, critical, matches }: ViewProps) {
         id: `${from.id} ${to.id}`,
         source: from.id,
         target: to.id,
+        markerEnd: ARROW,
         style: {
           stroke: "var(--dim)",
           strokeWidth: critical.has(from) && critical.has(to) ? 2.5 : 1,
@@ -58,7 +70,8 @@ export default function Graph({ tree, critical, matches }: ViewProps) {
         nodeTypes={NODE_TYPES}
         forceColorMode={scheme}
         fitView
-        fitViewOptions={{ maxZoom: 1 }}
+        fitViewOptions={FIT}
+        onMove={(event) => event && setMoved(true)}
         minZoom={0.1}
         nodesDraggable={false}
         nodesConnectable={false}
@@ -66,7 +79,8 @@ export default function Graph({ tree, critical, matches }: ViewProps) {
         edgesFocusable={false}
       >
         <Background />
-        <Controls showInteractive={false} />
+        <Controls showInteractive={false} onZoomIn={() => setMoved(true)} onZoomOut={() => setMoved(true)} />
+        {!moved && <Refit count={nodes.length} />}
       </ReactFlow>
       <div className="timeline-legend dim">
         Dashed: calls. Solid: ran after. Bold: critical path.
@@ -74,6 +88,13 @@ export default function Graph({ tree, critical, matches }: ViewProps) {
       </div>
     </>
   );
+}
+
+/** Keeps a growing run in view until the user pans or zooms. */
+function Refit({ count }: { count: number }) {
+  const { fitView } = useReactFlow();
+  useEffect(() => void fitView(FIT), [count, fitView]);
+  return null;
 }
 
 function Step({ data: { node } }: NodeProps<FlowNode<{ node: Node }>>) {

@@ -9,7 +9,7 @@ import { isFailure, isTerminal } from "../lib/phases";
 import { Abort } from "../runs/Abort";
 import { Confirm, Dialog } from "../ui/Dialog";
 import { firstFailure } from "./analysis";
-import type { Tree } from "./tree";
+import type { Node, Tree } from "./tree";
 
 const Launch = lazy(() => import("../launch/Launch"));
 
@@ -19,15 +19,19 @@ export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) 
   const createRun = useCreateRun();
   const [, update] = useUrlState();
   const failure = useMemo(() => firstFailure(tree), [tree]);
+  const paused = useMemo(() => [...tree.nodes.values()].find((node) => node.action?.phase === "paused"), [tree]);
+  const jump = ({ id }: Node) => update({ i: id, attempt: "", tab: "", show: "", q: "" }, "push");
   const { phase } = tree.root;
   const mayRepeat = mayRun && run.action?.metadata?.source !== "RUN_SOURCE_TRACKED";
   return (
     <>
+      {paused && (
+        <Button color="violet" onClick={() => jump(paused)}>
+          Needs a signal
+        </Button>
+      )}
       {failure && (
-        <Button
-          variant="default"
-          onClick={() => update({ i: failure.id, attempt: "", tab: "", show: "", q: "" }, "push")}
-        >
+        <Button variant="default" onClick={() => jump(failure)}>
           Jump to first failure
         </Button>
       )}

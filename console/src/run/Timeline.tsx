@@ -1,7 +1,8 @@
 import "./timeline.css";
-import { Text } from "@mantine/core";
+import { Button, Text } from "@mantine/core";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef, useState, type KeyboardEvent } from "react";
+import { useUrlState } from "../lib/location";
 import { useNow } from "../ui/Elapsed";
 import { Axis, Legend } from "./TimelineGuides";
 import { ROW_HEIGHT, TimelineRow } from "./TimelineRow";
@@ -27,8 +28,10 @@ export function Timeline({ tree, critical, matches }: ViewProps) {
     estimateSize: () => ROW_HEIGHT,
     overscan: 5,
   });
-  const { start, end } = tree.root;
-  const now = useNow(end === Infinity);
+  const [{ zoom = "" }, update] = useUrlState();
+  const zoomed = tree.nodes.get(zoom);
+  const now = useNow(tree.root.end === Infinity);
+  const { start, end } = zoomed ?? tree.root;
   const until = Math.max(start + 1, end === Infinity ? now : end);
 
   useEffect(() => setFocused(selected), [selected]);
@@ -76,7 +79,13 @@ export function Timeline({ tree, critical, matches }: ViewProps) {
   const items = list.getVirtualItems();
   return (
     <>
-      <Axis length={until - start} />
+      <Axis from={start - tree.root.start} until={until - tree.root.start}>
+        {(zoomed ?? focused !== tree.root.id) && (
+          <Button size="compact-xs" variant="default" onClick={() => update({ zoom: zoomed ? "" : focused })}>
+            {zoomed ? "Reset zoom" : "Zoom to row"}
+          </Button>
+        )}
+      </Axis>
       <div
         ref={scroller}
         className="timeline"
@@ -97,6 +106,7 @@ export function Timeline({ tree, critical, matches }: ViewProps) {
                   index={at}
                   from={start}
                   until={until}
+                  now={row.node.end === Infinity ? now : 0}
                   selected={row.node.id === selected}
                   focused={at === index}
                   critical={critical.has(row.node)}

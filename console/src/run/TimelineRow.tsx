@@ -16,6 +16,8 @@ interface Period {
 interface Props extends Period {
   row: Row;
   index: number;
+  /** Only unfinished rows need the time. */
+  now: number;
   selected: boolean;
   focused: boolean;
   critical: boolean;
@@ -33,7 +35,7 @@ export function remark({ action, children }: Node): string {
 }
 
 export const TimelineRow = memo(function TimelineRow(props: Props) {
-  const { row, index, from, until, selected, focused, critical, onActivate, onToggle } = props;
+  const { row, index, now, from, until, selected, focused, critical, onActivate, onToggle } = props;
   const { node, depth, open } = row;
   const Chevron = open ? ChevronDown : ChevronRight;
   const expandable = node.children.length > 0;
@@ -63,12 +65,15 @@ export const TimelineRow = memo(function TimelineRow(props: Props) {
           )}
         </span>
         <StateIcon state={node.phase} />
-        <span className="truncate" title={`${node.name} ${note}`}>
-          {visible(node.name)} <span className="dim">{note}</span>
+        <span className="truncate" title={node.name}>
+          {visible(node.name)}
+        </span>{" "}
+        <span className="truncate dim" title={note}>
+          {note}
         </span>
       </span>
       <Bars node={node} critical={critical} from={from} until={until} />
-      <span className="dim took">{duration(Math.min(node.end, until) - node.start)}</span>
+      <span className="dim took">{duration((now || node.end) - node.start)}</span>
     </div>
   );
 });
@@ -77,11 +82,13 @@ function Bars({ node, critical, from, until }: Period & { node: Node; critical: 
   const percent = (at: number) => Math.min(100, Math.max(0, (100 * (at - from)) / (until - from)));
   const place = (start: number, end: number) => ({ left: `${percent(start)}%`, right: `${100 - percent(end)}%` });
   const { action } = node;
+  const inView = (start: number, end: number) => start <= until && end >= from;
+  if (!inView(node.start, node.end)) return <span className="bars" />;
   return (
     <span className="bars" aria-hidden>
       {!action && <i data-span="group" style={place(node.start, node.end)} />}
       {action?.spans
-        .filter(([, , start]) => start <= until)
+        .filter(([, , start, end]) => inView(start, end ?? Infinity))
         .map(([attempt, kind, start, end], index) => {
           const failed = kind === "running" && (attempt < action.attempts || isFailure(action.phase));
           return (

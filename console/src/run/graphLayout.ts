@@ -1,6 +1,6 @@
 import dagre from "@dagrejs/dagre";
 import { predecessors } from "./analysis";
-import type { Node } from "./tree";
+import { FAN_OUT, type Node } from "./tree";
 
 export const MAX_NODES = 200;
 const MAX_INCOMING = 12;
@@ -12,7 +12,8 @@ export function layOut(root: Node, matches?: Set<Node>) {
   const edges: { from: Node; to: Node }[] = [];
   let truncated = false;
   for (const parent of nodes) {
-    const children = parent.action ? parent.children.filter((child) => matches?.has(child) ?? true) : [];
+    const open = parent.action ?? parent.children.length < FAN_OUT;
+    const children = open ? parent.children.filter((child) => matches?.has(child) ?? true) : [];
     const shown = children.slice(0, MAX_NODES - nodes.length);
     truncated ||= shown.length < children.length;
     nodes.push(...shown);

@@ -2,7 +2,7 @@ import type { Action } from "../api/types";
 import { PHASES, type Phase } from "../lib/phases";
 
 /** This many calls of one task by one parent are a fan-out. */
-const FAN_OUT = 5;
+export const FAN_OUT = 5;
 
 /** An action, or without one, a group of sibling actions. */
 export interface Node {

@@ -4,7 +4,7 @@ import type { ReactNode } from "react";
 import type { Params } from "../api/http";
 import { useMayRun } from "../api/session";
 import type { Summary } from "../api/types";
-import { dateTime, plural, visible } from "../lib/format";
+import { plural, visible } from "../lib/format";
 import { pagePath, useScope, useUrlState } from "../lib/location";
 import { isTerminal } from "../lib/phases";
 import { DataTable, type Column } from "../ui/DataTable";
@@ -13,6 +13,7 @@ import { Link } from "../ui/links";
 import { PAGE_SIZE, Pager, useOffset } from "../ui/Pager";
 import { Empty, Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
+import { When } from "../ui/When";
 import { Abort, abortRuns } from "./Abort";
 import { RunFilters } from "./RunFilters";
 import { useRuns } from "./useRuns";
@@ -20,20 +21,20 @@ import { useRuns } from "./useRuns";
 const runPath = (run: Summary) => pagePath(run, "runs", run.run);
 
 const COLUMNS: Column<Summary>[] = [
-  ["Status", (run) => <Status state={run.phase} />, 120],
+  ["Status", (run) => <Status state={run.paused ? "paused" : run.phase} />, 120],
   [
     "Run",
     (run) => (
       <>
         <Link href={runPath(run)}>{run.run}</Link>
         <Text size="xs" c="dimmed" maw={340} truncate title={run.note}>
-          {visible(run.note)}
+          {run.paused ? "waiting for a signal" : visible(run.note)}
         </Text>
       </>
     ),
   ],
   ["Task", (run) => run.task && <Link href={pagePath(run, "tasks", run.task)}>{run.task}</Link>],
-  ["Created", (run) => dateTime(run.created), 180],
+  ["Created", (run) => <When at={run.created} />, 110],
   ["Duration", (run) => <Elapsed start={run.created} end={run.ended} />, 90],
   ["Started by", (run) => (run.trigger ? `trigger ${run.trigger}` : run.user)],
 ];

@@ -35,19 +35,21 @@ export function Navigation() {
   const names = new Set([...projects.map(({ id = "" }) => id), scope.project].filter(Boolean));
   return (
     <>
-      <NativeSelect
-        aria-label="Project"
-        data={[{ value: "", label: "All projects" }, ...names]}
-        value={current.project}
-        onChange={({ target }) => go(target.value ? pagePath({ ...scope, project: target.value }, section) : "/")}
-      />
-      <NativeSelect
-        aria-label="Domain"
-        disabled={!current.project}
-        data={current.project ? domains : [{ value: "", label: "All domains" }]}
-        value={current.domain}
-        onChange={({ target }) => go(pagePath({ ...scope, domain: target.value }, section))}
-      />
+      <div className="scope">
+        <NativeSelect
+          label="Project"
+          data={[{ value: "", label: "All projects" }, ...names]}
+          value={current.project}
+          onChange={({ target }) => go(target.value ? pagePath({ ...scope, project: target.value }, section) : "/")}
+        />
+        <NativeSelect
+          label="Domain"
+          disabled={!current.project}
+          data={current.project ? [...new Set([...domains, current.domain])] : [{ value: "", label: "All domains" }]}
+          value={current.domain}
+          onChange={({ target }) => go(pagePath({ ...scope, domain: target.value }, section))}
+        />
+      </div>
       <nav aria-label="Sections">
         {scope.project &&
           Object.entries(SECTIONS).map(([name, Icon]) => (

@@ -5,6 +5,7 @@ import { LogOut, Moon, Sun } from "lucide-react";
 import { useSession } from "../api/session";
 import { Link } from "../ui/links";
 import { Connection } from "./Connection";
+import { KnownScope } from "./KnownScope";
 import { Navigation } from "./Navigation";
 
 export function Shell() {
@@ -32,7 +33,9 @@ export function Shell() {
       </header>
       <main id="main">
         <Connection />
-        <Outlet />
+        <KnownScope>
+          <Outlet />
+        </KnownScope>
       </main>
     </div>
   );

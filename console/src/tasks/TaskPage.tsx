@@ -12,6 +12,7 @@ import { Dialog } from "../ui/Dialog";
 import { Facts, Page, Section } from "../ui/layout";
 import { Empty, Failure } from "../ui/states";
 import { DurationChart } from "./DurationChart";
+import { Interface } from "./Interface";
 
 const Launch = lazy(() => import("../launch/Launch"));
 
@@ -70,6 +71,7 @@ export default function TaskPage() {
           "Deployed by": metadata?.deployedBy?.user?.id?.subject,
         }}
       />
+      {spec && <Interface spec={spec} />}
       <DurationChart task={name} version={version} />
       {triggers.length > 0 && (
         <Section title="Triggers">

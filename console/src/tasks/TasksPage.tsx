@@ -2,7 +2,7 @@ import { Group } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { allPages, flyte, projectId, taskGroups } from "../api/flyte";
 import type { Scope } from "../api/types";
-import { contains, dateTime, duration } from "../lib/format";
+import { contains, duration } from "../lib/format";
 import { pagePath, useScope, useUrlState } from "../lib/location";
 import { phaseOf } from "../lib/phases";
 import { DataTable } from "../ui/DataTable";
@@ -11,6 +11,7 @@ import { Link } from "../ui/links";
 import { SearchBox } from "../ui/SearchBox";
 import { Empty, Loaded } from "../ui/states";
 import { StateIcon } from "../ui/Status";
+import { When } from "../ui/When";
 
 /** The deployed tasks, and those that were only run. */
 async function listTasks(scope: Scope) {
@@ -60,8 +61,10 @@ export default function TasksPage() {
                 "Recent runs",
                 (task) => (
                   <Group gap={3}>
-                    {task.recentStatuses?.map(({ runName, phase }) => (
-                      <StateIcon key={runName} state={phaseOf(phase)} />
+                    {task.recentStatuses?.map(({ runName = "", phase }) => (
+                      <Link key={runName} href={pagePath(scope, "runs", runName)} title={runName}>
+                        <StateIcon state={phaseOf(phase)} />
+                      </Link>
                     ))}
                   </Group>
                 ),
@@ -72,8 +75,11 @@ export default function TasksPage() {
                   task.totalRuns && `${Math.round(100 * Number(task.averageFailureRate ?? 0))}% of ${task.totalRuns}`,
               ],
               ["Mean duration", (task) => task.averageDuration && duration(1000 * parseFloat(task.averageDuration))],
-              ["Last run", (task) => dateTime(task.latestRunTime)],
-              ["Deployed", (task) => dateTime(task.deployedAt) || <span className="dim">Not deployed</span>],
+              ["Last run", (task) => <When at={task.latestRunTime} />],
+              [
+                "Deployed",
+                (task) => (task.deployedAt ? <When at={task.deployedAt} /> : <span className="dim">Not deployed</span>),
+              ],
             ]}
           />
         )}

@@ -3,11 +3,14 @@ import { useMutation } from "@tanstack/react-query";
 import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import type { Trigger } from "../api/types";
+import { useCreateRun } from "../launch/requests";
 import { dateTime } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
+import { Confirm } from "../ui/Dialog";
 import { Link } from "../ui/links";
 import { Empty, Failure } from "../ui/states";
+import { When } from "../ui/When";
 
 export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
   const scope = useScope();
@@ -58,15 +61,26 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
             "Last fired",
             ({ last, error }) => (
               <>
-                {dateTime(last) || "Never"}
+                {last ? <When at={last} /> : "Never"}
                 <Text size="xs" c="var(--red)">
                   {error}
                 </Text>
               </>
             ),
           ],
+          mayRun && ["Actions", (trigger) => !trigger.on_artifact && <RunNow {...trigger} />, 110],
         ]}
       />
     </>
+  );
+}
+
+function RunNow({ task, name }: Trigger) {
+  const triggerName = { ...useScope(), taskName: task, name };
+  const createRun = useCreateRun();
+  return (
+    <Confirm label="Run now" title={`Run ${name} now?`} perform={() => createRun({ triggerName })}>
+      <Text>This starts one run with the trigger's inputs and the current time. The schedule does not change.</Text>
+    </Confirm>
   );
 }

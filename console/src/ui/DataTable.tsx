@@ -10,16 +10,18 @@ interface Props<T> {
   rowKey?: (row: T) => string;
   empty?: ReactNode;
   maxHeight?: number;
+  /** One short line for each row. */
+  dense?: boolean;
 }
 
 const shown = (content: ReactNode) => (typeof content === "string" ? visible(content) : content);
 
-export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight }: Props<T>) {
+export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight, dense }: Props<T>) {
   if (!rows.length && empty) return empty;
   const present = columns.filter((column) => column !== false);
   return (
-    <div className="card table" tabIndex={0} style={{ maxHeight }}>
-      <Table highlightOnHover horizontalSpacing="sm" verticalSpacing={8}>
+    <div className="card table" data-dense={dense} tabIndex={0} style={{ maxHeight }}>
+      <Table highlightOnHover horizontalSpacing="sm" verticalSpacing={dense ? 3 : 8}>
         <Table.Thead>
           <Table.Tr>
             {present.map(([heading, , width], index) => (

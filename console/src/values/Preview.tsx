@@ -29,6 +29,7 @@ function TablePreview({ columns, rows, total }: Table) {
     <>
       <DataTable
         rows={rows}
+        dense
         maxHeight={250}
         columns={shown.map((name, index) => [name, (row: string[]) => row[index]?.slice(0, MAX_CELL)])}
       />

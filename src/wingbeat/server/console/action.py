@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator
+import datetime as dt
+import re
+from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from flyteidl2.core.tasks_pb2 import Resources
 from flyteidl2.task.common_pb2 import Inputs, Outputs
+from flyteidl2.task.run_pb2 import RunSpec
 from google.protobuf.message import DecodeError
 
+from wingbeat.control.data.inputs import KICKOFF_KEY, as_the_task_sees_them
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
@@ -19,6 +24,7 @@ from wingbeat.control.workflow.runs import outputs_uri
 from wingbeat.database import RecordQuery, Records
 from wingbeat.execution.usage import Usage
 from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.resources import ActionRecord
 from wingbeat.server.console.query import Query
 from wingbeat.server.pages import literals, words
 from wingbeat.server.pages.story import tell
@@ -26,6 +32,9 @@ from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage
 
 MAX_LITERALS = 10 * 2**20
 MAX_FILES = 10
+_CACHE_HIT = re.compile(
+    r"cache hit: reusing the outputs of (?P<project>[^/]+)/(?P<domain>[^/]+)/(?P<run>[^/]+)/(?P<action>[^/]+)"
+)
 
 
 async def explain(records: Records, query: Query) -> dict[str, Any]:
@@ -41,7 +50,10 @@ async def explain(records: Records, query: Query) -> dict[str, Any]:
     return {
         "why": why,
         "cache": story.cache,
+        "cached_from": next((m.groupdict() for line in story.lines if (m := _CACHE_HIT.fullmatch(line.text))), None),
         "events": story.lines,
+        "created": record.created_at,
+        "ended": record.ended_at,
         "updated": record.updated_at,
         "requests": _requests(details.task.task_template.container.resources),
         "usage": {a.attempt: usage for a in attempts for r in a.reasons if (usage := Usage.from_event(r.message))},
@@ -63,12 +75,21 @@ async def values(records: Records, storage: Storage, query: Query) -> dict[str, 
         signal.literals.add(name="value").value.ParseFromString(record.value)
         return {"inputs": {}, "outputs": _describe(signal)}
     return {
-        "inputs": await _read(storage, record.input_uri, Inputs),
-        "outputs": await _read(storage, outputs_uri(record), Outputs),
+        "inputs": await _read(storage, record.input_uri, partial(_with_fire_time, record)),
+        "outputs": await _read(storage, outputs_uri(record), Outputs.FromString),
     }
 
 
-async def _read(storage: Storage, uri: str, kind: Any) -> dict[str, Any]:
+def _with_fire_time(record: ActionRecord, data: bytes) -> Any:
+    """A scheduled run stores the name of its time input in the context, and no value for it."""
+    stored, spec = Inputs.FromString(data), RunSpec.FromString(record.run_spec)
+    if not spec.HasField("run_start_time"):
+        return stored
+    seen = as_the_task_sees_them(stored, spec.run_start_time.ToDatetime(dt.UTC))
+    return Inputs(literals=seen.literals, context=[pair for pair in stored.context if pair.key != KICKOFF_KEY])
+
+
+async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> dict[str, Any]:
     try:
         data = await storage.get(uri, limit=MAX_LITERALS) if uri else b""
     except ObjectMissing:
@@ -78,7 +99,7 @@ async def _read(storage: Storage, uri: str, kind: Any) -> dict[str, Any]:
     except ValueError:
         return {"problem": f"Too large to show (over {words.size_words(MAX_LITERALS)}). Stored at {uri}"}
     try:
-        return await asyncio.to_thread(lambda: _describe(kind.FromString(data)))
+        return await asyncio.to_thread(lambda: _describe(decode(data)))
     except (DecodeError, ValueError) as error:
         return {"problem": f"The file {uri} cannot be decoded: {error}"}
 

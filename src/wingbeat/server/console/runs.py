@@ -8,7 +8,7 @@ from typing import Any
 from wingbeat.auth import caller
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest
-from wingbeat.database import Database, Filter, FilterFunction, RecordQuery, queries, rows
+from wingbeat.database import Connection, Database, Filter, FilterFunction, RecordQuery, queries, rows
 from wingbeat.resources import DEFAULT_ORG, ActionPhase, ActionRecord, TaskId
 from wingbeat.server.console.query import Query
 from wingbeat.server.pages import words
@@ -33,8 +33,20 @@ async def runs(db: Database, query: Query) -> dict[str, Any]:
         condition += " AND instr(lower(run || ' ' || COALESCE(task_name, '') || ' ' || created_by), lower(?)) > 0"
         params.append(key)
     sql = f"SELECT {rows.COLUMNS} FROM actions WHERE {condition} ORDER BY {queries.order(selection)} LIMIT ? OFFSET ?"
-    found = await db.read(lambda c: c.query(sql, [*params, query.limit + 1, query.start or 0]))
-    return {"runs": [summary(rows.to_record(row)) for row in found[: query.limit]], "more": len(found) > query.limit}
+
+    def read(c: Connection) -> dict[str, Any]:
+        found = c.query(sql, [*params, query.limit + 1, query.start or 0])
+        records = map(rows.to_record, found[: query.limit])
+        listed = [summary(record) | {"paused": _needs_signal(c, record)} for record in records]
+        return {"runs": listed, "more": len(found) > query.limit}
+
+    return await db.read(read)
+
+
+def _needs_signal(c: Connection, root: ActionRecord) -> bool:
+    sql = "SELECT 1 FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND phase = ? LIMIT 1"
+    run = (root.id.org, root.id.project, root.id.domain, root.id.run)
+    return not root.phase.terminal and bool(c.query(sql, (*run, int(ActionPhase.PAUSED))))
 
 
 def _filters(query: Query) -> tuple[Filter, ...]:

@@ -12,7 +12,6 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.database import Database
 from wingbeat.database.times import from_micros, optional_time
 from wingbeat.server.console.query import Query
-from wingbeat.server.pages.words import span_words
 
 UPCOMING = 3
 _SELECT = (
@@ -40,6 +39,7 @@ def _trigger(task: str, name: str, active: int, spec: bytes, updated: int, fired
         "name": name,
         "active": bool(active),
         "when": _describe(automation, schedule),
+        "on_artifact": automation.HasField("artifact"),
         "next": _upcoming(schedule) if schedule and active else [],
         "last": optional_time(fired),
         "error": error,
@@ -50,8 +50,14 @@ def _describe(automation: Any, schedule: Schedule | None) -> str:
     if isinstance(schedule, Cron):
         return f"{automation.schedule.cron.expression or automation.schedule.cron_expression} ({schedule.zone})"
     if isinstance(schedule, Every):
-        return f"every {span_words(schedule.seconds)}"
+        return f"every {_interval(schedule.seconds)}"
     return f"new version of {automation.artifact.artifact_name}" if automation.HasField("artifact") else "on demand"
+
+
+def _interval(seconds: float) -> str:
+    """In the largest unit that is exact."""
+    unit, size = next(each for each in (("d", 86400), ("h", 3600), ("min", 60), ("s", 1)) if not int(seconds) % each[1])
+    return f"{int(seconds) // size} {unit}"
 
 
 def _upcoming(schedule: Schedule) -> list[dt.datetime]:
