@@ -51,8 +51,8 @@ class Rounds:
             self._wake.clear()
             try:
                 wait = await self._look()
-            except (DatabaseUnavailable, StorageUnavailable, Unavailable):
-                log.exception("could not process %s; retrying in %g s", self._what, AFTER_A_FAILURE)
+            except (DatabaseUnavailable, StorageUnavailable, Unavailable) as error:
+                log.error("could not process %s: %s; retrying in %g s", self._what, error, AFTER_A_FAILURE)
                 wait = AFTER_A_FAILURE
             with contextlib.suppress(TimeoutError):
                 # Not `wait_for`: in Python 3.11 it misses that it is cancelled in the moment in which it is woken.

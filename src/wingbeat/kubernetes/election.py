@@ -111,7 +111,8 @@ class Election:
                 renewed = self._clock()
             except (ApiError, Unreachable, TimeoutError) as error:
                 if self._clock() - renewed >= self._renew_within:
-                    log.error("the leader lease could not be renewed for %g s: %s", self._renew_within, error)
+                    reason = str(error) or "timed out"
+                    log.error("the leader lease could not be renewed for %g s: %s", self._renew_within, reason)
                     break
         self.leading = False
 
