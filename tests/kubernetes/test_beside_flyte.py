@@ -14,8 +14,8 @@ from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.pod.watch import PODS
 from wingbeat.resources import ActionPhase
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.kubernetes import coexistence
-from wingbeat.server.kubernetes.preflight import CONFIG_MAPS, Preflight
+from wingbeat.server.kubernetes import coexistence, handback
+from wingbeat.server.kubernetes.preflight import CONFIG_MAPS, WEBHOOKS, Preflight
 from wingbeat.stores.kubernetes import TASKACTIONS
 
 from .world import idle_world, task_action
@@ -71,6 +71,37 @@ async def test_preflight_finds_pod_security_and_other_namespaces(idle, client, n
     failed = {check: detail for check, (level, detail, _) in results if level == "FAIL"}
     assert failed.keys() == {"pods", "actions"}
     assert "PodSecurity" in failed["pods"] and namespace in failed["actions"]
+
+
+async def test_preflight_names_a_wrong_namespace_and_missing_settings(client, namespace, tmp_path):
+    results = await Preflight(client, Settings(namespace="flite")).run()
+    assert [result[:2] for _, result in results[1:]] == [("FAIL", "namespace flite does not exist")]
+    (tmp_path / "flyte.yaml").write_text("actions: {kubernetes: {namespace: ml}}")
+    results = await Preflight(client, Settings(namespace=namespace, flyte_config=tmp_path / "flyte.yaml")).run()
+    assert [result[:2] for check, result in results if check == "config"][1:] == [
+        ("WARN", "Flyte's configuration gives no endpoint"),
+        ("WARN", "Flyte's configuration gives no storage"),
+        ("FAIL", "Flyte's TaskActions are in namespace ml"),
+    ]
+
+
+async def test_handback_warns_of_a_webhook_that_is_left(client, namespace, monkeypatch):
+    monkeypatch.setattr(handback, "VACANT_SECONDS", 0)
+    election, said = Election(client, namespace=namespace, identity="one_1", pin=True), []
+    await election.acquire()
+    await election.release()
+    await client.request("POST", WEBHOOKS.path(), body={"metadata": {"name": f"wingbeat-secrets.{namespace}"}})
+    await handback.hand_back(client, namespace, said.append)
+    assert said[-1].endswith(f"kubectl delete mutatingwebhookconfiguration wingbeat-secrets.{namespace}")
+
+
+async def test_serve_refuses_flytes_namespace_before_it_changes_anything(client, namespace, kubeconfig, tmp_path):
+    await Election(client, namespace=namespace, identity=f"flyte_{uuid.uuid4()}").acquire()
+    options = ["--namespace", namespace, "--kubeconfig", kubeconfig, "--host=127.0.0.1", "--database-actions"]
+    options += ["--data-dir", tmp_path / "data", "--storage", tmp_path / "storage", "--endpoint=http://127.0.0.1:9"]
+    result = await asyncio.to_thread(Cli(tmp_path), "serve", *options)
+    assert result.code == 1 and "belongs to a Flyte installation" in result.err
+    assert not (tmp_path / "data").exists()
 
 
 async def test_an_adopted_pod_ends_with_its_primary_container(idle):

@@ -29,7 +29,7 @@ from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore
-from wingbeat.server.kubernetes.coexistence import serve_conflict, watch_writers
+from wingbeat.server.kubernetes.coexistence import watch_writers
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.limits import Limits
 from wingbeat.server.kubernetes.podlogs import PODS, log_context
@@ -214,8 +214,6 @@ class ClusterEngine:
         NotInstalled, and whatever else keeps the engine from working."""
         await self.check_installed()
         settings = self._settings
-        if not replaces_flyte and (conflict := await serve_conflict(self._client, settings)):
-            raise NotInstalled(conflict)
         election: Election | None = None
         if self._settings.identity:
             election = Election(

@@ -64,8 +64,9 @@ async def serve_conflict(client: Client, settings: Settings) -> str:
         path = TASKACTIONS.path(namespace)
         if settings.database_actions and (await list_page(client, path, labels=UNFINISHED, limit=1)).items:
             return (
-                f"namespace {namespace} has unfinished TaskActions, which --database-actions would abandon. Let them "
-                "finish without it: `wingbeat manifests --crd`, or the chart value databaseActions=false"
+                f"namespace {namespace} has unfinished TaskActions, which --database-actions would abandon. If they "
+                "are Flyte's, give `wingbeat serve` its own --namespace. Otherwise let them finish without that "
+                "option: `wingbeat manifests --crd`, or the chart value databaseActions=false"
             )
     return ""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 
 from wingbeat.kubernetes import FLYTE_LEASE, ApiError, Client
@@ -11,6 +12,8 @@ from wingbeat.plugins.operators import KINDS
 from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
 from wingbeat.plugins.pod.watch import PODS
 from wingbeat.server.kubernetes.coexistence import find, find_all
+from wingbeat.server.kubernetes.manifests import webhook_name
+from wingbeat.server.kubernetes.preflight import WEBHOOKS
 
 LEASE_SECONDS, VACANT_SECONDS = 15.0, 3.0
 """Within these, a live leader has renewed the lease, and a live standby has taken a vacant one."""
@@ -47,6 +50,13 @@ async def hand_back(client: Client, namespace: str, say: Callable[[str], None]) 
             raise NotHandedBack(_RUNNING) from None
         raise
     say("Released the lease. Flyte's executor can now take it.")
+    webhook = webhook_name(namespace)
+    with contextlib.suppress(ApiError):
+        if await find(client, WEBHOOKS.path(name=webhook)):
+            say(
+                "Wingbeat's secrets webhook is still registered, and can block pods that use secrets. Uninstall the "
+                f"controller, or run: kubectl delete mutatingwebhookconfiguration {webhook}"
+            )
 
 
 async def _end_relaunched(client: Client, namespace: str, say: Callable[[str], None]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
@@ -62,6 +63,10 @@ class Preflight:
         version = json.loads(await self._client.request("GET", "/version"))
         old = int(version["minor"].rstrip("+")) < 29
         results = [("kubernetes", ("WARN" if old else "OK", version["gitVersion"], "container tasks need 1.29" * old))]
+        with contextlib.suppress(ApiError):  # Reading namespaces may be forbidden.
+            if await find(self._client, f"/api/v1/namespaces/{self._namespace}") is None:
+                missing = f"namespace {self._namespace} does not exist"
+                return [*results, ("namespace", ("FAIL", missing, "pass Flyte's with --namespace"))]
         for check in (self.crd, self.config, self.lease, self.actions, self.pods, self.webhook):
             try:
                 async for result in check():
@@ -92,8 +97,13 @@ class Preflight:
         if not source:
             yield "WARN", f"no Flyte configuration found in namespace {self._namespace}", "pass --flyte-config"
             return
-        used = ", ".join(f"{name}={value}" for name, value in imported.settings.items())
+        used = ", ".join(f"{name}={_shown(value)}" for name, value in imported.settings.items())
         yield "OK", f"{source}: {used or 'pod settings only'}", ""
+        for name in ("endpoint", "storage"):
+            if name not in imported.settings:
+                yield "WARN", f"Flyte's configuration gives no {name}", f"set --{name}, or the chart's `{name}`"
+        if (theirs := imported.settings.get("namespace", self._namespace)) != self._namespace:
+            yield "FAIL", f"Flyte's TaskActions are in namespace {theirs}", f"pass --namespace {theirs}"
         if imported.ignored:
             yield "WARN", imported.report, ""
         if storage := imported.settings.get("storage"):
@@ -182,6 +192,10 @@ class Preflight:
             if any(hook["name"].endswith(".flyte.org") for hook in each.get("webhooks") or ()):
                 todo = f"after the take-over: kubectl delete mutatingwebhookconfiguration {each['metadata']['name']}"
                 yield "WARN", "Flyte's webhook puts secret values into pod specs", todo
+
+
+def _shown(value: Any) -> str:
+    return " ".join(value) if isinstance(value, tuple) else f"{value:g}s" if isinstance(value, float) else str(value)
 
 
 def _template(action: Any) -> Any:

@@ -17,9 +17,10 @@ from wingbeat.kubernetes import Client, ClusterSecrets, load_credentials
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings, bucket_of
+from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings, NotInstalled, bucket_of
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import authorization_server, cluster_apps
+from wingbeat.server.kubernetes.coexistence import serve_conflict
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PodLogs
@@ -43,6 +44,8 @@ class _OnKubernetes(Assembly):
     async def _connect(self, **options: Any) -> None:
         credentials = load_credentials(self.settings.kubeconfig, self.settings.context)
         self.client = await self._stack.enter_async_context(Client(credentials, **options))
+        if self.has_control_plane and (conflict := await serve_conflict(self.client, self.settings)):
+            raise NotInstalled(conflict)
         if self.has_control_plane and self.settings.uses_postgresql:
             await share_keys(self.client, self.settings.namespace, self.settings.data_dir, auth=self.settings.auth)
             self.settings.check_auth_not_forgotten()
