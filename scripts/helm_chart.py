@@ -50,6 +50,16 @@ Keep this running to reach the server:
 {{- else }}
 Authentication is off. Anyone who can reach the Service can run code in namespace {{ $ns }}.
 {{- end }}
+{{- $exposed := and (eq .Values.mode "serve") (ne .Values.service.type "ClusterIP") }}
+{{- if and $exposed (not (or .Values.ingress.enabled .Values.publicUrl)) }}
+
+Once the Service has its external address, set `publicUrl` to it. Until then, clients there are refused.
+{{- end }}
+{{- if and .Values.databaseSecret (lookup "v1" "PersistentVolumeClaim" $ns "wingbeat") }}
+
+WARNING: users and runs in SQLite on the volume `wingbeat` are not copied to PostgreSQL. They stay on that volume, and
+removing `databaseSecret` brings them back.
+{{- end }}
 """
 
 

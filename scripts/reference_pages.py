@@ -49,7 +49,7 @@ queues:
   gpu: 1
 ```
 
-- Durations are seconds, or have a unit: `90s`, `10m`, `1h`, `30d`. Write months as days.
+- Durations are seconds, or have a unit: `90s`, `10m`, `1h30m`, `30d`. Write months as days.
 - Sizes are bytes, or have a unit: `512MiB`, `8GiB`.
 - Lists are comma-separated. The file also accepts YAML lists, and mappings for `NAME=VALUE` lists.
 - Ambiguous values are rejected, such as `keep_runs: yes`, the duration `6M`, `memory: 8` or a duplicate key."""

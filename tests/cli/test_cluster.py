@@ -157,3 +157,35 @@ def test_passwords_in_a_flyte_file_stay_out_of_the_manifests(cli):
     result = cli("manifests", "--image", "wingbeat:1", *NEEDED, "--pods", cli.home / "flyte.yaml")
     assert '"default-cpus":"7"' in result.out and "runs.*" in result.err
     assert "hunter2" not in result.out + result.err
+
+
+@pytest.mark.parametrize(
+    ("values", "words"),
+    [
+        ("pods: {default-cpu: 500m}", "did you mean `default-cpus`"),
+        ("pods: 'default-cpu: 500m'", "did you mean `default-cpus`"),
+        ("settings: {keep_runs: 6M}", "keep_runs (from `settings`): '6M' could mean"),
+        ("settings: {keep_run: 6d}", "did you mean keep_runs"),
+        ("storage: my-bucket", "`storage` must be a URI"),
+    ],
+)
+def test_values_that_the_server_would_reject_are_rejected_before_it_is_deployed(cli, values, words):
+    (cli.home / "values.yaml").write_text(
+        yaml.safe_dump({"image": "w:1", "storage": "s3://b"} | yaml.safe_load(values))
+    )
+    result = cli("manifests", "--values", cli.home / "values.yaml")
+    assert (result.code, result.out) == (2, "")
+    assert words in " ".join(result.err.split())
+
+
+@pytest.mark.parametrize("content", ["default-cpu: 500m", None])
+def test_config_explains_a_bad_pod_file(cli, content):
+    if content:
+        (cli.home / "pods.yaml").write_text(content)
+    result = cli("config", "--for", "controller", *NEEDED, "--pods", cli.home / "pods.yaml")
+    assert result.code == 2 and "pods.yaml" in result.err and "Traceback" not in result.err
+
+
+def test_prune_says_that_it_ignores_the_endpoint_variable(cli):
+    result = cli("prune", "--dry-run", WINGBEAT_ENDPOINT="http://127.0.0.1:9")
+    assert "add --endpoint http://127.0.0.1:9" in result.err and "no server is running" in result.err

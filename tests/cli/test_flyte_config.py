@@ -97,3 +97,27 @@ def test_all_errors_are_reported_at_once(tmp_path, text, error):
     (tmp_path / "pods").write_text(text)
     with pytest.raises(SettingsError, match=error):
         _ = Settings(pods=tmp_path / "pods").pod_file
+
+
+def test_the_older_storage_connection_section_gives_access_to_the_bucket(tmp_path):
+    connection = {"endpoint": "minio:9000", "disable-ssl": True, "access-key": "a", "secret-key": "s", "region": "r"}
+    (tmp_path / "flyte").write_text(yaml.safe_dump({"storage": {"container": "b", "connection": connection}}))
+    imported = Settings(flyte_config=tmp_path / "flyte").imported
+    assert imported.ignored == []
+    assert imported.variables == {
+        "AWS_REGION": "r",
+        "FLYTE_AWS_ENDPOINT": "http://minio:9000",
+        "FLYTE_AWS_ACCESS_KEY_ID": "a",
+        "FLYTE_AWS_SECRET_ACCESS_KEY": "s",
+    }
+
+
+def test_a_pod_file_with_a_bom_loads_after_the_charts_own_documents(tmp_path):
+    (tmp_path / "pods").write_text("default-memory: 2Gi\n---\n\ufeffdefault-cpus: 3\r\n", encoding="utf-8")
+    pods = Settings(pods=tmp_path / "pods").pod_file
+    assert (pods.default_memory, pods.default_cpus) == ("2Gi", "3")
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("1h30m", 5400), ("1h0m0s", 3600), ("1d12h", 129600), ("1s500ms", 1.5)])
+def test_settings_take_durations_as_flyte_writes_them(text, seconds):
+    assert load_settings({"gc_ttl": text}, command="controller", partial=True).gc_ttl == seconds

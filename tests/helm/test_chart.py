@@ -84,6 +84,7 @@ def test_helm_and_the_cli_print_the_same_valid_objects(case, tmp_path, api_serve
     ("values", "words"),
     [
         ({"image": ""}, "set `image`"),
+        ({"storage": "my-bucket"}, "must be a URI"),
         ({"replicas": 2}, "need PostgreSQL"),
         ({"replica": 2}, "replica"),
         ({"mode": "both"}, "mode"),

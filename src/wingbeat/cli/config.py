@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from wingbeat.cli.errors import explained
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import describe_duration
@@ -20,8 +21,9 @@ from wingbeat.server.config.settings import Settings
 def config(output: str, server: str = "up", **values: Any) -> None:
     """Show the value and source of every setting."""
     settings = settings_of(values, server)
-    for warning in settings.warnings():
-        click.echo(f"Warning: {warning}", err=True)
+    with explained(settings.data_dir, server):
+        for warning in settings.warnings():
+            click.echo(f"Warning: {warning}", err=True)
     shown = {name: value for name, value in settings.shown().items() if name in NAMES[server]}
     origins = settings.origins
     if output == "json":

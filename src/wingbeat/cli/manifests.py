@@ -76,6 +76,8 @@ def manifests(
     try:
         chosen = msgspec.convert(given, Values)
         objects = made.installation(_with_pods(chosen, pods) if pods else chosen, namespace)
+        if values:
+            _check_settings(chosen)
     except ValueError as error:
         raise CliError(str(error), "wingbeat manifests --help", EXIT_USAGE) from None
     if folder is None:
@@ -99,6 +101,18 @@ def _read_values(path: Path) -> dict[str, Any]:
         return merged(msgspec.to_builtins(Values()), mapping(yaml.safe_load(read_text(path))))
     except (OSError, ValueError, yaml.YAMLError) as error:
         raise click.BadParameter(f"{path}: {' '.join(str(error).split())}", param_hint="--values") from None
+
+
+def _check_settings(values: Any) -> None:
+    """Reject now what the server would reject when its pod starts. Raises ValueError."""
+    from wingbeat.server.config import flyte
+    from wingbeat.server.config.settings import SettingsError, validated
+
+    try:
+        validated(values.settings, dict.fromkeys(values.settings, "`settings`"))
+    except SettingsError as error:
+        raise ValueError(str(error)) from None
+    flyte.check_pods(values.pods)
 
 
 def _with_pods(values: Any, path: Path) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from typing import Any
 
 import rich_click as click
@@ -67,6 +68,8 @@ def prune(
         age = parse_seconds(older_than or ("0" if runs else "30d"))
     except ValueError as error:
         raise CliError(str(error), "wingbeat prune --older-than 30d --dry-run", EXIT_USAGE) from None
+    if not (values["endpoint"] or values["data_dir"]) and (remote := os.environ.get("WINGBEAT_ENDPOINT")):
+        click.echo(f"Warning: prune ignores WINGBEAT_ENDPOINT. To prune that server, add --endpoint {remote}", err=True)
     server = Server(values)
     policy: dict[str, Any] = dict.fromkeys(only or (("runs",) if runs else ("runs", "uploads")), age)
     place = {"org": DEFAULT_ORG, "project": server.project, "domain": domain or server.domain}

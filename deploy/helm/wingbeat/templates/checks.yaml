@@ -5,6 +5,7 @@
 {{- $replicas := (int (ternary .Values.replicas (ternary 2 1 (not $disk)) (not (eq (toRawJson .Values.replicas) "null")))) }}
 {{- if (not .Values.image) }}{{ fail "set `image` (--image)" }}{{ end }}
 {{- if (and (not .Values.storage) (not .Values.flyte.configMap)) }}{{ fail "set `storage` (--storage), such as s3://bucket/prefix" }}{{ end }}
+{{- if (and (and .Values.storage (not (contains "://" .Values.storage))) (not (hasPrefix "/" .Values.storage))) }}{{ fail "`storage` must be a URI, such as s3://bucket/prefix, or the absolute path of a shared volume" }}{{ end }}
 {{- if (and (and (not $serve) (not .Values.endpoint)) (not .Values.flyte.configMap)) }}{{ fail "the controller needs `endpoint` (--endpoint) or `flyte.configMap`" }}{{ end }}
 {{- if (and $serve .Values.flyte.configMap) }}{{ fail "`flyte.configMap` needs `mode: controller`" }}{{ end }}
 {{- if (and (not $serve) (or (or .Values.ingress.enabled .Values.appsUrl) .Values.databaseSecret)) }}{{ fail "an Ingress, apps and a database need `mode: serve` (--serve)" }}{{ end }}

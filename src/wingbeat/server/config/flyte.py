@@ -21,11 +21,12 @@ _EXECUTOR_SECTIONS = {"plugins", "executor", "storage", "tasks"}
 """Reported key by key. The other sections configure the control plane, and are reported as a whole."""
 _SECTIONS = {*_EXECUTOR_SECTIONS, "logger", "runs", "actions", "webhook"}
 _S3_VARIABLES = {
-    "region": "AWS_REGION",
-    "endpoint": "FLYTE_AWS_ENDPOINT",
-    "access_key_id": "FLYTE_AWS_ACCESS_KEY_ID",
-    "secret_key": "FLYTE_AWS_SECRET_ACCESS_KEY",
+    "AWS_REGION": ("region", "region"),
+    "FLYTE_AWS_ENDPOINT": ("endpoint", "endpoint"),
+    "FLYTE_AWS_ACCESS_KEY_ID": ("access_key_id", "access-key"),
+    "FLYTE_AWS_SECRET_ACCESS_KEY": ("secret_key", "secret-key"),
 }
+"""Each with its key in `storage.stow.config`, and in the older `storage.connection`."""
 
 
 class Imported(msgspec.Struct, kw_only=True):
@@ -70,6 +71,7 @@ def unpack(document: Document) -> list[Document]:
 
 
 def _parse(text: str, name: str) -> list[Document]:
+    text = text.replace("---\n\ufeff", "---\n")  # The chart appends the user's file, BOM and all, to its own.
     try:
         return [each for document in yaml.safe_load_all(text) for each in unpack(mapping(document))]
     except yaml.YAMLError as error:
@@ -80,7 +82,15 @@ def _parse(text: str, name: str) -> list[Document]:
 
 def convert(documents: list[Document], source: str, pods: Path | None) -> Imported:
     """Flyte's `documents`, overridden by the file `pods`. Of Flyte's sections, that file only sets those for pods."""
-    own = read(pods, "pod settings") if pods else []
+    return _convert(documents, source, read(pods, "pod settings") if pods else [], str(pods or ""))
+
+
+def check_pods(value: Document | str | None) -> None:
+    """Validate the chart's `pods`. Raises ValueError."""
+    _convert([], "", _parse(value, "`pods`") if isinstance(value, str) else [value or {}], "`pods`")
+
+
+def _convert(documents: list[Document], source: str, own: list[Document], pods: str) -> Imported:
     result, layers = Imported(), PodFile()
     config, in_pods = _Config(documents), _Config([each for each in own if each.keys() & _SECTIONS])
     where = f"Flyte configuration in {source}"
@@ -88,11 +98,12 @@ def convert(documents: list[Document], source: str, pods: Path | None) -> Import
         layers.add(config.pod_section(), from_flyte=True)
         result.settings = _settings(config, layers.values.get("default-env-vars", {}))
         result.leader_elect = config.take("executor.leaderElect")
-        for key, name in _S3_VARIABLES.items():
-            if value := config.take(f"storage.stow.config.{key}"):
+        for name, (key, older) in _S3_VARIABLES.items():
+            if value := config.take(f"storage.stow.config.{key}") or config.take(f"storage.connection.{older}"):
                 result.variables[name] = str(value)
         if "://" not in result.variables.get("FLYTE_AWS_ENDPOINT", "://"):
-            scheme = "http" if config.take("storage.stow.config.disable_ssl") else "https"
+            plain = config.take("storage.stow.config.disable_ssl") or config.take("storage.connection.disable-ssl")
+            scheme = "http" if plain else "https"
             result.variables["FLYTE_AWS_ENDPOINT"] = f"{scheme}://{result.variables['FLYTE_AWS_ENDPOINT']}"
         where = f"pod settings in {pods}" if pods else where
         layers.add(in_pods.pod_section(), from_flyte=True)

@@ -19,13 +19,11 @@ _FLYTE_ONLY = re.compile(
 )
 _RENAMED = {"delete-resource-on-finalize": "delete-finished-pods", "accelerator-device-classes": "accelerator-classes"}
 _QUANTITIES = re.compile(r"default-(cpus|memory)|co-pilot\.(cpu|memory)|limits\..+")
-_GO_DURATION = re.compile(r"[\d.]+(?:ms|s|m|h)")
 
 
 def seconds(value: Any) -> float:
-    """Also reads Go's `1h30m0s`. Raises ValueError."""
-    parts = _GO_DURATION.findall(text := str(value))
-    return float(sum(map(parse_seconds, parts if parts and "".join(parts) == text else [text])))
+    """Raises ValueError."""
+    return float(parse_seconds(str(value)))
 
 
 def merged(base: dict[str, Any], over: dict[str, Any]) -> dict[str, Any]:

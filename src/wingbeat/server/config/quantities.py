@@ -10,6 +10,7 @@ _SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "
 _SECONDS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 _SECONDS |= {word + s: _SECONDS[word[0]] for word in ("second", "minute", "hour", "day", "week") for s in ("", "s")}
 _QUANTITY = re.compile(r"\s*([0-9]+(?:_[0-9]+)*|[0-9]*\.[0-9]+(?:[eE][-+][0-9]{1,2})?)\s*([A-Za-z]*)\s*")
+_DURATION_PART = re.compile(r"[0-9.]{1,20}(?:ms|s|m|h|d)")
 _QUEUE = re.compile(r"([^=]+)=([0-9]+)(?::(-?[0-9]+))?")
 _NEXT_LINK = re.compile(r",(?=[^,=/]+=(?:https?://|mailto:))")
 """Other commas are part of a URL."""
@@ -41,6 +42,9 @@ def parse_seconds(value: Any) -> Any:
     """Seconds. Anything but text and booleans is given back as it is, for the type check to judge."""
     if not isinstance(value, str | bool):
         return value
+    parts = _DURATION_PART.findall(str(value))
+    if len(parts) > 1 and "".join(parts) == value:  # as Go writes them: 1h30m0s
+        return sum(map(parse_seconds, parts))
     found = _QUANTITY.fullmatch(str(value))
     if not found or found[2].lower() not in _SECONDS:
         raise ValueError(f"{value!r} is not a duration: use seconds, or a number with a unit, such as 90s, 10m or 7d")

@@ -267,22 +267,29 @@ def load_settings(
     for origin, values in layers:
         for name, value in values.items():
             if name not in merged and name not in ignored:
-                origins[name] = _origin(origin, name)
-                field = Settings.model_fields.get(name)
-                try:
-                    merged[name] = normalize(name, field, value) if field else value
-                except ValueError as error:
-                    raise SettingsError(f"{name} (from {origins[name]}): {error}") from None
-    try:
-        settings = Settings(**merged)
-    except ValidationError as error:
-        raise SettingsError("; ".join(_explain(item, origins) for item in error.errors())) from None
+                merged[name], origins[name] = value, _origin(origin, name)
+    settings = validated(merged, origins)
     if not partial and (missing := [name for name in REQUIRED.get(command, ()) if not merged.get(name)]):
         raise SettingsError(f"set {', '.join(map(flag, missing))}, as an option, a variable or in the --config file")
     settings._origins.update(origins)
     settings._ignored.extend(ignored)
     settings._config_file = config and config.expanduser()
     return settings
+
+
+def validated(values: dict[str, Any], origins: dict[str, str]) -> Settings:
+    """`origins` says where each value was set. Raises SettingsError."""
+    normal = {}
+    for name, value in values.items():
+        field = Settings.model_fields.get(name)
+        try:
+            normal[name] = normalize(name, field, value) if field else value
+        except ValueError as error:
+            raise SettingsError(f"{name} (from {origins[name]}): {error}") from None
+    try:
+        return Settings(**normal)
+    except ValidationError as error:
+        raise SettingsError("; ".join(_explain(item, origins) for item in error.errors())) from None
 
 
 def find_data_dir(given: str | Path | None = None, config: Path | None = None) -> Path:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from difflib import get_close_matches
 from typing import Any
 
 import msgspec
@@ -15,10 +16,14 @@ from wingbeat.server.kubernetes.chart.rbac import accounts
 from wingbeat.server.kubernetes.chart.template import When, call, resolve, value
 from wingbeat.server.kubernetes.chart.values import Json, Values
 
-_FLYTE = value("flyte.configMap")
+_FLYTE, _STORAGE = value("flyte.configMap"), value("storage")
 REFUSED = (
     (~value("image"), "set `image` (--image)"),
     (~value("storage") & ~_FLYTE, "set `storage` (--storage), such as s3://bucket/prefix"),
+    (
+        _STORAGE & ~call("contains", "://", _STORAGE) & ~call("hasPrefix", "/", _STORAGE),
+        "`storage` must be a URI, such as s3://bucket/prefix, or the absolute path of a shared volume",
+    ),
     (~SERVE & ~value("endpoint") & ~_FLYTE, "the controller needs `endpoint` (--endpoint) or `flyte.configMap`"),
     (SERVE & _FLYTE, "`flyte.configMap` needs `mode: controller`"),
     (
@@ -53,7 +58,8 @@ def templates() -> dict[str, list[Any]]:
 def render(values: Values, namespace: str) -> list[Json]:
     """What `helm template` prints for the same values. Raises ValueError."""
     if unknown := sorted(values.settings.keys() - free_settings()):
-        raise ValueError(f"`settings` cannot set {', '.join(unknown)}: misspelled, or set by another value")
+        hint = "".join(f"; did you mean {near}?" for near in get_close_matches(unknown[0], free_settings(), 1, 0.8))
+        raise ValueError(f"`settings` cannot set {', '.join(unknown)}: misspelled, or set by another value{hint}")
     scope = {"Values": msgspec.to_builtins(values), "Release": {"Namespace": namespace}}
     if refused := [message for condition, message in REFUSED if condition.evaluate(scope)]:
         raise ValueError("; ".join(refused))
