@@ -191,3 +191,14 @@ def test_only_what_kuberay_gave_up_itself_is_no_fault_of_the_task():
         assert error is not None
         assert error.kind is kind
         assert error.message.endswith(f"{status['reason']}: why")
+
+
+def test_kuberay_is_asked_for_a_token_without_which_recent_ray_does_not_start():
+    cluster = build(RAY, task(RAY, custom()))["spec"]["rayClusterSpec"]
+    assert (cluster["authOptions"], cluster["rayVersion"]) == ({"mode": "token"}, "2.52.0")
+
+
+def test_a_task_that_disables_authentication_sends_no_field_that_an_older_kuberay_rejects():
+    made = task(RAY, custom())
+    made.container.env.add(key="RAY_AUTH_MODE", value="disabled")
+    assert "authOptions" not in build(RAY, made)["spec"]["rayClusterSpec"]

@@ -58,6 +58,10 @@ _SUBMITTER = tasks_pb2.Resources(
     ]
 )
 """It only hands the job over and prints its log."""
+_TOKEN = {"authOptions": {"mode": "token"}, "rayVersion": "2.52.0"}
+"""KubeRay generates a token for the cluster, without which recent Ray does not start. It requires a declared version of
+at least 2.52; an image with an older Ray ignores the token."""
+_NO_TOKEN = {"name": "RAY_AUTH_MODE", "value": "disabled"}
 _TIMED_OUT = "JobDeploymentStatusTransitionGracePeriodExceeded"
 
 
@@ -128,6 +132,8 @@ def cluster(pod: Callable[[Role], Json], asked: ray_pb2.RayCluster) -> Json:
         "workerGroupSpecs": [_workers(pod, group) for group in asked.worker_group_spec],
         "enableInTreeAutoscaling": asked.enable_autoscaling,
     }
+    if _NO_TOKEN not in main_container(spec["headGroupSpec"]["template"], HEAD)["env"]:
+        spec |= _TOKEN
     if asked.HasField("autoscaler_options"):
         spec["autoscalerOptions"] = _autoscaler(asked.autoscaler_options)
     return spec
