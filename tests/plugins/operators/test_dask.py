@@ -11,7 +11,7 @@ from flyteidl2.plugins import dask_pb2
 from wingbeat.plugins.operators import DASK
 from wingbeat.resources import PluginPhase
 
-from .support import build, container, task
+from .support import build, container, env, task
 
 
 def resources(cpu: str, memory: str) -> tasks_pb2.Resources:
@@ -41,6 +41,13 @@ def test_the_scheduler_is_found_by_the_name_of_the_job():
     made = build(DASK, task(DASK, dask_pb2.DaskJob()))
     service = made["spec"]["cluster"]["spec"]["scheduler"]["service"]
     assert service["selector"]["dask.org/cluster-name"] == made["metadata"]["name"]
+
+
+def test_the_runner_waits_for_a_slow_scheduler_unless_the_task_sets_its_own_timeout():
+    name, made = "DASK_DISTRIBUTED__COMM__TIMEOUTS__CONNECT", task(DASK, dask_pb2.DaskJob())
+    assert env(container(build(DASK, made)["spec"]["job"], "job-runner"))[name] == "600s"
+    made.container.env.add(key=name, value="5s")
+    assert env(container(build(DASK, made)["spec"]["job"], "job-runner"))[name] == "5s"
 
 
 def test_only_the_task_itself_ends():

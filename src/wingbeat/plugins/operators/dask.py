@@ -24,12 +24,17 @@ from wingbeat.plugins.pod import Role, Verdict
 
 RUNNER, SCHEDULER, WORKER = "job-runner", "scheduler", "worker"
 _PORTS = {"tcp-comm": 8786, "dashboard": 8787}
+_CONNECT = {"name": "DASK_DISTRIBUTED__COMM__TIMEOUTS__CONNECT", "value": "600s"}
+"""The operator starts the runner before the scheduler, which may wait over Dask's 30 s for a node or an image."""
 
 
 def build(job: Job) -> Json:
     asked = custom(job.template, dask_pb2.DaskJob())
     runner = job.pod(Role(container=RUNNER, interruptible=False))
     runner["spec"]["restartPolicy"] = "Never"
+    env = main_container(runner, RUNNER)["env"]
+    if all(entry["name"] != _CONNECT["name"] for entry in env):
+        env.append(dict(_CONNECT))
     return {
         "job": runner,
         "cluster": {
