@@ -149,6 +149,12 @@ class Node:
         """Make the images of a Docker archive known."""
         self.command("ctr", "--namespace=k8s.io", "images", "import", str(archive))
 
+    def trust(self, registry: str) -> None:
+        """Pull from the registry at HOST:PORT without TLS."""
+        folder = self.folder / "registries" / registry
+        folder.mkdir(parents=True)
+        (folder / "hosts.toml").write_text(f'[host."http://{registry}"]\n')
+
     def command(self, *command: str) -> str:
         """What a command says that is run on the node."""
         assert self._process
@@ -201,6 +207,8 @@ class Node:
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "{PLUGINS}"
     conf_dir = "{self.folder / "cni"}"
+  [plugins."io.containerd.grpc.v1.cri".registry]
+    config_path = "{self.folder / "registries"}"
 """
         )
         (self.folder / "resolv.conf").write_text("")

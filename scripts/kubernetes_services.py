@@ -49,5 +49,16 @@ def services(api: ApiServer, node: Node) -> Iterator[None]:
 def _records(api: ApiServer) -> Iterator[str]:
     for service in json.loads(api.request("GET", "/api/v1/services"))["items"]:
         name = "{name}.{namespace}".format(**service["metadata"])
-        if (address := service["spec"].get("clusterIP", "None")) != "None":
-            yield f"{address} {' '.join(name + suffix for suffix in SUFFIXES)}\n"
+        address = service["spec"].get("clusterIP")
+        for each in _endpoints(api, service["metadata"]) if address == "None" else filter(None, [address]):
+            yield f"{each} {' '.join(name + suffix for suffix in SUFFIXES)}\n"
+
+
+def _endpoints(api: ApiServer, service: dict[str, str]) -> Iterator[str]:
+    """The name of a headless Service resolves to its ready pods."""
+    path = "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices"
+    selected = (path + "?labelSelector=kubernetes.io/service-name%3D{name}").format(**service)
+    for group in json.loads(api.request("GET", selected))["items"]:
+        for endpoint in group["endpoints"] or []:
+            if endpoint["conditions"].get("ready"):
+                yield from endpoint["addresses"]

@@ -18,8 +18,9 @@ from typing import Any
 
 import yaml
 
+sys.path.insert(0, str(pathlib.Path(__file__).parent))
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "storage"))
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "kubernetes"))
+sys.path.append(str(pathlib.Path(__file__).parents[1] / "kubernetes"))  # Last: its flyte.py must not hide the SDK.
 
 import base_image
 from image import image_archive
@@ -79,8 +80,9 @@ def cases(stats: dict[str, list[Any]]) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def serving(server: Any, shared: pathlib.Path) -> Iterator[Any]:
-    """`server` (of conftest.py) on a cluster of its own. Tasks see the folder `shared` where it is here."""
+def serving(server: Any, shared: pathlib.Path, images: pathlib.Path | None = None) -> Iterator[Any]:
+    """`server` (of conftest.py) on a cluster of its own. Tasks see the folder `shared` where it is here.
+    `images` is an archive to load instead of the suite's."""
     with contextlib.ExitStack() as stack:
         programs = build(PROGRAMS)
         address = stack.enter_context(host_address())
@@ -89,7 +91,7 @@ def serving(server: Any, shared: pathlib.Path) -> Iterator[Any]:
         stack.callback(s3.stop)
         api = stack.enter_context(ApiServer(server.home / "api", programs, address=address, controllers=True))
         node = stack.enter_context(Node(server.home / "node", programs, api))
-        node.load(image_archive())
+        node.load(images or image_archive())
         _fill(api, s3, shared)
         port = server.options[server.options.index("--port") + 1]
         endpoint = f"http://{address}:{port}"
