@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+import json
 import shlex
 from typing import Any
 
@@ -15,6 +17,7 @@ from tests.plugins.operators.support import SENT, build_all, sent
 
 from wingbeat.execution import output_prefix
 from wingbeat.kubernetes import Resource
+from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.operators import DASK, JOBSET, MPI, PYTORCH, RAY, SPARK, TENSORFLOW, Kind
 from wingbeat.plugins.operators.ray import CLUSTERS
 from wingbeat.plugins.pod import PodSettings
@@ -154,6 +157,32 @@ def kuberay(cluster: World) -> Operator:
 async def _writes_outputs(cluster: World, job: Any) -> None:
     """What the task does on the head of its cluster."""
     await cluster.storage.put(shlex.split(job["spec"]["entrypoint"])[-1] + "/outputs.pb", b"")
+
+
+async def test_a_kuberay_without_tokens_still_gets_its_job(cluster, kuberay):
+    path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/rayjobs.ray.io"
+    current = json.loads(await cluster.client.request("GET", path))["spec"]["versions"]
+    older = copy.deepcopy(current)
+    (schema,) = (each["schema"]["openAPIV3Schema"] for each in older if each["name"] == "v1")
+    del schema["properties"]["spec"]["properties"]["rayClusterSpec"]["properties"]["authOptions"]
+    probe = build_all(RAY, sent("ray")).body
+    probe["metadata"] |= {"name": "probe", "namespace": cluster.namespace}
+
+    async def install(versions):
+        async def served():
+            jobs = RAY.resource.path(cluster.namespace)
+            stored = await cluster.client.request("POST", jobs, query={"dryRun": "All"}, body=probe)
+            return (b"authOptions" in stored) == (versions is current)
+
+        await cluster.client.request("PATCH", path, body={"spec": {"versions": versions}}, content_type=MERGE)
+        await cluster.until(served, "the definition is in effect")
+
+    try:
+        await install(older)
+        await cluster.create(**RAY_TASK)
+        assert "authOptions" not in (await kuberay.job())["spec"]["rayClusterSpec"]
+    finally:
+        await install(current)
 
 
 async def test_a_ray_task_goes_through_the_phases_of_its_job(cluster: World, kuberay: Operator) -> None:

@@ -198,7 +198,7 @@ def test_kuberay_is_asked_for_a_token_without_which_recent_ray_does_not_start():
     assert (cluster["authOptions"], cluster["rayVersion"]) == ({"mode": "token"}, "2.52.0")
 
 
-def test_a_task_that_disables_authentication_sends_no_field_that_an_older_kuberay_rejects():
+def test_a_task_that_disables_authentication_asks_for_no_token():
     made = task(RAY, custom())
     made.container.env.add(key="RAY_AUTH_MODE", value="disabled")
     assert "authOptions" not in build(RAY, made)["spec"]["rayClusterSpec"]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import reduce
+from operator import getitem
 
 import msgspec
 
@@ -134,6 +136,16 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
 
     def _name(self, context: TaskExecutionContext) -> str:
         return service_name(super()._name(context), self._kind.longest_name)
+
+    async def _create(self, body: Json) -> JobObject:
+        try:
+            return await super()._create(body)
+        except ApiError as error:
+            if f'unknown field "{self._kind.optional_field}"' not in str(error):
+                raise
+        *parents, name = self._kind.optional_field.split(".")
+        del reduce(getitem, parents, body)[name]
+        return await super()._create(body)
 
     def _decode(self, data: bytes) -> JobObject:
         self._wanted.set()

@@ -245,4 +245,5 @@ RAY = Kind(
     judge=judge,
     page=page,
     shared=CLUSTERS,
+    optional_field="spec.rayClusterSpec.authOptions",
 )

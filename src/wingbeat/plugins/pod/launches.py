@@ -186,8 +186,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         except NotYet as wait:
             return wait.transition
         try:
-            path = self.resource.path(self._namespace)
-            made = self._decode(await self._client.request("POST", path, query=self.creation, body=body))
+            made = await self._create(body)
         except ApiError as error:
             return self._refused(error, body["metadata"]["name"])
         except Unreachable as error:
@@ -206,6 +205,10 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             can_wait=True,
             check_after=self._settings.pod_pending_timeout or None,
         )
+
+    async def _create(self, body: Json) -> T:
+        path = self.resource.path(self._namespace)
+        return self._decode(await self._client.request("POST", path, query=self.creation, body=body))
 
     async def _pod_template(self, name: str) -> Json | None:
         """The cluster's template that the task names, else the one for all; the latter need not exist."""
