@@ -282,6 +282,35 @@ async def test_a_job_that_was_deleted_after_its_end_has_ended_all_the_same(clust
     assert record.attempts == 1
 
 
+async def test_an_evicted_ray_head_costs_no_retry_even_if_it_is_gone_when_the_job_fails(cluster, kuberay):
+    await cluster.create(**RAY_TASK)
+    job = await kuberay.job()
+    head = job["spec"]["rayClusterSpec"]["headGroupSpec"]["template"]
+    await kuberay.makes_pod("head", {**head, "metadata": {**head["metadata"], "finalizers": ["test.dev/hold"]}}, job)
+    await kuberay.says(jobDeploymentStatus="Running")
+    await cluster.phase(ActionPhase.RUNNING)
+    status = {
+        "name": "ray-head",
+        "image": "x",
+        "imageID": "",
+        "restartCount": 0,
+        "ready": True,
+        "state": {"running": {}},
+    }
+    target = {"type": "DisruptionTarget", "status": "True", "message": "drained"}
+    await cluster.report("head", phase="Running", conditions=[target], containerStatuses=[status])
+    pod = f"/api/v1/namespaces/{cluster.namespace}/pods/head"
+    await cluster.client.request("DELETE", pod)
+
+    async def given_up():
+        return await kuberay.find() is None
+
+    await cluster.until(given_up, "the job is deleted")
+    await cluster.client.request("PATCH", pod, body={"metadata": {"finalizers": None}}, content_type=MERGE)
+    await kuberay.says("r1-a0-0-g1", jobDeploymentStatus="Running")
+    assert (await cluster.phase(ActionPhase.RUNNING)).attempts == 1
+
+
 async def test_a_job_whose_image_cannot_be_had_fails_without_waiting_for_its_operator(
     cluster: World, kuberay: Operator
 ) -> None:

@@ -14,7 +14,7 @@ from wingbeat.kubernetes import ApiError, ObjectCache
 from wingbeat.plugins.operators.build import build_job
 from wingbeat.plugins.operators.kinds import Json, Kind, failed
 from wingbeat.plugins.operators.objects import JobObject, decode_job
-from wingbeat.plugins.operators.pods import telling, with_pods
+from wingbeat.plugins.operators.pods import evicted, telling, with_pods
 from wingbeat.plugins.operators.runner import lost
 from wingbeat.plugins.operators.shared import BeingDeleted, SharedObjects
 from wingbeat.plugins.pod import (
@@ -204,6 +204,9 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         if found.metadata.deletion_timestamp is not None and not verdict.ended:
             message = f"{self.kind} {found.metadata.name} was deleted externally"
             return failed(message, code="UnexpectedObjectDeletion", kind=ErrorKind.SYSTEM)
+        succeeded = verdict.ended and verdict.error is None
+        if self._kind.vital and not succeeded and (error := evicted(self._pods(found), self._kind.vital)):
+            return failed(error.message, code=error.code, kind=error.kind)
         restarting = verdict.phase is PluginPhase.INITIALIZING and _LOG_SOURCE in (context.state or {})
         verdict = with_pods(verdict, self._pods(found), self._settings, context.now)
         if restarting and verdict.error is None:

@@ -245,5 +245,6 @@ RAY = Kind(
     judge=judge,
     page=page,
     shared=CLUSTERS,
+    vital=HEAD,
     optional_field="spec.rayClusterSpec.authOptions",
 )
