@@ -109,7 +109,7 @@ def test_postgresql_replicas_behind_an_ingress(site, postgresql_url, unused_tcp_
     until(lambda: status(f"{url}/metrics", authority.path) == 401, "the Ingress routes")
     pods = site.get("pods -l app=wingbeat")["items"]
     metrics = [httpx.get(f"http://{pod['status']['podIP']}:8081/metrics", trust_env=False).text for pod in pods]
-    assert sorted("wingbeat_leader 1" in each for each in metrics) == [False, True]
+    assert sorted("wingbeat_leader 1.0" in each.splitlines() for each in metrics) == [False, True]
     assert "outputs: [49]" in client("python first.py before")
     assert {pod["spec"]["serviceAccountName"] for pod in site.get("pods -l run=before")["items"]} == {"wingbeat-tasks"}
     site.install(settings={"keep_runs": "90d"})
