@@ -206,7 +206,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
             return failed(message, code="UnexpectedObjectDeletion", kind=ErrorKind.SYSTEM)
         succeeded = verdict.ended and verdict.error is None
         if self._kind.vital and not succeeded and (error := evicted(self._pods(found), self._kind.vital)):
-            return failed(error.message, code=error.code, kind=error.kind)
+            return failed(error.message, code=error.code, kind=ErrorKind.SYSTEM)
         restarting = verdict.phase is PluginPhase.INITIALIZING and _LOG_SOURCE in (context.state or {})
         verdict = with_pods(verdict, self._pods(found), self._settings, context.now)
         if restarting and verdict.error is None:
