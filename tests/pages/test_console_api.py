@@ -71,6 +71,7 @@ async def test_runs_are_searched_filtered_and_paged(served):
         ({"search": "%'"}, ""),
     ]:
         assert [run["run"] for run in (await get(served, "runs", **params))["runs"]] == names.split()
+    assert [(await get(served, "runs", start=start, limit=2))["more"] for start in (0, 1)] == [True, False]
 
 
 async def test_what_waits_says_why(served):
