@@ -58,6 +58,16 @@ def test_a_task_that_exits_fails_with_its_exit_code(site, program):
     assert "code 3" in seen["root"]["error"]["message"]
 
 
+@pytest.mark.parametrize("program", ["ray"], indirect=True)
+def test_a_ray_head_that_cannot_start_fails_the_task_with_its_output(site, program):
+    run = site.submit(program, "bad_head")
+    seen = site.finish(run, PATIENCE)
+    assert seen["phase"] == "FAILED"
+    assert "ray-head failed" in seen["root"]["error"]["message"]
+    assert "--no-such-option" in seen["root"]["error"]["message"]
+    site.wait(run, lambda: not site.pods(run))
+
+
 @both
 def test_losing_the_pod_that_runs_the_function_costs_no_retry(site, program, tmp_path):
     run = waiting(site, program, tmp_path)

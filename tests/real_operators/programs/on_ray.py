@@ -5,7 +5,7 @@ import time
 
 import flyte
 import ray
-from flyteplugins.ray import RayJobConfig, WorkerNodeConfig
+from flyteplugins.ray import HeadNodeConfig, RayJobConfig, WorkerNodeConfig
 
 workers = WorkerNodeConfig("workers", replicas=2, ray_start_params={"resources": "'{\"seat\": 1}'"})
 how = {
@@ -55,3 +55,17 @@ async def raises() -> int:
 @env.task
 async def exits() -> int:
     os._exit(3)
+
+
+broken = flyte.TaskEnvironment(
+    "on_broken_ray",
+    plugin_config=RayJobConfig(
+        worker_node_config=[], head_node_config=HeadNodeConfig(ray_start_params={"no-such-option": "1"})
+    ),
+    resources=how["resources"],
+)
+
+
+@broken.task
+async def bad_head() -> None:
+    pass

@@ -66,7 +66,7 @@ class Kind(msgspec.Struct, frozen=True, kw_only=True):
     runner: Callable[[Json], str] = lambda status: ""
     """The name of the task's pod once it exists, if the operator neither replaces it nor notices its deletion."""
     vital: str = ""
-    """The main container of a pod whose eviction ends the job, although the operator reports another pod's failure."""
+    """The main container of a pod whose loss ends the job, although the operator replaces it or blames another pod."""
     optional_field: str = ""
     """The dotted path of a field that the task did not ask for. It is left out if the operator is too old for it."""
 

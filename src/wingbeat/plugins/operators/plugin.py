@@ -14,9 +14,10 @@ from wingbeat.kubernetes import ApiError, ObjectCache
 from wingbeat.plugins.operators.build import build_job
 from wingbeat.plugins.operators.kinds import Json, Kind, failed
 from wingbeat.plugins.operators.objects import JobObject, decode_job
-from wingbeat.plugins.operators.pods import evicted, telling, with_pods
+from wingbeat.plugins.operators.pods import telling, with_pods
 from wingbeat.plugins.operators.runner import lost
 from wingbeat.plugins.operators.shared import BeingDeleted, SharedObjects
+from wingbeat.plugins.operators.vital import VitalPods, is_cause, loss
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
     LABEL_GENERATION,
@@ -34,6 +35,7 @@ from wingbeat.resources import ErrorKind, PluginPhase, Reason
 LOOK_AGAIN = 30.0
 """Seconds until a job is looked at again of which there is no news."""
 _SAME_LAUNCH = (LABEL_ATTEMPT, LABEL_GENERATION)
+_ACTIVE = (PluginPhase.INITIALIZING, PluginPhase.RUNNING)
 _LOG_SOURCE = "log"
 """State key, set once a job with `restarts_pods` has run: the pod and container last reported to have its log."""
 
@@ -58,6 +60,9 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
             labels=f"{LABEL_MANAGED}=true",
             changed=self._changed,
         )
+        self._vital = VitalPods(kind.vital)
+        if kind.vital:
+            cluster.pods.on_job_pod(self._vital.changed)
 
         self.shared = SharedObjects(cluster.client, cluster.namespace, kind.shared, self._used) if kind.shared else None
 
@@ -130,6 +135,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
             if going or self._settings.delete_finished_pods or not self._kind.judge(job.status).ended:
                 await self._delete(job)
         if going:
+            self._vital.forget(context.action.metadata.uid)
             self.cluster.pods.forget(context.action.metadata.uid)
 
     # -- parts of a look ---------------------------------------------------------------------------------------------
@@ -204,9 +210,10 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         if found.metadata.deletion_timestamp is not None and not verdict.ended:
             message = f"{self.kind} {found.metadata.name} was deleted externally"
             return failed(message, code="UnexpectedObjectDeletion", kind=ErrorKind.SYSTEM)
-        succeeded = verdict.ended and verdict.error is None
-        if self._kind.vital and not succeeded and (error := evicted(self._pods(found), self._kind.vital)):
-            return failed(error.message, code=error.code, kind=ErrorKind.SYSTEM)
+        if verdict.phase is PluginPhase.QUEUED:  # Suspending a job deletes its pods, and it starts again later.
+            self._vital.forget(found.action_uid)
+        elif verdict.error is not None and (down := self._down(found)) is not None and is_cause(down):
+            return loss(down, self._settings, context.now)
         restarting = verdict.phase is PluginPhase.INITIALIZING and _LOG_SOURCE in (context.state or {})
         verdict = with_pods(verdict, self._pods(found), self._settings, context.now)
         if restarting and verdict.error is None:
@@ -216,9 +223,24 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
     async def _transition(
         self, context: TaskExecutionContext, found: JobObject | None, verdict: Verdict, state: Json | None
     ) -> Transition:
-        if found is not None and not verdict.ended and (runner := self._kind.runner(found.status)):
-            verdict = await lost(runner, self.cluster, context.now) or verdict
+        if found is not None and not verdict.ended:
+            verdict = await self._lost(context, found) or verdict
         return await super()._transition(context, found, verdict, state)
+
+    async def _lost(self, context: TaskExecutionContext, job: JobObject) -> Verdict | None:
+        """The end of a launch that has lost a pod it needs, although its operator reports no end."""
+        if runner := self._kind.runner(job.status):
+            return await lost(runner, self.cluster, context.now)
+        if (down := self._down(job)) is None:
+            return None
+        # The operator also deletes the pod once the job has ended or is suspended, and the job watch may be behind.
+        current = await self._read(job.metadata.name)
+        if current is None or self._kind.judge(current.status).phase not in _ACTIVE:
+            return None
+        return loss(down, self._settings, context.now)
+
+    def _down(self, job: JobObject) -> Pod | None:
+        return self._vital.down(job.action_uid, job.metadata.labels.get(LABEL_GENERATION), self._pods(job))
 
     def _telling(self, found: JobObject) -> Pod | None:
         return telling(self._pods(found))

@@ -63,14 +63,6 @@ def with_pods(verdict: Verdict, pods: list[Pod], settings: PodSettings, now: dt.
     return msgspec.structs.replace(told[0], recheck=soonest)
 
 
-def evicted(pods: list[Pod], container: str) -> ErrorInfo | None:
-    """Set while the cluster terminates a pod with this main container. Soon after, the pod is gone without a trace."""
-    for pod in pods:
-        if pod.metadata.deletion_timestamp is not None and primary_of(pod) == container and (found := disruption(pod)):
-            return ErrorInfo(code=found[0], message=found[1], kind=ErrorKind.SYSTEM)
-    return None
-
-
 def _cause(pods: list[Pod], settings: PodSettings, now: dt.datetime) -> ErrorInfo | None:
     """Of a job's failure: what the cluster did to any of its pods, else how the task's own pod ended."""
     for pod in pods:

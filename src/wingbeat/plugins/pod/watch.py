@@ -7,7 +7,7 @@ from typing import Any
 
 from wingbeat.kubernetes import Client, ObjectCache, Resource
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_MANAGED
-from wingbeat.plugins.pod.pods import LABEL_POOL, Pod, Status, decode_pod
+from wingbeat.plugins.pod.pods import LABEL_ACTION, LABEL_POOL, Pod, Status, decode_pod
 from wingbeat.plugins.pod.warnings import PodWarnings
 from wingbeat.resources import ActionId
 
@@ -31,6 +31,7 @@ class PodWatch:
         self._uids: dict[ActionId, str] = {}
         self._callback: Callable[[ActionId], None] = lambda _: None
         self._shared: Callable[[Pod | None, Pod | None], None] = lambda old, new: None
+        self._job_pod_handlers: list[Callable[[Pod | None, Pod | None], None]] = []
         self.cache: ObjectCache[Pod] = ObjectCache(
             client, PODS.path(namespace), decode_pod, labels=f"{LABEL_MANAGED}=true", changed=self._changed
         )
@@ -42,6 +43,10 @@ class PodWatch:
     def on_shared(self, callback: Callable[[Pod | None, Pod | None], None]) -> None:
         """Have `callback` called with pods that belong to no single action, before and after a change."""
         self._shared = callback
+
+    def on_job_pod(self, handler: Callable[[Pod | None, Pod | None], None]) -> None:
+        """Add an event handler for operators' pods of expected actions. It gets the pod before and after a change."""
+        self._job_pod_handlers.append(handler)
 
     def expect(self, uid: str, id: ActionId) -> None:
         """Tell of this action from now on."""
@@ -78,6 +83,9 @@ class PodWatch:
             self._shared(old, new)
             return
         uid = pod.action_uid
+        if LABEL_ACTION in pod.metadata.labels and uid in self._actions:
+            for handler in self._job_pod_handlers:
+                handler(old, new)
         pods = self._pods.setdefault(uid, {})
         if new is not None:
             pods[new.metadata.name] = new

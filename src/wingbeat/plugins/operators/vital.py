@@ -1,0 +1,61 @@
+"""Detects the loss of a pod that a job cannot survive, such as Ray's head, where the operator would replace it."""
+
+from __future__ import annotations
+
+import datetime as dt
+from collections.abc import Iterable
+
+import msgspec
+
+from wingbeat.plugins.operators.kinds import failed
+from wingbeat.plugins.pod import LABEL_GENERATION, Pod, PodSettings, Verdict, classify, disruption, primary_of
+from wingbeat.resources import ErrorKind
+
+
+class VitalPods:
+    """Keeps the state in which each action's vital pod went down. The operator deletes a crashed pod at once, and a
+    deleted pod looks crashed once it has stopped, so a reconcile cannot rely on the current state."""
+
+    def __init__(self, container: str) -> None:
+        """`container` is the main container of the vital pod."""
+        self._container = container
+        self._down: dict[str, dict[str | None, Pod]] = {}
+        """By the action's uid and the launch's generation."""
+
+    def changed(self, old: Pod | None, new: Pod | None) -> None:
+        """The event handler for the pod watch."""
+        pod = new or old
+        assert pod is not None
+        if primary_of(pod) != self._container or (old is not None and self._is_down(old)):
+            return
+        if new is None or self._is_down(new):
+            self._down.setdefault(pod.action_uid, {}).setdefault(pod.metadata.labels.get(LABEL_GENERATION), pod)
+
+    def down(self, uid: str, generation: str | None, pods: Iterable[Pod]) -> Pod | None:
+        """`pods` are the launch's current ones, which may have gone down before this process started."""
+        current = (pod for pod in pods if primary_of(pod) == self._container and self._is_down(pod))
+        return self._down.get(uid, {}).get(generation) or next(current, None)
+
+    def forget(self, uid: str) -> None:
+        self._down.pop(uid, None)
+
+    def _is_down(self, pod: Pod) -> bool:
+        return pod.metadata.deletion_timestamp is not None or pod.ended(self._container)
+
+
+def is_cause(pod: Pod) -> bool:
+    """Whether the pod's loss explains a failed job. A plain deletion may be the operator's clean-up after it."""
+    return disruption(pod) is not None or (pod.ended(primary_of(pod)) and pod.metadata.deletion_timestamp is None)
+
+
+def loss(pod: Pod, settings: PodSettings, now: dt.datetime) -> Verdict:
+    """The end of the launch whose vital pod went down in this state."""
+    container, name = primary_of(pod), pod.metadata.name
+    verdict = classify(pod, container, settings, now)
+    if (error := verdict.error) is None or not verdict.ended:
+        return failed(
+            f"pod {name} stopped before its job ended", code="UnexpectedObjectDeletion", kind=ErrorKind.SYSTEM
+        )
+    if error.kind == ErrorKind.USER:
+        error = msgspec.structs.replace(error, message=f"{container} failed in pod {name}: {error.message}")
+    return msgspec.structs.replace(verdict, error=error)
