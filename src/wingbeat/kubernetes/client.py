@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 
 from wingbeat.kubernetes.credentials import Credentials, CredentialsError
+from wingbeat.kubernetes.direct import DirectPool, Response
 
 MERGE = "application/merge-patch+json"
 JSON = "application/json"
@@ -88,7 +89,8 @@ class Client:
     def __init__(self, credentials: Credentials, *, in_flight: int = IN_FLIGHT, agent: str = "wingbeat") -> None:
         self.credentials = credentials
         self._slots = asyncio.Semaphore(in_flight)
-        self._agent = agent
+        self._headers = {"User-Agent": agent, "Accept": JSON}
+        self._direct: DirectPool | None = None
         self._session: aiohttp.ClientSession | None = None
         self.requests: dict[str, int] = {}
         """Requests sent, by method."""
@@ -100,6 +102,9 @@ class Client:
         await self.close()
 
     async def close(self) -> None:
+        if self._direct is not None:
+            self._direct.close()
+            self._direct = None
         if self._session is not None:
             await self._session.close()
             self._session = None
@@ -113,7 +118,7 @@ class Client:
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
-                headers={"User-Agent": self._agent, "Accept": JSON},
+                headers=self._headers,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=10),
             )
         return self._session
@@ -176,23 +181,26 @@ class Client:
         async with contextlib.nullcontext() if path.startswith("/apis/coordination.k8s.io/") else self._slots:
             self.requests[method] = self.requests.get(method, 0) + 1
             try:
-                async with (
-                    asyncio.timeout(timeout),
-                    self._open().request(
-                        method,
-                        self.credentials.server + path,
-                        params=query,
-                        data=data,
-                        headers=headers,
-                        **self.credentials.request_options,
-                    ) as response,
-                ):
-                    body = await response.read()
-                    return response.status, body, _seconds(response.headers.get("Retry-After", ""))
+                async with asyncio.timeout(timeout):
+                    response = await self._exchange(method, path, query, data, headers)
+                return response.status, response.body, _seconds(response.retry_after)
             except TimeoutError as error:
                 raise Unreachable(f"the API server did not respond to {method} {path} within {timeout:g} s") from error
             except (aiohttp.ClientError, OSError) as error:
                 raise Unreachable(f"the API server {self.credentials.server} cannot be reached: {error}") from error
+
+    async def _exchange(
+        self, method: str, path: str, query: Mapping[str, str] | None, data: bytes | None, headers: Mapping[str, str]
+    ) -> Response:
+        if self._direct is None:
+            self._direct = DirectPool(self.credentials, self._headers, KEEPALIVE_SECONDS)
+        if data is not None and not query and self._direct.serves(method, path):
+            direct = await self._direct.request(method, path, headers, data)
+            if not 300 <= direct.status < 400:
+                return direct
+        url, options = self.credentials.server + path, self.credentials.request_options
+        async with self._open().request(method, url, params=query, data=data, headers=headers, **options) as response:
+            return Response(response.status, await response.read(), response.headers.get("Retry-After", ""))
 
     async def lines(self, path: str, query: Mapping[str, str], *, silence: float) -> AsyncGenerator[bytes, None]:
         """The lines of an answer that comes bit by bit, until the server ends it. Raises ApiError, and Unreachable,
