@@ -232,3 +232,14 @@ async def test_a_store_that_cannot_be_reached_is_said_with_the_uri() -> None:
     )
     with pytest.raises(StorageUnavailable, match="s3://bucket/p/a is unavailable"):
         await storage.get(storage.join("a"))
+
+
+async def test_existing_names_only_objects_inside_the_folder(tmp_path):
+    storage = FolderStorage(tmp_path / "blobs")
+    there = storage.join("a", "there")
+    await storage.put(there, b"")
+    (tmp_path / "outside").touch()
+    Path(storage.join("link")).symlink_to(tmp_path / "outside")
+    others = [storage.join(name) for name in ("a", "missing", "link", "a/there/below")]
+    found = await storage.existing(there, f"file://{there}", *others, str(tmp_path / "outside"), there + "\0")
+    assert found == {there, f"file://{there}"}

@@ -35,11 +35,14 @@ class PluginRegistry:
     def resolve(self, task_type: str) -> Current | None:
         if task_type in self._defaults:
             return self._defaults[task_type]
-        for wanted in (task_type, "*"):
-            for plugin in self._plugins:
-                if wanted in plugin.task_types:
-                    return plugin
-        return self._fallbacks.get(task_type)
+        wildcard = None
+        for plugin in self._plugins:
+            served = plugin.task_types
+            if task_type in served:
+                return plugin
+            if wildcard is None and "*" in served:
+                wildcard = plugin
+        return wildcard or self._fallbacks.get(task_type)
 
     @property
     def task_types(self) -> list[str]:

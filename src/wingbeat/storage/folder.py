@@ -33,6 +33,10 @@ INCOMING = ".incoming"
 _SCHEMES = ("local://", "file://")
 
 
+def _without_scheme(uri: str) -> str:
+    return uri.partition("://")[2] if uri.startswith(_SCHEMES) else uri
+
+
 class FolderStorage:
     """See the `Storage` protocol. The folder is made where it is missing (mode 0700)."""
 
@@ -56,11 +60,7 @@ class FolderStorage:
 
     def path(self, uri: str) -> Path:
         """The file that `uri` names, with all links resolved. Raises OutsideStorage."""
-        name = uri
-        for scheme in _SCHEMES:
-            if uri.startswith(scheme):
-                name = uri.removeprefix(scheme)
-                break
+        name = _without_scheme(uri)
         if not name.startswith("/") or "\0" in name:
             raise OutsideStorage(f"{uri!r} is not a path under {self.base_uri}, {ELSEWHERE}")
         if ".." in name.split("/"):
@@ -145,6 +145,12 @@ class FolderStorage:
         return await asyncio.to_thread(lambda: {uri for uri in uris if self._is_there(uri)})
 
     def _is_there(self, uri: str) -> bool:
+        try:
+            os.lstat(_without_scheme(uri))  # One system call for a missing file, instead of one per parent folder.
+        except FileNotFoundError:
+            return False
+        except (OSError, ValueError):
+            pass  # `_head` classifies it.
         try:
             self._head(uri)
         except (ObjectMissing, OutsideStorage):

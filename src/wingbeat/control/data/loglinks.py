@@ -22,6 +22,9 @@ class LogLinks:
         """`own` are the operator's: names, and URLs with variables."""
         self._own = [TaskLog(name=name, uri=url) for name, url in (own or {}).items()]
 
+    def any_for(self, template: Any) -> bool:
+        return bool(self._own or template.metadata.log_links)
+
     def of(self, template: Any, id: ActionId, attempt: AttemptRecord) -> list[Any]:
         """TaskLogs to show now. A variable without a value stays in a task's link as it is; one of the operator's is
         left out then, since not every task has a pod, say."""

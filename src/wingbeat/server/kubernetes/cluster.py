@@ -188,6 +188,8 @@ class ClusterEngine:
             template = parse_template(action.spec.task_template)
         except ValueError:
             return []
+        if not self._log_links.any_for(template):
+            return []
         attempt = AttemptRecord(
             attempt=event.attempt,
             phase=event.phase,

@@ -50,6 +50,8 @@ from wingbeat.stores.selection import EVERYTHING
 
 KNOWN_OBJECTS = 8192
 """Objects remembered as they were last seen, which saves reading them before a write."""
+RECENT_WRITES = 256
+"""Responses kept for the watch. An event that arrives before its response leaves that entry unused."""
 AT_ONCE = 16
 """Deletions of one request under way at the same time."""
 PAGE = 500
@@ -79,6 +81,7 @@ class KubernetesStore:
         self.outbox = Outbox(receiver)
         self._recorder = EventRecorder(client, namespace)
         self._known: dict[ActionId, TaskAction] = {}
+        self._written: dict[str, TaskAction] = {}
         self._ended: set[ActionId] = set()
         """Actions whose end was told, and whose objects are about to go."""
         self._watchers = 0
@@ -141,6 +144,7 @@ class KubernetesStore:
         if not (resource_version or "0").isdigit():
             raise Expired(f"{resource_version!r} is not a resource version of this store: list again")
         self._watchers += 1
+        self._written.clear()  # Versions repeat after the cluster's database is restored.
         try:
             since = resource_version
             if int(since or 0) == 0:
@@ -150,7 +154,14 @@ class KubernetesStore:
                     yield WatchEvent(WatchType.ADDED, action.id, action, action.metadata.resource_version)
             else:
                 await self._check_past(since)
-            watcher = Watcher(self._client, self._namespace, selector, since, bookmark_seconds=self._bookmark_seconds)
+            watcher = Watcher(
+                self._client,
+                self._namespace,
+                selector,
+                since,
+                bookmark_seconds=self._bookmark_seconds,
+                written=self._written,
+            )
             async with contextlib.aclosing(watcher.events()) as events:
                 async for event in events:
                     if event.type is WatchType.DELETED and event.id is not None:
@@ -255,7 +266,7 @@ class KubernetesStore:
             if going:
                 await self._removed(written)
                 return written
-            return self._remember(written)
+            return self._remember_write(written)
 
     def recall(self, id: ActionId) -> TaskAction | None:
         return self._known.get(id)
@@ -285,7 +296,7 @@ class KubernetesStore:
         told = [*self.outbox.undelivered(id), *events]
         body = status_patch(status, resource_version, told)
         written = decode(await self._call("PATCH", known.metadata.name, body, subresource="status"))[0]
-        self._remember(written)
+        self._remember_write(written)
         self._warn(written, events)
         if events:
             await self.outbox.send(id, events, wait_reason)
@@ -423,6 +434,12 @@ class KubernetesStore:
         if len(known) > KNOWN_OBJECTS:
             del known[next(iter(known))]
         return action
+
+    def _remember_write(self, action: TaskAction) -> TaskAction:
+        self._written[action.metadata.resource_version] = action
+        if len(self._written) > RECENT_WRITES:
+            del self._written[next(iter(self._written))]
+        return self._remember(action)
 
     async def _call(self, method: str, name: str, body: bytes | None = None, *, subresource: str = "") -> bytes:
         options: dict[str, Any] = {"content_type": MERGE} if method == "PATCH" else {}

@@ -13,7 +13,7 @@ from wingbeat.resources import TaskAction
 from wingbeat.stores.kubernetes.objects import TASKACTIONS, decode, label_selector
 from wingbeat.stores.pending import PendingEvents
 from wingbeat.stores.protocol import Expired, Selector, StoreError, Unavailable, WatchEvent, WatchType
-from wingbeat.stores.selection import matches_place, owner_uid_of
+from wingbeat.stores.selection import EVERYTHING, matches_place, owner_uid_of
 
 BOOKMARK_SECONDS = 10.0
 PENDING_LIMIT = 200_000
@@ -21,13 +21,24 @@ PENDING_LIMIT = 200_000
 
 def selected(selector: Selector, action: TaskAction) -> bool:
     """What the API server cannot decide by labels."""
-    return matches_place(selector, action.id, action.spec.parent_action_name, owner_uid_of(action))
+    return selector is EVERYTHING or matches_place(
+        selector, action.id, action.spec.parent_action_name, owner_uid_of(action)
+    )
 
 
 class Watcher:
     def __init__(
-        self, client: Client, namespace: str, selector: Selector, since: str, *, bookmark_seconds: float
+        self,
+        client: Client,
+        namespace: str,
+        selector: Selector,
+        since: str,
+        *,
+        bookmark_seconds: float,
+        written: dict[str, TaskAction] | None = None,
     ) -> None:
+        """`written` holds the responses to our own writes by resource version, which saves decoding their events."""
+        self._written = {} if written is None else written
         self._client = client
         self._path = TASKACTIONS.path(namespace)
         self._selector = selector
@@ -70,7 +81,7 @@ class Watcher:
             async with aclosing(changes) as each:  # type: ignore[type-var]
                 async for change in each:
                     if change.type != "BOOKMARK":
-                        action, _ = decode(change.object)
+                        action = self._written.pop(change.version, None) or decode(change.object)[0]
                         if selected(self._selector, action):
                             event = WatchEvent(WatchType(change.type), action.id, action, change.version)
                             self._pending.add(event)
