@@ -57,8 +57,8 @@ Once the Service has its external address, set `publicUrl` to it. Until then, cl
 {{- end }}
 {{- if and .Values.databaseSecret (lookup "v1" "PersistentVolumeClaim" $ns "wingbeat") }}
 
-WARNING: users and runs in SQLite on the volume `wingbeat` are not copied to PostgreSQL. They stay on that volume, and
-removing `databaseSecret` brings them back.
+WARNING: this chart does not copy users and runs from SQLite on the volume `wingbeat` to PostgreSQL. If you have not
+moved them, remove `databaseSecret` and follow "Move from SQLite" in docs/kubernetes/high-availability.md.
 {{- end }}
 """
 

@@ -21,6 +21,7 @@ from .images import TASK
 from .tools import program, until
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1200)]
+ROOT = Path(__file__).parents[2]
 
 
 def status(url, authority=None, **headers):
@@ -38,7 +39,13 @@ def first_user(site, notes):
     return lambda command: site.shell(f"source wingbeat-admin/activate; {command}")
 
 
-def test_sqlite_through_port_forwarding(site, unused_tcp_port_factory):
+def database_secret(site, postgresql_url, port):
+    prefix, _, socket = postgresql_url.partition("?host=")
+    site.background("socat", f"TCP-LISTEN:{port},bind={HOST},fork,nodelay", f"UNIX:{socket}/.s.PGSQL.5432")
+    site.create("Secret", "postgres", stringData={"url": f"{prefix}?host={HOST}&port={port}"})
+
+
+def test_sqlite_through_port_forwarding_and_its_move_to_postgresql(site, postgresql_url, unused_tcp_port_factory):
     (site.folder / "disk").mkdir()
     shutil.chown(site.folder / "disk", 65532)
     volume = {
@@ -71,17 +78,29 @@ def test_sqlite_through_port_forwarding(site, unused_tcp_port_factory):
     assert "outputs: [49]" in client("python first.py before")
     forwarding.kill()
     site.install(settings={"keep_runs": "90d"})
-    forward()
+    forwarding = forward()
     assert "90 days" in site.kubectl("logs deployment/wingbeat")
     assert "SUCCEEDED" in client("flyte get run before")
+    forwarding.kill()
+
+    database_secret(site, postgresql_url, unused_tcp_port_factory())
+    guide = (ROOT / "docs/kubernetes/high-availability.md").read_text()
+    steps = re.search(r"## Move from SQLite.*?```sh(.*?)```", guide, re.S)[1]
+    notes = site.shell(
+        steps.replace("-n wingbeat", f"-n {site.namespace}").replace("deploy/helm", f"{ROOT}/deploy/helm")
+    )
+    assert "does not copy users and runs" in notes
+    until(lambda: len(site.get("pods -l app=wingbeat")["items"]) == 3, "the old replicas are gone")
+    assert "persistentVolumeClaim" not in site.kubectl("get pods -l app=wingbeat -o json")
+    forward()
+    assert "SUCCEEDED" in client("flyte get run before")
+    assert "outputs: [49]" in client("python first.py after")
     assert site.uninstall() == ["persistentvolumeclaim/wingbeat"]
 
 
 def test_postgresql_replicas_behind_an_ingress(site, postgresql_url, unused_tcp_port_factory):
-    port, database = unused_tcp_port_factory(), unused_tcp_port_factory()
-    prefix, _, socket = postgresql_url.partition("?host=")
-    site.background("socat", f"TCP-LISTEN:{database},bind={HOST},fork,nodelay", f"UNIX:{socket}/.s.PGSQL.5432")
-    site.create("Secret", "db", stringData={"url": f"{prefix}?host={HOST}&port={database}"})
+    port = unused_tcp_port_factory()
+    database_secret(site, postgresql_url, unused_tcp_port_factory())
     authority = Authority(site.folder)
     chain, key = authority.certificate(["localhost"], utc_now())
     site.create("Secret", "tls", type="kubernetes.io/tls", stringData={"tls.crt": chain, "tls.key": key})
@@ -97,7 +116,7 @@ def test_postgresql_replicas_behind_an_ingress(site, postgresql_url, unused_tcp_
     url = f"https://localhost:{port}"
     notes = site.install(
         storage=f"s3://{BUCKET}/b",
-        databaseSecret="db",
+        databaseSecret="postgres",
         tlsSecret="tls",
         publicUrl=url,
         ingress={"enabled": True, "host": "localhost"},
