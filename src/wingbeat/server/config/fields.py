@@ -344,6 +344,7 @@ class KubernetesFields:
 
 class ServeFields:
     database_actions: bool = Field(False, description="Store TaskActions in the database, not as custom resources.")
+    require_postgresql: bool = Field(False, description="Refuse to start on SQLite, as replicas without a disk must.")
     metrics_port: Port = Field(0, description="Extra port for metrics, without authentication. 0: disabled.")
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
     apps_auth_port: Port = Field(0, description="Port for Kourier's authorization checks. 0: disabled.")

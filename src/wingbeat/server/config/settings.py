@@ -39,6 +39,10 @@ if TYPE_CHECKING:
 
 ENV_PREFIX = "WINGBEAT_"
 CONFIG_NAME = "wingbeat.yaml"
+_NOT_A_DATABASE = re.compile(
+    r"(?!postgres(ql)?://|sqlite:///|\.{0,2}/)(.*://|[^/]*:.*@|(.* )?(password|dbname|host)=)", re.S
+)
+"""A mistyped URL or a libpq connection string, which would otherwise become the name of an SQLite file."""
 
 
 class SettingsError(Exception):
@@ -271,6 +275,11 @@ def load_settings(
     settings = validated(merged, origins)
     if not partial and (missing := [name for name in REQUIRED.get(command, ()) if not merged.get(name)]):
         raise SettingsError(f"set {', '.join(map(flag, missing))}, as an option, a variable or in the --config file")
+    if settings.require_postgresql and not settings.uses_postgresql:
+        raise SettingsError(
+            f"database (from {origins.get('database', 'default')}) is empty or not a postgresql:// URL, and "
+            "require_postgresql is set. With the Helm chart, correct `url` in the Secret named by `databaseSecret`"
+        )
     settings._origins.update(origins)
     settings._ignored.extend(ignored)
     settings._config_file = config and config.expanduser()
@@ -286,6 +295,11 @@ def validated(values: dict[str, Any], origins: dict[str, str]) -> Settings:
             normal[name] = normalize(name, field, value) if field else value
         except ValueError as error:
             raise SettingsError(f"{name} (from {origins[name]}): {error}") from None
+    if _NOT_A_DATABASE.match(str(normal.get("database", ""))):  # It may hold a password, so it is not shown.
+        raise SettingsError(
+            f"database (from {origins['database']}): expected postgresql://USER:PASSWORD@HOST/NAME, or the path of an "
+            "SQLite file"
+        )
     try:
         return Settings(**normal)
     except ValidationError as error:
