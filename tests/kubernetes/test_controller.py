@@ -17,11 +17,13 @@ import pytest
 from kubernetes_server import ApiServer, built
 from tests.conformance.connector_server import connector_server
 
-from wingbeat.kubernetes import Client, ClusterSecrets, Election, Scope
+from wingbeat.kubernetes import Client, ClusterSecrets, Election, Scope, load_credentials
 from wingbeat.resources import ActionPhase, CacheStatus, RunId
 from wingbeat.resources.crd import definition
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
+from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.manifests import manifests
+from wingbeat.server.kubernetes.preflight import Preflight
 
 from .flyte import Flyte
 from .installing import install, on_loopback
@@ -219,6 +221,9 @@ async def test_on_a_cluster_where_nothing_is_installed_it_says_what_is_missing(
 
     with ApiServer(tmp_path / "cluster", api_server.programs) as server:
         assert "Error: the TaskAction CRD is not installed in this cluster\n" in await said(server)
+        async with Client(load_credentials(server.kubeconfig)) as client:
+            results = await Preflight(client, Settings(namespace="default")).run()
+        assert [(check, result[0]) for check, result in results] == [("kubernetes", "OK"), ("crd", "FAIL")]
         server.define(definition())
         assert 'namespaces "flyte" not found' in await said(server)
 

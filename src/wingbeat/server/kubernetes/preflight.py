@@ -51,6 +51,7 @@ _POD_FIELDS = (
     "imagePullSecrets",
 )
 _CONTAINER_FIELDS = ("image", "resources", "envFrom", "securityContext")
+_NO_CRD: Result = ("FAIL", "the TaskAction CRD is not installed", "check --context, or use `wingbeat serve` instead")
 
 
 class Preflight:
@@ -73,13 +74,15 @@ class Preflight:
                     results.append((check.__name__, result))
             except (ApiError, Unreachable, ValueError) as error:
                 results.append((check.__name__, ("FAIL", str(error), "")))
+            if results[-1][1] == _NO_CRD:  # There is no Flyte, so the other checks would only mislead.
+                break
         return results
 
     async def crd(self) -> AsyncIterator[Result]:
         ours = definition()
         theirs = await find(self._client, DEFINITIONS.path(name=ours["metadata"]["name"]))
         if theirs is None:
-            yield "FAIL", "the TaskAction CRD is not installed", "check --context, or use `wingbeat serve` instead"
+            yield _NO_CRD
         elif missing := sorted(_status_fields(ours) - _status_fields(theirs)):
             yield "FAIL", f"the TaskAction CRD lacks the status fields {', '.join(missing)}", "upgrade Flyte"
         else:
