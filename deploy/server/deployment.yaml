@@ -87,7 +87,7 @@ spec:
         - name: WINGBEAT_ENDPOINT
           value: http://wingbeat.flyte:8090
         - name: WINGBEAT_PUBLIC_URL
-          value: https://localhost:8090
+          value: https://127.0.0.1:8090
         - name: WINGBEAT_APPS_URL
           value: http://apps.example.com
         - name: WINGBEAT_HOST

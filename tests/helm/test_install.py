@@ -18,7 +18,7 @@ from wingbeat.engine import utc_now
 from wingbeat.resources.crd import definition
 
 from .images import TASK
-from .tools import program, until
+from .tools import helm, program, until
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1200)]
 ROOT = Path(__file__).parents[2]
@@ -55,9 +55,9 @@ def test_sqlite_through_port_forwarding_and_its_move_to_postgresql(site, postgre
     }
     site.create("PersistentVolume", "disk", spec=volume)
     api, data = unused_tcp_port_factory(), unused_tcp_port_factory()
-    url, authority = f"https://localhost:{api}", site.folder / "wingbeat-admin" / "ca.pem"
+    url, authority = f"https://127.0.0.1:{api}", site.folder / "wingbeat-admin" / "ca.pem"
     client = first_user(
-        site, site.install(storage=f"s3://{BUCKET}/a", publicUrl=url, dataUrl=f"https://localhost:{data}")
+        site, site.install(storage=f"s3://{BUCKET}/a", publicUrl=url, dataUrl=f"https://127.0.0.1:{data}")
     )
 
     def forward():
@@ -133,6 +133,13 @@ def test_postgresql_replicas_behind_an_ingress(site, postgresql_url, unused_tcp_
     assert {pod["spec"]["serviceAccountName"] for pod in site.get("pods -l run=before")["items"]} == {"wingbeat-tasks"}
     site.install(settings={"keep_runs": "90d"})
     site.kubectl(f"wait --for=delete --timeout=2m pod {' '.join(pod['metadata']['name'] for pod in pods)}")
+    site.create("Secret", "empty", stringData={"url": ""})
+    before = site.get("configmap wingbeat")["data"]
+    bad = site.values | {"databaseSecret": "empty", "settings": {"keep_runs": "91d"}}
+    options = ("-n", site.namespace, "--rollback-on-failure", "--timeout=45s")
+    with pytest.raises(AssertionError, match="has been rolled back"):
+        helm("upgrade", *options, "wingbeat", values=bad, env=site.env)
+    assert site.get("configmap wingbeat")["data"] == before
     assert "outputs: [49]" in client("python first.py after")
     assert site.uninstall() == []
     assert "secrets.key" in site.get("secret wingbeat-keys")["data"]

@@ -41,7 +41,7 @@ persistence:
   keep: false
 # serve: require a login and TLS.
 auth: true
-# serve: the external URL. Default: the Ingress, else https://localhost:8090.
+# serve: the external URL. Default: the Ingress, else https://127.0.0.1:8090.
 publicUrl: ""
 # serve: the external URL for uploads. Default: the Ingress, else port 8091 of that host.
 dataUrl: ""

@@ -14,7 +14,7 @@
 {{- $certificate := (and (and $auth (not .Values.ingress.enabled)) .Values.tlsSecret) }}
 {{- $ingressUrl := (ternary "" (printf "https://%s" .Values.ingress.host) (not .Values.ingress.enabled)) }}
 {{- $endpoint := (or .Values.endpoint (ternary "" (printf "http://wingbeat.%s:8090" .Release.Namespace) (not $serve))) }}
-{{- $publicUrl := (or (or .Values.publicUrl $ingressUrl) (ternary "" "https://localhost:8090" (not $auth))) }}
+{{- $publicUrl := (or (or .Values.publicUrl $ingressUrl) (ternary "" "https://127.0.0.1:8090" (not $auth))) }}
 {{- if (or $pods $settings) }}
 ---
 apiVersion: "v1"
@@ -174,6 +174,10 @@ spec:
             {{- end }}
             {{- if (and $serve .Values.databaseActions) }}
             - name: "WINGBEAT_DATABASE_ACTIONS"
+              value: "true"
+            {{- end }}
+            {{- if (and $serve .Values.databaseSecret) }}
+            - name: "WINGBEAT_REQUIRE_POSTGRESQL"
               value: "true"
             {{- end }}
             {{- if $serve }}

@@ -67,7 +67,8 @@ def _environment() -> list[Any]:
     if_set = {
         "STORAGE": value("storage"),
         "ENDPOINT": let("endpoint", value("endpoint") | choose(SERVE, text(f"http://wingbeat.%s:{PORT}", NAMESPACE))),
-        "PUBLIC_URL": let("publicUrl", value("publicUrl") | ingress | choose(AUTH, f"https://localhost:{PORT}")),
+        # Not localhost, for which the SDK prints links with port 8080.
+        "PUBLIC_URL": let("publicUrl", value("publicUrl") | ingress | choose(AUTH, f"https://127.0.0.1:{PORT}")),
         "DATA_ENDPOINT": value("dataUrl") | choose(~AUTH, ingress),
         "CONNECTORS": call("join", ",", value("connectors")),
         "APPS_URL": value("appsUrl"),
@@ -87,6 +88,7 @@ def _environment() -> list[Any]:
         ),
         _variable("DATA_DIR", "/data", SERVE),
         _variable("DATABASE_ACTIONS", "true", SERVE & value("databaseActions")),
+        _variable("REQUIRE_POSTGRESQL", "true", SERVE & value("databaseSecret")),
         _variable("AUTH", choose(AUTH, "true", "false"), SERVE),
         _variable("ALLOW_REMOTE", "true", SERVE & ~AUTH),
         _variable("TLS", "proxy", AUTH & INGRESS),

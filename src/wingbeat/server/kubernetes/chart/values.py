@@ -94,7 +94,7 @@ class Values(_Section, frozen=True):
         Persistence()
     )
     auth: Annotated[bool, _doc("serve: require a login and TLS.")] = True
-    public_url: Annotated[Url, _doc("serve: the external URL. Default: the Ingress, else https://localhost:8090.")] = ""
+    public_url: Annotated[Url, _doc("serve: the external URL. Default: the Ingress, else https://127.0.0.1:8090.")] = ""
     data_url: Annotated[
         Url, _doc("serve: the external URL for uploads. Default: the Ingress, else port 8091 of that host.")
     ] = ""
