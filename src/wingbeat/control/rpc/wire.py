@@ -107,15 +107,13 @@ def from_duration(message: Any) -> dt.timedelta:
 # --- small parts
 
 
-_EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
-
-
 def timestamp(time: dt.datetime | None) -> Any:
     """None stays None: the field is then left unset."""
     if time is None:
         return None
-    since = (time if time.tzinfo else time.replace(tzinfo=dt.UTC)) - _EPOCH
-    return Timestamp(seconds=since.days * 86400 + since.seconds, nanos=since.microseconds * 1000)
+    result = Timestamp()
+    result.FromDatetime(time)
+    return result
 
 
 def run_identifier(id: RunId) -> Any:
