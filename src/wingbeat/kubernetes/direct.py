@@ -1,7 +1,7 @@
 """Keep-alive HTTP/1.1 connections for writes to an API server at an IP address, which is how a pod reaches it.
 
-A controller sends five small writes per action, and aiohttp's per-request work is a fifth of its CPU time. This covers
-only that case. Everything else (DNS, proxies, redirects, compression, streams) stays with aiohttp.
+A controller sends five small writes per action, and these connections cost less CPU per request than aiohttp's.
+Everything else (DNS, proxies, redirects, compression, streams) stays with aiohttp.
 """
 
 from __future__ import annotations
