@@ -24,11 +24,19 @@ async def start(cluster, status, phase):
 async def delete_head(cluster):
     await cluster.client.request("DELETE", f"/api/v1/namespaces/{cluster.namespace}/pods/head")
 
+    async def gone():
+        return cluster.plugin.cluster.pods.cache.get("head") is None
 
-async def test_a_head_that_crashes_at_start_up_fails_the_task_although_it_is_replaced(cluster):
-    await start(cluster, "Initializing", ActionPhase.INITIALIZING)
-    await cluster.ends("head", container="ray-head", exit_code=127, message="ray: command not found")
-    await delete_head(cluster)
+    await cluster.until(gone, "the engine has seen the deletion")
+
+
+async def test_a_head_that_crashes_at_start_up_fails_the_task_although_it_is_replaced(cluster, monkeypatch):
+    kuberay = await start(cluster, "Initializing", ActionPhase.INITIALIZING)
+    with monkeypatch.context() as patch:  # The pod is gone before the next reconcile.
+        patch.setattr(cluster.plugin.cluster.pods, "wake", lambda uid: None)
+        await cluster.ends("head", container="ray-head", exit_code=127, message="ray: command not found")
+        await delete_head(cluster)
+    await kuberay.says(message="replacing the head")
     error = (await cluster.phase(ActionPhase.FAILED)).error
     assert (error.code, error.kind) == ("ExitCode127", ErrorKind.USER)
     assert error.message.startswith("ray-head failed in pod head")
@@ -64,14 +72,10 @@ async def test_a_suspended_job_resumes_without_a_new_launch(cluster):
     await kuberay.says(jobDeploymentStatus="Suspending")
     await delete_head(cluster)
 
-    async def head_gone():
-        return cluster.plugin.cluster.pods.cache.get("head") is None
-
     async def suspended():
         (condition,) = (await cluster.store.list()).items[0].status.conditions
         return "is suspended" in condition.message
 
-    await cluster.until(head_gone, "the engine has seen the deletion")
     await kuberay.says(jobDeploymentStatus="Suspended")
     await cluster.until(suspended, "the action waits")
     await kuberay.says(jobDeploymentStatus="Running")
