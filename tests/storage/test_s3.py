@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 import json
 import os
@@ -10,12 +11,24 @@ import re
 import secrets
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
 
+import httpx
 import pytest
 
-from wingbeat.storage import DataServer, ObjectMissing, OutsideStorage, Storage, StorageUnusable, open_storage
+from wingbeat.storage import (
+    DataServer,
+    ObjectMissing,
+    OutsideStorage,
+    Signer,
+    Storage,
+    StorageUnusable,
+    open_storage,
+    transfer,
+)
 from wingbeat.storage.objects import MARKER
+from wingbeat.storage.server import DataHTTPServer
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
@@ -119,8 +132,6 @@ async def test_nothing_beside_the_prefix_is_read_or_written(storage: Storage) ->
 
 
 async def test_signed_urls_upload_and_download_parts_of_large_objects(storage: Storage, tmp_path: pathlib.Path) -> None:
-    import httpx
-
     data = secrets.token_bytes(11 << 20)  # more than one part of an upload
     uri = storage.join("uploads", "large file.bin")
     server = DataServer(tmp_path / "transfer", storage.base_uri)
@@ -305,3 +316,26 @@ def test_a_server_whose_keys_are_wrong_does_not_start_and_says_why(s3: S3, tmp_p
         assert "FLYTE_AWS_ENDPOINT" in text and "wingbeat doctor" in text
     doctor = re.sub(r"\s+", " ", server.run("wingbeat", "doctor", *where, check=False))
     assert "SignatureDoesNotMatch" in doctor
+
+
+@pytest.mark.parametrize("size", [0, 100, 11 << 20])
+async def test_an_old_object_can_be_uploaded_again_and_then_counts_as_new(
+    storage: Storage, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    data, uri = secrets.token_bytes(size), storage.join("uploads", "code.tar.gz")
+    await storage.put(uri, data)
+    first = (await storage.head(uri)).modified_at
+    await asyncio.sleep(1.1)  # Last-Modified has whole seconds.
+    monkeypatch.setattr(transfer, "STALE", 0)
+    server = DataHTTPServer(("127.0.0.1", 0), storage, Signer.load(tmp_path / "key"), tmp_path, [])
+    server.signer.base_url = f"http://127.0.0.1:{server.server_address[1]}"
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    try:
+        url = server.signer.upload_url(uri, b"", dt.timedelta(minutes=1))
+        response = httpx.put(url, content=data, trust_env=False, timeout=60)
+    finally:
+        server.shutdown()
+        server.server_close()
+    assert response.status_code == 200, response.text
+    assert (await storage.head(uri)).modified_at > first
+    assert await storage.get(uri) == data

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from obstore.store import MemoryStore
 
-from wingbeat.storage import DataServer, FolderStorage, ObjectMissing, Storage
+from wingbeat.storage import DataServer, FolderStorage, ObjectMissing, Storage, transfer
 from wingbeat.storage.objects import ObjectStorage
 from wingbeat.storage.transfer import Interrupted, digest_of, reading, receive, storing
 
@@ -57,6 +57,20 @@ async def test_a_new_object_is_stored_once_and_never_replaced(storage: Storage, 
         await asyncio.to_thread(store, b"second")
     assert await storage.get(uri) == b"first"
     assert await asyncio.to_thread(digest_of, storage, uri) == hashlib.md5(b"first").hexdigest()
+
+
+@pytest.mark.parametrize("received", [True, False])
+async def test_renewing_an_old_object_keeps_its_content(storage, tmp_path, monkeypatch, received):
+    uri = storage.join("code.tar.gz")
+    await storage.put(uri, b"code")
+    first = (await storage.head(uri)).modified_at
+    await asyncio.sleep(0.02)  # File times have the resolution of a kernel tick.
+    monkeypatch.setattr(transfer, "STALE", 0)
+    with (tmp_path / "received").open("w+b") as file:
+        file.write(b"code")
+        await asyncio.to_thread(transfer.renew, storage, uri, *([file] if received else []))
+    assert (await storage.head(uri)).modified_at > first
+    assert await storage.get(uri) == b"code"
 
 
 async def test_a_block_that_fails_stores_nothing(storage: Storage, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ import ssl
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -229,25 +229,27 @@ class DataHandler(BaseHTTPRequestHandler):
         wanted = grant.md5 or (_digest(announced) if announced else "")
         if self.headers.get("Expect", "").lower() == "100-continue":
             super().handle_expect_100()
-        digest = ""
-        try:
-            with self.server.transfers, storing(self.server.storage, grant.uri, self.server.incoming) as file:
-                digest = receive(self.rfile.readinto1, int(length), file)
-                self._body_read = True
-                if wanted and digest != wanted:
+        digest, storage = "", self.server.storage
+        with ExitStack() as files:
+            try:
+                with self.server.transfers, storing(storage, grant.uri, self.server.incoming) as file:
+                    received = files.enter_context(open(os.dup(file), "rb"))
+                    digest = receive(self.rfile.readinto1, int(length), file)
+                    self._body_read = True
+                    if wanted and digest != wanted:
+                        message = (
+                            f"the content for {grant.uri} has the MD5 {digest}, not {wanted}: it changed during the "
+                            "upload; upload it again: flyte run ..."
+                        )
+                        raise Refused(HTTPStatus.BAD_REQUEST, message)
+            except FileExistsError:
+                if digest_of(storage, grant.uri) != digest:
                     message = (
-                        f"the content for {grant.uri} has the MD5 {digest}, not {wanted}: it changed during the "
-                        "upload; upload it again: flyte run ..."
+                        f"{grant.uri} already exists with different content and cannot be overwritten; upload to a "
+                        "new location: flyte delete local-cache"
                     )
-                    raise Refused(HTTPStatus.BAD_REQUEST, message)
-        except FileExistsError:
-            if digest_of(self.server.storage, grant.uri) != digest:
-                message = (
-                    f"{grant.uri} already exists with different content and cannot be overwritten; upload to a new "
-                    "location: flyte delete local-cache"
-                )
-                raise Refused(HTTPStatus.CONFLICT, message) from None
-            renew(self.server.storage, grant.uri)
+                    raise Refused(HTTPStatus.CONFLICT, message) from None
+                renew(storage, grant.uri, received)
         self._respond(HTTPStatus.OK, b"")
 
     def _get(self) -> None:

@@ -160,8 +160,9 @@ STALE = 12 * 3600
 """Seconds after which an object in a bucket is written again, so that it counts as new."""
 
 
-def renew(storage: Storage, uri: str) -> None:
-    """Note that the object was sent again: whoever did so relies on it for a day more."""
+def renew(storage: Storage, uri: str, received: BinaryIO | None = None) -> None:
+    """Note that the object was sent again: whoever did so relies on it for a day more. `received` has the same
+    content; without it, the object is downloaded into memory."""
     if isinstance(storage, FolderStorage):
         os.utime(storage.path(uri))
         return
@@ -172,6 +173,8 @@ def renew(storage: Storage, uri: str) -> None:
     try:
         age = time.time() - obstore.head(cloud.store, key)["last_modified"].timestamp()
         if age > STALE:
-            obstore.put(cloud.store, key, obstore.get(cloud.store, key).stream())
+            if received is not None:
+                received.seek(0)
+            obstore.put(cloud.store, key, received or obstore.get(cloud.store, key).bytes())
     except Exception as error:
         raise unreachable(uri, error) from error
