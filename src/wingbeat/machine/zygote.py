@@ -30,9 +30,13 @@ def main() -> None:
     import json
 
     package = importlib.machinery.ModuleSpec("_wingbeat", None, is_package=True)
-    package.submodule_search_locations = [folder]
+    package.submodule_search_locations = [folder.rpartition("/")[0]]
     sys.modules["_wingbeat"] = importlib.util.module_from_spec(package)
-    importlib.import_module("_wingbeat.forkserver.supervisor").Zygote(json.loads(sys.argv[-1])).run()
+    # An empty package, because the real one imports the server's dependencies.
+    package = importlib.machinery.ModuleSpec("_wingbeat.machine", None, is_package=True)
+    package.submodule_search_locations = [folder]
+    sys.modules["_wingbeat.machine"] = importlib.util.module_from_spec(package)
+    importlib.import_module("_wingbeat.machine.forkserver.supervisor").Zygote(json.loads(sys.argv[-1])).run()
 
 
 if __name__ == "__main__":

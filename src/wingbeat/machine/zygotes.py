@@ -200,7 +200,8 @@ class Zygotes:
         self._on_event = on_event
         self._on_lost = on_lost
         self._log = logger
-        self._source = b"".join(path.read_bytes() for path in sorted(SOURCE.parent.rglob("*.py")))
+        folders = (SOURCE.parent, SOURCE.parent.with_name("sdk"))
+        self._source = b"".join(path.read_bytes() for folder in folders for path in sorted(folder.rglob("*.py")))
         self._paths: dict[tuple[object, ...], Path] = {}
         self._by_path: dict[Path, Zygote] = {}
         self._starting: dict[Path, asyncio.Task[Zygote]] = {}

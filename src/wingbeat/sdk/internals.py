@@ -1,0 +1,84 @@
+"""The table of SDK internals that each feature needs, and the probe that checks the installed SDK against it."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import inspect
+from typing import Any, NamedTuple
+
+
+class Feature(NamedTuple):
+    needs: tuple[str, ...]
+    """Each is `module:attribute`, optionally with the parameters that we pass by name, as in `module:function(a,b)`.
+    Alternatives are separated by `|`."""
+    without: str
+    """What happens on an SDK that does not fit."""
+    required: bool = False
+    """Work that depends on it is refused, instead of running without it."""
+
+
+FEATURES = {
+    "storage folder": Feature(
+        (
+            "flyte.storage._storage:get_protocol",
+            "flyte.storage._storage:get_random_local_path",
+            "flyte.storage._storage:get(from_path)",
+            "flyte.storage:is_remote",
+            "flyte.storage:get_underlying_filesystem(path)",
+            "flyte.io._file:get_protocol",
+            "flyte.io._dir:get_protocol",
+            "flyte.models:RawDataPath.get_random_remote_path(file_name)",
+            "flyte._context:Context.raw_data",
+            "flyte.io.extend:DataFrameTransformerEngine.encode(df,df_type,protocol,format)",
+        ),
+        "tasks and apps are refused unless the storage is a bucket",
+        required=True,
+    ),
+    "secret masking": Feature(
+        (
+            "flyte._initialize:init_in_cluster.aio",
+            "flyte._internal.runtime.convert:Error(err)",
+            "flyte._internal.runtime.io:upload_error(err)",
+        ),
+        "tasks with secrets are refused",
+        required=True,
+    ),
+}
+
+
+def resolve(need: str) -> Any:
+    """The object that one alternative of a need names. Raises LookupError."""
+    name, _, parameters = need.removesuffix(")").partition("(")
+    module, _, attribute = name.partition(":")
+    dotted = f"{module}.{attribute}".rstrip(".")
+    try:
+        found = functools.reduce(getattr, filter(None, attribute.split(".")), importlib.import_module(module))
+        accepted = inspect.signature(found).parameters if parameters else {}
+    except Exception as error:
+        raise LookupError(f"{dotted} is not available ({type(error).__name__}: {error})") from error
+    if missing := [each for each in parameters.split(",") if each and each not in accepted]:
+        raise LookupError(f"{dotted} has no parameter {missing[0]!r}")
+    return found
+
+
+def problem(feature: str) -> str:
+    """Why the installed SDK does not fit `feature`; empty if it does."""
+    for need in FEATURES[feature].needs:
+        errors = []
+        for alternative in need.split("|"):
+            try:
+                resolve(alternative)
+                break
+            except LookupError as error:
+                errors.append(str(error))
+        else:
+            return errors[0]
+    return ""
+
+
+def installed() -> set[str]:
+    """The features that have patched this process. The set is kept on the SDK, because this package can be imported
+    under several names."""
+    features: set[str] = vars(importlib.import_module("flyte")).setdefault("_wingbeat_installed", set())
+    return features
