@@ -42,7 +42,8 @@ class Shared(World):
         super().new_engine(settings)
         self.shared = SharedPodPlugin(self.plugin.cluster)
         build = context_builder(root=self.storage.base_uri, raw_data_prefix=self.storage.raw_data_prefix)
-        self.controller = Controller(self.store, PluginRegistry([self.shared, self.plugin]), build, policy=self.policy)
+        registry = PluginRegistry([self.shared, self.plugin])
+        self.controller = Controller(self.store, registry, build, policy=self.policy, storage=self.storage)
         self.plugin.on_change(self.controller.wake)
 
         def has_children(id: Any) -> bool:
@@ -67,6 +68,10 @@ class Shared(World):
             "{{.outputPrefix}}",
             "--raw-data-path",
             "{{.rawOutputDataPrefix}}",
+            "--checkpoint-path",
+            "{{.checkpointOutputPrefix}}",
+            "--prev-checkpoint",
+            "{{.prevCheckpointPrefix}}",
         )
         about = ("--version", "1", "--run-name", "{{.runName}}", "--name", "{{.actionName}}", "--dest", ".")
         resolver = ("--resolver", "flyte._internal.resolvers.default.DefaultTaskResolver", "mod", "pooled", "instance")
@@ -419,3 +424,10 @@ async def test_whoever_does_not_show_the_key_is_told_nothing(cluster: Shared) ->
         writer.close()
     cluster.tell("a")
     await cluster.phase(ActionPhase.SUCCEEDED, RUN.action("a"))
+
+
+async def test_an_action_in_a_shared_pod_resumes_from_its_own_checkpoint(cluster: Shared) -> None:
+    await cluster.begin("a", "resumed")
+    record = await cluster.phase(ActionPhase.SUCCEEDED, RUN.action("a"))
+    assert record.attempts == 1
+    assert len(cluster.begun()) == 2

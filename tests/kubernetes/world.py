@@ -122,6 +122,7 @@ class World:
             PluginRegistry(limits.over([*self.operators, self.plugin])),
             build,
             policy=self.policy,
+            storage=self.storage,
         )
         self.controller.informer.add_handler(limits.saw)
         self.plugin.on_change(self.controller.wake)

@@ -36,6 +36,15 @@ def _answers(target: Any, name: str, change: Callable[..., Any]) -> Any:
 
 
 @mutant
+def only_a_retry_looks_for_a_checkpoint() -> Iterator[None]:
+    real = controller.needs_lookup
+    with mock.patch.object(
+        controller, "needs_lookup", lambda action, state: action.attempt > 1 and real(action, state)
+    ):
+        yield
+
+
+@mutant
 def a_launch_is_not_written_down_first() -> Iterator[None]:
     real = world.ProcessPlugin._handle
 

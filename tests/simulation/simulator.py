@@ -162,6 +162,7 @@ class Simulation:
             catalog=FaultyCatalog(OutputCatalog(self.database, NoObjects(), self.now), self.faults),  # type: ignore
             clock=Clock(self.now, asyncio.get_running_loop().time),
             kill_timeout=60,
+            storage=self.machine.checkpoints,  # type: ignore[arg-type]
         )
         await self.controller.start()
 

@@ -17,6 +17,7 @@ from wingbeat.engine import read_state
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import Transition
 from wingbeat.resources import ActionId, ErrorInfo, PluginPhase, TaskAction
+from wingbeat.storage import ObjectMissing, StorageUnavailable
 
 EPOCH = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 FAILURES_IN_A_ROW = 3
@@ -69,6 +70,31 @@ Work = Callable[[Process], Any]
 """What a process does while it runs: a coroutine that returns `succeeded` or `failed`, with an error."""
 
 
+class Checkpoints:
+    """The storage, as far as the engine looks for checkpoints in it."""
+
+    def __init__(self, seed: int) -> None:
+        self._random = random.Random(f"checkpoints {seed}")
+        self._saved: set[str] = set()
+
+    def maybe_save(self, uri: str) -> None:
+        if self._random.random() < 0.5:
+            self._saved.add(uri)
+
+    def newest(self, context: TaskExecutionContext) -> str:
+        uris = (context.paths.checkpoint_of(attempt) for attempt in range(context.attempt, 0, -1))
+        return next((uri for uri in uris if uri in self._saved), "")
+
+    async def head(self, uri: str) -> None:
+        if not await self.existing(uri):
+            raise ObjectMissing(uri)
+
+    async def existing(self, *uris: str) -> set[str]:
+        if self._random.random() < 0.05:
+            raise StorageUnavailable("simulated: no answer")
+        return self._saved.intersection(uris)
+
+
 class Machine:
     """Runs processes. It does not die with a server, and it knows what a server had asked for."""
 
@@ -81,6 +107,7 @@ class Machine:
         self._persisted = persisted
         """Reads the action as it is stored, whatever any server believes."""
         self.processes: dict[str, Process] = {}
+        self.checkpoints = Checkpoints(seed)
         self.work: Work = _nothing
         self.not_before: Callable[[TaskExecutionContext], dt.datetime] = lambda context: EPOCH
         """When an attempt may start at the earliest."""
@@ -119,6 +146,9 @@ class Machine:
         for broken in (p for p in mine if p.state == "broken"):
             failures = 1 if broken.lasted else failures + 1
         must(failures <= FAILURES_IN_A_ROW, "{} is launched after {} that the machine let down", token, failures)
+        given, newest = context.paths.previous_checkpoint, context.generation and self.checkpoints.newest(context)
+        must(given == (newest or ""), "{} resumes from {!r}, but the newest checkpoint is {!r}", token, given, newest)
+        self.checkpoints.maybe_save(context.paths.checkpoint)
         process = Process(token=token, action=context.id, attempt=context.attempt, named=named)
         self.processes[token] = process
         # In a context of its own: it does not end with the server that has asked for it.

@@ -21,6 +21,7 @@ import structlog
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine.caching import Caching, Catalog
+from wingbeat.engine.checkpoints import RETRY_SECONDS, needs_lookup, newest_checkpoint, resuming_from
 from wingbeat.engine.clock import JUMP, Clock, moved
 from wingbeat.engine.collector import finished_at, settled
 from wingbeat.engine.conditions import Announce, Conditions
@@ -45,12 +46,22 @@ from wingbeat.engine.timeouts import overdue
 from wingbeat.execution import BadOutputBase, TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
 from wingbeat.plugins.validation import validated
-from wingbeat.resources import ActionId, ActionPhase, CacheStatus, ErrorInfo, ErrorKind, PluginPhase, TaskAction
+from wingbeat.resources import (
+    ActionId,
+    ActionPhase,
+    CacheStatus,
+    ErrorInfo,
+    ErrorKind,
+    PluginPhase,
+    Reason,
+    TaskAction,
+)
 from wingbeat.resources.taskaction import (
     ANNOTATION_ABORT_REASON,
     ANNOTATION_ABORTED_BY,
     FINALIZER,
 )
+from wingbeat.storage import Storage, StorageUnavailable
 from wingbeat.storage.readonly import set_tree_writable
 from wingbeat.stores import EVERYTHING, Conflict, MetadataPatch, NotFound, Store, Unavailable
 from wingbeat.stores.cache import Informer
@@ -87,12 +98,15 @@ class Controller:
         kill_timeout: float = 120.0,
         plugin_timeout: float = 120.0,
         trace: Trace | None = None,
+        storage: Storage | None = None,
     ) -> None:
-        """A plugin has `plugin_timeout` seconds for one look, and `kill_timeout` to end an attempt."""
+        """A plugin has `plugin_timeout` seconds for one look, and `kill_timeout` to end an attempt. Checkpoints are
+        looked up in `storage`; without it, a retry gets the path of the previous attempt's."""
+        self._storage = storage
         self._trace = trace
         self._store = store
         self._registry = registry
-        self._context = context
+        self._build_context = context
         self._policy = policy or Policy()
         self._clock = clock = clock or Clock(steady=time.monotonic)
         self._kill_timeout = kill_timeout
@@ -278,6 +292,9 @@ class Controller:
 
     # -- one reconcile -----------------------------------------------------------------------------------------------
 
+    def _context(self, action: TaskAction, state: EngineState, template: Any, now: dt.datetime) -> TaskExecutionContext:
+        return resuming_from(self._build_context(action, state, template, now), state.checkpoint)
+
     async def _reconcile(self, id: ActionId) -> bool:
         """One pass over one action; True asks for another at once."""
         if id in self._unsure:
@@ -355,7 +372,36 @@ class Controller:
             cache = CacheStatus(action.status.cache_status)
             if self._caching is not None:
                 self._caching.hold(action)
+        if self._storage is not None and needs_lookup(action, state):
+            return await self._relaunch(self._storage, action, state, facts, plugin, context, cache)
         return await self._handle(action, state, facts, plugin, context, cache)
+
+    async def _relaunch(
+        self,
+        storage: Storage,
+        action: TaskAction,
+        state: EngineState,
+        facts: TaskFacts,
+        plugin: Plugin,
+        context: TaskExecutionContext,
+        cache: CacheStatus,
+    ) -> bool:
+        """Find the newest checkpoint, then ask the plugin. While the storage does not answer, the action waits: to
+        start without its checkpoint would overwrite it."""
+        try:
+            found = await self._patience.wait(newest_checkpoint(storage, context), self._running[action.id])
+        except (StorageUnavailable, OutOfPatience) as error:
+            log.warning("checkpoint lookup failed", run=action.id.run, action=action.id.action, error=str(error))
+            # Without the error's text, which may differ each time and would add an event for each try.
+            reason = f"waiting for the storage, to look for a checkpoint at {context.paths.checkpoint}"
+            wait = Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RETRY_SECONDS)
+            now, state = self._clock.mend(state)
+            decision = decide_transition(action, state, facts, wait, cache=cache, policy=self._policy, now=now)
+            return await self._persist(action, decision, plugin, context)
+        changed = found and found != state.checkpoint
+        events = (Reason(f"resuming from the checkpoint of attempt {found}", context.now),) if changed else ()
+        state = msgspec.structs.replace(state, checkpoint=found)
+        return await self._handle(action, state, facts, plugin, resuming_from(context, found), cache, events)
 
     async def _handle(
         self,
@@ -365,9 +411,10 @@ class Controller:
         plugin: Plugin,
         context: TaskExecutionContext,
         cache: CacheStatus,
+        events: tuple[Reason, ...] = (),
     ) -> bool:
         """Ask the plugin and carry out what comes of it; at once again where it asks for that and nobody else has
-        changed the action."""
+        changed the action. `events` are recorded with its first answer."""
         while True:
             asked = asyncio.get_running_loop().time()
             transition = await self._look(plugin, context)
@@ -380,6 +427,8 @@ class Controller:
                 if last.phase is PluginPhase.SUCCESS:
                     transition = last
                 now, state = self._clock.mend(state)
+            if events:
+                transition, events = msgspec.structs.replace(transition, reasons=(*events, *transition.reasons)), ()
             await _protect_raw_data(context, transition)
             if transition.phase is PluginPhase.SUCCESS and self._caching is not None:
                 cache, transition = await self._caching.after(action, facts, transition)

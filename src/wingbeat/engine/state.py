@@ -57,6 +57,8 @@ class EngineState(msgspec.Struct, omit_defaults=True):
     announced: bool = False
     """The webhook of a condition has been told, or was given up."""
     webhook_tries: int = 0
+    checkpoint: int | None = None
+    """The attempt whose checkpoint this launch resumes from; 0 if there is none, None if it was not looked up."""
 
 
 class _Envelope(msgspec.Struct, rename="camel", omit_defaults=True):

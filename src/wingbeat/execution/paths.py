@@ -23,6 +23,7 @@ _ALPHABET = string.ascii_lowercase + string.digits
 _SHARDS = [a + b for a in _ALPHABET for b in _ALPHABET]
 _GO_PATH_SAFE = "/$&+,:;=@"
 """Characters that Go's `net/url` leaves as they are when it prints a path."""
+_CHECKPOINT = "/_flytecheckpoints"
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _AUTHORITY = re.compile(r"([\w.~$&+,;=:-]*@)?(\[[0-9A-Fa-f:.]+\]|[\w.~!$&'()*+,;=-]*)(:[0-9]*)?", re.ASCII)
 
@@ -36,7 +37,8 @@ class AttemptPaths(msgspec.Struct, frozen=True):
 
     prefix: str
     previous_checkpoint: str
-    """Prefix of the checkpoint that the attempt before wrote; empty for the first attempt."""
+    """The checkpoint to resume from; empty for none. `attempt_paths` gives the previous attempt's, and the engine
+    replaces it with the newest one that exists."""
     raw_data: str
 
     @property
@@ -53,7 +55,11 @@ class AttemptPaths(msgspec.Struct, frozen=True):
 
     @property
     def checkpoint(self) -> str:
-        return self.prefix + "/_flytecheckpoints"
+        return self.prefix + _CHECKPOINT
+
+    def checkpoint_of(self, attempt: int) -> str:
+        """Where that attempt of the same action saves its checkpoint."""
+        return f"{self.prefix.rpartition('/')[0]}/{attempt}{_CHECKPOINT}"
 
 
 def fnv1a_32(data: bytes) -> int:
@@ -136,5 +142,5 @@ def attempt_paths(
         )
 
     raw = "/".join([raw_data_prefix.rstrip("/"), id.project, id.domain, id.run, id.action, str(attempt)])
-    previous = prefix(attempt - 1) + "/_flytecheckpoints" if attempt > 1 else ""
+    previous = prefix(attempt - 1) + _CHECKPOINT if attempt > 1 else ""
     return AttemptPaths(prefix=prefix(attempt), previous_checkpoint=previous, raw_data=raw)

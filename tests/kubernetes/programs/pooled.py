@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 
 import flyte
+import flyte.errors
 
 env = flyte.TaskEnvironment("pooled", reusable=flyte.ReusePolicy(replicas=1, concurrency=2, idle_ttl=30))
 FOLDER = Path(os.environ.get("FOLDER", "."))
@@ -33,3 +34,13 @@ async def stubborn() -> None:
     """Lets nobody else run, and cannot be cancelled."""
     begin()
     time.sleep(600)
+
+
+@env.task
+async def resumed() -> None:
+    """Has a system failure after each save, so it can only succeed by resuming."""
+    begin()
+    checkpoint = flyte.ctx().checkpoint
+    if await checkpoint.load() is None:
+        await checkpoint.save(b"half")
+        raise flyte.errors.RuntimeSystemError("Lost", "the node is going away")

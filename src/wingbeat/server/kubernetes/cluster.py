@@ -152,6 +152,7 @@ class ClusterEngine:
             settings,
             store,
             limits.over(plugins),
+            storage=storage,
             root=root,
             raw_data_prefix=raw_data_prefix,
             coalesce=(0.0, 0.0) if settings.database_actions else (GATHER_STARTS, GATHER_RUNS),

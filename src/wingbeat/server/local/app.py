@@ -148,7 +148,7 @@ class Server(Assembly):
         limited = services.limited
         in_place = limited(SleepPlugin(storage)), limited(EchoPlugin(storage))
         plugins = [*load_plugins(services), limited(self.reusable), containers, *in_place, plugin, *map(limited, jobs)]
-        self.controller = build_engine(settings, self.store, plugins, **self.engine_options())
+        self.controller = build_engine(settings, self.store, plugins, storage=self.storage, **self.engine_options())
         self.controller.informer.add_handler(self.machine.turns.saw)
         self.machine.on_change(self.controller.wake)
         await self.reusable.replicas.start(self.controller.wake)

@@ -1,0 +1,45 @@
+"""Which checkpoint a launch resumes from.
+
+Each attempt saves to one object of its own, which all of its launches share. The newest checkpoint of an action is
+therefore that of the highest attempt that has one, which may be the current attempt.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from wingbeat.engine.state import EngineState
+from wingbeat.execution import TaskExecutionContext
+from wingbeat.resources import TaskAction
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+
+RETRY_SECONDS = 5.0
+"""Until a failed lookup is repeated."""
+
+
+def needs_lookup(action: TaskAction, state: EngineState) -> bool:
+    """Whether a relaunch is due. This holds until the plugin commits to the launch, because the previous pod may still
+    save while the plugin waits for it to terminate. Flyte's executor counts relaunches only in `system_failures`."""
+    relaunch = bool(state.generation or action.status.system_failures)
+    return relaunch and state.plugin is None and state.started_at is None
+
+
+async def newest_checkpoint(storage: Storage, context: TaskExecutionContext) -> int | None:
+    """The highest attempt that has saved a checkpoint, or 0. None if the action's outputs are outside `storage`, where
+    the server cannot check. Raises StorageUnavailable."""
+    try:
+        await storage.head(context.paths.checkpoint)
+    except OutsideStorage:
+        return None
+    except ObjectMissing:
+        earlier = {context.paths.checkpoint_of(attempt): attempt for attempt in range(1, context.attempt)}
+        return max((earlier[uri] for uri in await storage.existing(*earlier)), default=0)
+    return context.attempt
+
+
+def resuming_from(context: TaskExecutionContext, attempt: int | None) -> TaskExecutionContext:
+    """`context` with the result of `newest_checkpoint`. None keeps Flyte's rule: the previous attempt's path."""
+    if attempt is None:
+        return context
+    source = context.paths.checkpoint_of(attempt) if attempt else ""
+    return msgspec.structs.replace(context, paths=msgspec.structs.replace(context.paths, previous_checkpoint=source))
