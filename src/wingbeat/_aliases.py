@@ -10,6 +10,7 @@ from types import ModuleType
 _MOVES = (
     # from, to, modules
     ("cli", "server.pages", "story"),
+    ("client", "sdk.client", "filesystem protocol session uploads"),
     ("control", "control.data", "blobs bundles cachekeys images inputs loglinks logs specs"),
     ("control", "control.deployments", "scheduler schedules tasks triggers"),
     ("control", "control.notifications", "notices notifier outgoing teams"),
@@ -28,6 +29,7 @@ _MOVES = (
     ("plugins.process", "plugins.common", "classify quantities secrets traceback"),
 )
 ALIASES = {f"wingbeat.{old}.{name}": f"wingbeat.{new}.{name}" for old, new, names in _MOVES for name in names.split()}
+ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}
 
 
 class Importer:

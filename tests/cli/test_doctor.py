@@ -100,7 +100,7 @@ def test_a_running_server_is_found_and_its_port_is_no_problem(cli: Cli) -> None:
 def test_a_server_that_is_ready_but_fails_rpcs_is_reported_with_its_own_proxy(cli, tmp_path):
     # Only the server's process gets the broken library, and lacks Envoy.
     (tmp_path / "sitecustomize.py").write_text(
-        "import sys, connectrpc.method, wingbeat.client.protocol\n"
+        "import sys, connectrpc.method, wingbeat.sdk.client.protocol\n"
         "connectrpc.method.MethodInfo.__init__ = None\nsys.modules['envoy'] = None\n"
     )
     assert "built-in fallback" in cli("up", "--detach", PYTHONPATH=str(tmp_path)).out

@@ -43,7 +43,7 @@ def test_outputs_open_in_a_new_shell_that_has_only_the_written_configuration(out
 
 @pytest.mark.submits("offloaded", "produce")
 def test_get_io_shows_files_folders_and_data_frames(outcome):
-    """In flyte 2.12.1 the command knows no data frames by itself: see `wingbeat.frames`."""
+    """In flyte 2.12.1 the command knows no data frames by itself: see `wingbeat.sdk.client.frame_type`."""
     shown = outcome.server.flyte("get", "io", outcome.run).flat
     assert "note.txt" in shown and "format='parquet'" in shown
 

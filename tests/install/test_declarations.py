@@ -12,6 +12,7 @@ from packaging.requirements import Requirement
 
 from wingbeat import installation
 from wingbeat.cli.errors import pasted
+from wingbeat.images.resolve import MINIMUM_SDK
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -25,9 +26,17 @@ def test_dependencies_whose_internals_we_use_have_both_bounds(name):
     assert {bound.operator for bound in requirement.specifier} == {">=", "<"}
 
 
+def test_the_client_needs_only_the_sdk_and_wingbeat_does_not_depend_on_it():
+    client = tomllib.loads((ROOT / "packages/wingbeat-client/pyproject.toml").read_text())["project"]
+    assert (client["version"], client["dependencies"]) == (PROJECT["version"], [f"flyte>={MINIMUM_SDK}"])
+    assert client["name"] not in str([PROJECT["dependencies"], PROJECT["optional-dependencies"]])
+
+
 def test_nothing_asks_a_package_index_for_wingbeat():
-    by_name = re.compile(r"""(?<!helm )\binstall["', ]+(--?[\w-]+["', ]+)*wingbeat(?![\w-]*/|-|(\[[\w,]*\])? @)""")
-    assert by_name.search("pip install --upgrade 'wingbeat[apps]'")
+    by_name = re.compile(
+        r"""(?<!helm )\binstall["', ]+(--?[\w-]+["', ]+)*wingbeat([-_]client)?(?![\w-]*/|-|_|(\[[\w,]*\])? @)"""
+    )
+    assert by_name.search("pip install --upgrade 'wingbeat[apps]'") and by_name.search("pip install wingbeat-client")
     files = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("src/**/*.py")]
     assert [file for file in files if by_name.search(file.read_text())] == []
 

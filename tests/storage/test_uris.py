@@ -1,8 +1,10 @@
+from datetime import UTC, datetime
+
 import msgspec
 import pytest
 from flyteidl2.core.literals_pb2 import Literal
 
-from wingbeat.uris import Rewriter
+from wingbeat.sdk.client.uris import Rewriter
 
 
 @pytest.mark.parametrize("text", ["{}", "{}/a", "local://{}/a", "--to={}/a", "cat '{0}/a' {0}/b"])
@@ -30,3 +32,18 @@ def test_nested_values_are_rewritten(values_only, text):
     message = literal("/old/a", "/old/b")
     assert Rewriter("/old", "/newer", values_only=values_only).message(message)
     assert message == literal("/newer/a", text)
+
+
+def test_other_msgpack_values_survive_a_rewrite():
+    def packed(uri):
+        others = [b"/old/bytes", msgspec.msgpack.Ext(5, b"/old"), datetime(2026, 1, 2, tzinfo=UTC), 0.1, 2**63, None]
+        return msgspec.msgpack.encode({(1, (2, 3)): others, 4: [[uri]]})
+
+    assert Rewriter("/old", "/new").msgpack(packed("/old/a")) == packed("/new/a")
+
+
+@pytest.mark.parametrize(
+    "data", [b"\xa9/old", b"\xa4/old!", b"\xc1/old", b"\xa5/old\xff", b"\x91" * 5000 + b"\xa4/old"]
+)
+def test_invalid_msgpack_is_kept(data):
+    assert Rewriter("/old", "/new").msgpack(data) == data

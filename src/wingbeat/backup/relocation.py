@@ -23,7 +23,7 @@ from wingbeat.control.data.blobs import MAX_READ_BYTES, inputs_path
 from wingbeat.control.data.cachekeys import root_cache_key
 from wingbeat.database import get_blob, put_blob, remove_unused_blobs
 from wingbeat.resources import ActionType
-from wingbeat.uris import Rewriter
+from wingbeat.sdk.client.uris import Rewriter
 
 _NAME = "org project domain name"
 _ACTION = "org project domain run name"

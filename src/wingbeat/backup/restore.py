@@ -23,6 +23,7 @@ from wingbeat.backup.tables import Tables, columns_of, connect, migrations_of
 from wingbeat.database.migrate import load
 from wingbeat.engine import read_state
 from wingbeat.resources import TaskAction
+from wingbeat.sdk.client.uris import Rewriter
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.config.settings_yaml import load_yaml
@@ -30,7 +31,6 @@ from wingbeat.server.local.folder import LAYOUT, DataFolder
 from wingbeat.storage.readonly import set_tree_writable
 from wingbeat.stores.sql.rows import decode_status, encode_status
 from wingbeat.text import read_text
-from wingbeat.uris import Rewriter
 
 
 def check_backup(source: Path) -> tuple[Manifest, int]:

@@ -183,7 +183,8 @@ def _warn_of_private_storage(settings: Settings) -> None:
     if (settings.auth or settings.allow_remote or settings.allow_other_users) and "://" not in folder:
         click.echo(
             f"Warning: other users or machines may connect, but data is stored in the folder {folder}. "
-            "To open Files, Dirs and DataFrames, clients without access to it need Wingbeat installed beside the SDK. "
+            "To open Files, Dirs and DataFrames, clients without access to it need the client plugin, "
+            "packages/wingbeat-client in Wingbeat's repository. "
             "Or use an object store: wingbeat up --storage s3://BUCKET/PREFIX",
             err=True,
         )

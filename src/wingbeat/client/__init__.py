@@ -1,1 +1,5 @@
-"""The plugin for Flyte clients. It imports nothing of the server."""
+"""The released import path of `wingbeat.sdk.client`."""
+
+from wingbeat._aliases import forward_attributes
+
+forward_attributes(__name__)

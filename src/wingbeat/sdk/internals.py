@@ -7,6 +7,8 @@ import importlib
 import inspect
 from typing import Any, NamedTuple
 
+from .client.internals import FEATURES as CLIENT_FEATURES
+
 
 class Feature(NamedTuple):
     needs: tuple[str, ...]
@@ -45,6 +47,7 @@ FEATURES = {
         required=True,
     ),
 }
+FEATURES.update((name, Feature(*row)) for name, row in CLIENT_FEATURES.items())
 
 
 def resolve(need: str) -> Any:

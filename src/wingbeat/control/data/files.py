@@ -16,8 +16,8 @@ from google.protobuf.struct_pb2 import Struct
 
 from wingbeat.auth import ALL_PROJECTS, Role, caller
 from wingbeat.auth.locations import Locations
-from wingbeat.client.protocol import DIRECTORY, LIST, SERVICE, STAT
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, NotNow
+from wingbeat.sdk.client.protocol import DIRECTORY, LIST, SERVICE, STAT
 from wingbeat.storage.folder import FolderStorage
 
 _URL_LIFETIME = dt.timedelta(minutes=5)

@@ -16,16 +16,16 @@ import psutil
 
 from wingbeat.auth import caller
 from wingbeat.auth.locations import Locations
-from wingbeat.client.protocol import RETURNS_URIS, SCHEME, STORAGE_HEADER, use_server_uris
 from wingbeat.control import Links
 from wingbeat.control.data.files import StorageApi, StorageApplication
 from wingbeat.control.rpc.codec import intercept, mount
 from wingbeat.control.rpc.errors import ErrorInterceptor
+from wingbeat.sdk.client.protocol import RETURNS_URIS, SCHEME, STORAGE_HEADER, use_server_uris
+from wingbeat.sdk.client.uris import Rewriter
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.web.gate import is_loopback, peer_uid
 from wingbeat.storage import Storage
 from wingbeat.storage.folder import FolderStorage
-from wingbeat.uris import Rewriter
 
 _TAKES_URIS = frozenset({"UploadInputs", "CreateRun", "DeployTask", "DeployTrigger", "CreateArtifact"})
 _APPS = "flyteidl2.app.AppService"

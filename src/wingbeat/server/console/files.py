@@ -8,9 +8,9 @@ from urllib.parse import unquote
 
 from wingbeat.auth import ALL_PROJECTS, Role, caller
 from wingbeat.auth.locations import Locations
-from wingbeat.client.protocol import SCHEME
 from wingbeat.control import Links
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
+from wingbeat.sdk.client.protocol import SCHEME
 from wingbeat.server.console.query import Query
 from wingbeat.server.pages.responses import Answer
 from wingbeat.storage import Storage

@@ -18,7 +18,7 @@ from fsspec.asyn import AsyncFileSystem
 from fsspec.spec import AbstractBufferedFile
 from google.protobuf.wrappers_pb2 import StringValue
 
-from wingbeat.client.protocol import DIRECTORY, LIST, SCHEME, STAT
+from .protocol import DIRECTORY, LIST, SCHEME, STAT
 
 _DOWNLOADS = 8
 _ERRORS = {Code.NOT_FOUND: FileNotFoundError, Code.PERMISSION_DENIED: PermissionError}

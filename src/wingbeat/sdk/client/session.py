@@ -11,7 +11,7 @@ from urllib.parse import unquote
 
 from connectrpc.client import ResponseMetadata
 
-from wingbeat.client.protocol import RETURNS_URIS, STORAGE_HEADER, use_server_uris
+from .protocol import RETURNS_URIS, STORAGE_HEADER, use_server_uris
 
 
 class _Interceptor:
@@ -34,8 +34,8 @@ def install() -> None:
     original = SessionConfig.connect_kwargs
 
     @functools.wraps(original)
-    def connect_kwargs(self: SessionConfig) -> dict[str, Any]:
-        arguments = original(self)
-        return {**arguments, "interceptors": (_Interceptor(), *arguments["interceptors"])}
+    def connect_kwargs(self: SessionConfig, *args: Any, **kwargs: Any) -> dict[str, Any]:
+        arguments = original(self, *args, **kwargs)
+        return {**arguments, "interceptors": (_Interceptor(), *arguments.get("interceptors", ()))}
 
     SessionConfig.connect_kwargs = connect_kwargs  # type: ignore[method-assign]

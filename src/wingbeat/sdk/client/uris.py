@@ -1,4 +1,4 @@
-"""Rewrites storage URIs inside Flyte messages. Clients import this too, so it imports nothing of the server."""
+"""Rewrites storage URIs inside Flyte messages."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import zlib
 from collections.abc import Callable, MutableMapping
 from typing import Any
 
-import msgspec
+import msgpack
 from google.protobuf.message import Message
 
 _URI_HOLDERS = ("flyteidl2.core.Blob", "flyteidl2.core.StructuredDataset")
@@ -77,16 +77,18 @@ class Rewriter:
         if self.old.encode() not in data:
             return data
         try:
-            old = msgspec.msgpack.decode(data)
+            old = msgpack.unpackb(data, use_list=False, strict_map_key=False)  # An array can be a key.
             new = self.value(old)
-            return data if new == old else msgspec.msgpack.encode(new)
-        except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
+            return data if new == old else bytes(msgpack.packb(new))
+        except (msgpack.UnpackException, ValueError, TypeError, RecursionError):
             return data
 
     def value(self, value: Any) -> Any:
         """A rewritten copy of decoded JSON, YAML or msgpack."""
         if isinstance(value, list):
             return [self.value(item) for item in value]
+        if type(value) is tuple:  # not msgpack.ExtType, which is a named tuple
+            return tuple(map(self.value, value))
         if not isinstance(value, dict):
             return self.text(value) if isinstance(value, str) and not self._values_only else value
         if self._values_only:

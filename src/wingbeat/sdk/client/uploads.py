@@ -6,6 +6,7 @@ import asyncio
 import functools
 import uuid
 from pathlib import Path
+from typing import Any
 
 import flyte.remote
 from flyte._initialize import ensure_client, get_init_config
@@ -19,17 +20,19 @@ def install() -> None:
     original = _data.upload_dir
 
     @functools.wraps(original, updated=())
-    async def upload_dir(dir_path: Path, verify: bool = True, prefix: str | None = None) -> str:
+    async def upload_dir(dir_path: Path, verify: bool = True, prefix: str | None = None, **options: Any) -> str:
         files = [path for path in dir_path.rglob("*") if path.is_file()]
         if all(path.parent == dir_path for path in files):
-            return str(await original.aio(dir_path, verify, prefix))
+            return str(await original.aio(dir_path=dir_path, verify=verify, prefix=prefix, **options))
         ensure_client()  # type: ignore[no-untyped-call]
         root, slots = prefix or uuid.uuid4().hex, asyncio.Semaphore(AT_ONCE)
 
         async def upload(path: Path) -> str:
             parts = path.relative_to(dir_path).parts
             async with slots:
-                _, uri = await _data._upload_single_file(get_init_config(), path, verify, "/".join((root, *parts[:-1])))
+                _, uri = await _data._upload_single_file(
+                    cfg=get_init_config(), fp=path, verify=verify, basedir="/".join((root, *parts[:-1])), **options
+                )
             return str(uri).rsplit("/", len(parts))[0]
 
         return (await asyncio.gather(*map(upload, files)))[0]

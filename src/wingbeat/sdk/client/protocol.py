@@ -8,7 +8,7 @@ from connectrpc.method import IdempotencyLevel, MethodInfo
 from google.protobuf.struct_pb2 import Struct
 from google.protobuf.wrappers_pb2 import StringValue
 
-from wingbeat.uris import Rewriter
+from .uris import Rewriter
 
 SCHEME = "wingbeat://"
 STORAGE_HEADER = "wingbeat-storage"

@@ -1,0 +1,61 @@
+"""The entry point in the group `flyte.plugins.types`, which the SDK calls wherever the plugin is installed."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import runpy
+from collections.abc import Callable
+from pathlib import Path
+
+from .. import internals
+
+
+def register() -> None:
+    """Apply each patch that fits the SDK, once per process, and warn of the others."""
+    _patch("client data frame type", _installer(".frame_type"))
+    _patch("client reading through the server", _register_file_system)
+    if hasattr(importlib.import_module("flyte.io").File.download, "_wingbeat_copies"):
+        return  # A task gets plain paths, and its storage is already set up.
+    _apply("client storage folder", "downloads from the storage folder may be read-only", _install_storage)
+    _patch("client data frame reading", _installer(".frames"))
+    _patch("client storage detection", _installer(".session"))
+    _patch("client directory uploads", _installer(".uploads"))
+
+
+def _installer(module: str) -> Callable[[], str | None]:
+    """Importing a patch imports the internals that it uses, so that must wait for the probe."""
+    return lambda: importlib.import_module(module, __package__).install()
+
+
+def _install_storage() -> None:
+    runpy.run_path(str(Path(__file__).resolve().parents[2] / "storage" / "copying.py"))["install_downloads"]()
+
+
+def _register_file_system() -> None:
+    import fsspec
+
+    fsspec.register_implementation("wingbeat", f"{__package__}.filesystem.ServerFileSystem", clobber=True)
+
+
+def _patch(feature: str, install: Callable[[], str | None]) -> None:
+    _apply(feature, internals.FEATURES[feature].without, lambda: internals.problem(feature) or install())
+
+
+def _apply(feature: str, without: str, install: Callable[[], str | None]) -> None:
+    """`install` returns the reason if it cannot patch the SDK."""
+    installed = internals.installed()
+    if feature in installed:
+        return
+    installed.add(feature)  # Before installing: an import can make the SDK call its entry points again.
+    try:
+        reason = install()
+    except Exception as error:
+        reason = f"{type(error).__name__}: {error}"
+    if reason:
+        # Not the SDK's logger, which writes to stdout and would break `flyte --output-format json`.
+        logging.getLogger(__name__).warning(
+            f"Wingbeat's feature {feature!r} does not fit flyte {importlib.import_module('flyte').__version__}, so "
+            f"{without}. Reinstall the client plugin from a newer Wingbeat, or use the server's version of flyte. "
+            f"Cause: {reason}"
+        )
