@@ -27,6 +27,7 @@ _MOVES = (
     ("server", "server.pages", "answering"),
     ("server", "server.web", "app_verbs asgi gate health http metrics pruning"),
     ("plugins.process", "plugins.common", "classify quantities secrets traceback"),
+    ("plugins.reusable", "sdk", "worker"),
 )
 ALIASES = {f"wingbeat.{old}.{name}": f"wingbeat.{new}.{name}" for old, new, names in _MOVES for name in names.split()}
 ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}

@@ -52,6 +52,7 @@ NOT_ON_CLUSTERS = {
     "test_why": "a command for one computer",
     "test_outputs_open_in_a_new_shell_that_has_only_the_written_configuration": "a bucket asks for access keys as well",
     "test_a_command_cannot_write_to_this_computer": "about the sandbox of one computer",
+    "test_an_action_fails_when_its_process_cannot_start": "about processes of one computer",
     "test_a_process_killed_from_outside_is_launched_again_r11_4": "its processes have other numbers here",
     "test_a_process_that_is_killed_is_launched_again_and_costs_no_retry": "in a container it cannot kill itself",
     "test_aborting_a_run_leaves_none_of_two_hundred_processes": "its processes have other numbers here",
@@ -61,7 +62,7 @@ NOT_ON_CLUSTERS = {
 
 def only_elsewhere(item: Any) -> str:
     """Why a test cannot run here: it is listed, or starts servers of its own. Empty: it can."""
-    listed = [NOT_ON_CLUSTERS[name] for name in (item.path.stem, item.name) if name in NOT_ON_CLUSTERS]
+    listed = [NOT_ON_CLUSTERS[name] for name in (item.path.stem, item.originalname) if name in NOT_ON_CLUSTERS]
     own = {"start_server", "server_with"} & {*item.fixturenames}
     return listed[0] if listed else "starts servers of its own" if own else ""
 

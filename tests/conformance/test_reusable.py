@@ -61,3 +61,17 @@ def test_a_busy_environment_stays_in_the_cpu_budget_and_lets_another_run_in(star
 def test_an_environment_starts_no_more_processes_than_fit_in_memory(start_server):
     server = start_server("--cpus", "4", "--memory", "2GiB")
     assert server.go("crowds", "heavy_processes")["outputs"] == [1]
+
+
+@pytest.mark.parametrize(
+    ("startup", "words"),
+    [
+        ("import flyte._utils.asyncify as it; del it.run_sync_in_thread", "run_sync_in_thread is not available"),
+        ("import os; print('out of luck', flush=True); os._exit(5)", "(exit code 5)\nout of luck"),
+    ],
+    ids=["unfit SDK", "crash"],
+)
+def test_an_action_fails_when_its_process_cannot_start(server, tmp_path, startup, words):
+    (tmp_path / "sitecustomize.py").write_text(startup)
+    error = server.go("warm_unfit", "never", UNFIT_PATH=str(tmp_path), timeout=30)["root"]["error"]
+    assert words in error["message"]

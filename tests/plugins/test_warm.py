@@ -10,8 +10,8 @@ from flyte._bin.runtime import main
 from wingbeat.plugins.reusable.connection import Connection
 from wingbeat.plugins.reusable.pool import Policy
 from wingbeat.plugins.reusable.warm import WarmProcesses
-from wingbeat.plugins.reusable.worker import CommandLine
 from wingbeat.resources import ActionId
+from wingbeat.sdk.worker import CommandLine
 
 ACTION = ActionId("local", "default", "development", "run", "a1")
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import functools
 import importlib
-import inspect
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from . import worker
+from .worker import resolve as resolve
 
 from .client.internals import FEATURES as CLIENT_FEATURES
 
@@ -46,38 +47,14 @@ FEATURES = {
         "tasks with secrets are refused",
         required=True,
     ),
+    "reusable environments": Feature(worker.NEEDS, "their tasks fail", required=True),
 }
 FEATURES.update((name, Feature(*row)) for name, row in CLIENT_FEATURES.items())
 
 
-def resolve(need: str) -> Any:
-    """The object that one alternative of a need names. Raises LookupError."""
-    name, _, parameters = need.removesuffix(")").partition("(")
-    module, _, attribute = name.partition(":")
-    dotted = f"{module}.{attribute}".rstrip(".")
-    try:
-        found = functools.reduce(getattr, filter(None, attribute.split(".")), importlib.import_module(module))
-        accepted = inspect.signature(found).parameters if parameters else {}
-    except Exception as error:
-        raise LookupError(f"{dotted} is not available ({type(error).__name__}: {error})") from error
-    if missing := [each for each in parameters.split(",") if each and each not in accepted]:
-        raise LookupError(f"{dotted} has no parameter {missing[0]!r}")
-    return found
-
-
 def problem(feature: str) -> str:
     """Why the installed SDK does not fit `feature`; empty if it does."""
-    for need in FEATURES[feature].needs:
-        errors = []
-        for alternative in need.split("|"):
-            try:
-                resolve(alternative)
-                break
-            except LookupError as error:
-                errors.append(str(error))
-        else:
-            return errors[0]
-    return ""
+    return worker.unmet(FEATURES[feature].needs)
 
 
 def installed() -> set[str]:

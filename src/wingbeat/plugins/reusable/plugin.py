@@ -25,8 +25,8 @@ from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Replicas
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
-from wingbeat.plugins.reusable.worker import CONTROLLER_LOST
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.sdk.worker import CONTROLLER_LOST, UNABLE
 from wingbeat.storage import Storage
 
 STATE_VERSION = 1
@@ -62,6 +62,8 @@ class ReusablePlugin:
             if replica not in self.replicas.connections:
                 return await self._results.transition(context, ProcessStatus(state=ProcessState.LOST))
             return await self._run(context, pool, token, replica)
+        if failure := self.replicas.failed_starts.pop(token, None):
+            return _not_started(pool, *failure)
         replica, no_cpus = self.replicas.admit(context, pool, token)
         if replica:
             return msgspec.structs.replace(self._intent(token, replica), reasons=differences(context))
@@ -145,6 +147,20 @@ class ReusablePlugin:
     async def finalize(self, context: TaskExecutionContext) -> None:
         # An attempt may have asked for a place and ended before its state was kept.
         self.replicas.release(context.id, str((context.state or {}).get("token", "")) or launch_token(context))
+
+
+def _not_started(pool: Pool, status: ProcessStatus, tail: list[str]) -> Transition:
+    how = status.reason or (f"signal {status.signal}" if status.signal else f"exit code {status.exit_code}")
+    summary = f"the process of the reusable environment {pool.policy.name} ended while starting ({how})"
+    unable = status.exit_code == UNABLE
+    return Transition(
+        phase=PluginPhase.PERMANENT_FAILURE if unable else PluginPhase.RETRYABLE_FAILURE,
+        error=ErrorInfo(
+            message="\n".join([summary, *tail]),
+            code="WorkerStartFailed",
+            kind=ErrorKind.USER if unable else ErrorKind.SYSTEM,
+        ),
+    )
 
 
 def _taken_along(why: str) -> Transition:

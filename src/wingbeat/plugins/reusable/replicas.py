@@ -21,13 +21,15 @@ from wingbeat.plugins.reusable.connection import Connection
 from wingbeat.plugins.reusable.pool import Policy, Pool, environment_of
 from wingbeat.plugins.reusable.warm import ACTION_VARIABLES, WarmProcesses
 from wingbeat.resources import ActionId
+from wingbeat.sdk import worker
 from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.supervisor import supervise
 
 PREFIX = SHARED + "reuse-"
 RUN = "reusable"
 """Stands for the name of a run, in no project, in what the machine knows of these processes."""
-WORKER = Path(__file__).with_name("worker.py")
+WORKER = Path(worker.__file__)
+TAIL_LINES = 10
 _OVER = (ProcessState.EXITED, ProcessState.LOST)
 
 log = structlog.get_logger("wingbeat.reusable")
@@ -59,6 +61,8 @@ class Replicas(WarmProcesses[End]):
         self._settings = settings
         self._dir = runtime_dir
         self._charged: dict[str, bool] = {}
+        self.failed_starts: dict[str, tuple[ProcessStatus, list[str]]] = {}
+        """By action token: the exit status and last log lines of the process that it was waiting for."""
 
     async def start(self, wake: Callable[[ActionId], None]) -> None:
         """Find what an earlier server left, and begin to look after it. `wake` is told of actions with news."""
@@ -99,6 +103,7 @@ class Replicas(WarmProcesses[End]):
 
     def release(self, id: ActionId, token: str) -> None:
         super().release(id, token)
+        self.failed_starts.pop(token, None)
         self._reservations.release(token)
         for pool in self.pools.values():
             self._used(pool)
@@ -219,8 +224,17 @@ class Replicas(WarmProcesses[End]):
         if status.state not in _OVER or token not in self.connections:
             return
         path = self._settings.log_path(identity(token), 1)
+        failed_to_start = not self.connections[token].greeted and status.state is ProcessState.EXITED
+        tail = await self._settings.log_tail(path, TAIL_LINES) if failed_to_start else []
+        if token not in self.connections:
+            return
         pool, left = self._ended(token, lambda company: End(status=status, company=company, log=path))
+        stranded = []
+        if failed_to_start and not any(replica.ready for replica in pool.replicas.values()):
+            # Otherwise they would start one process after another, without end.
+            stranded = list(pool.waiting)
+            self.failed_starts.update(dict.fromkeys(stranded, (status, tail)))
         await self._drop(pool, token)
         if not left:
             await asyncio.to_thread(remove_log, path)
-        self._after_end(pool, left)
+        self._after_end(pool, [*left, *stranded])

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-import wingbeat.plugins.reusable
+import wingbeat.sdk.worker
 from wingbeat.execution import Contract, TaskExecutionContext, render
 from wingbeat.execution.credentials import Workload
 from wingbeat.execution.variables import argument_variables
@@ -31,7 +31,7 @@ from wingbeat.plugins.shared_pods.lines import TOKEN
 Json = dict[str, Any]
 PORT = 7461
 CONTAINER = "worker"
-SOURCE = Path(wingbeat.plugins.reusable.__file__).with_name("worker.py").read_text()
+SOURCE = Path(wingbeat.sdk.worker.__file__).read_text()
 """Goes into the pod as an argument: the image needs Python and `flyte`, as for every task."""
 LABEL_ENVIRONMENT = "wingbeat.dev/environment"
 """Its name, for people."""

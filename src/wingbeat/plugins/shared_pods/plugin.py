@@ -20,11 +20,11 @@ from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
-from wingbeat.plugins.reusable.worker import CONTROLLER_LOST
 from wingbeat.plugins.shared_pods.build import Json, command_line
 from wingbeat.plugins.shared_pods.lines import SharedLines, log_number, without_marks
 from wingbeat.plugins.shared_pods.workers import End, PodWorkers
 from wingbeat.resources import LOG_TAIL, ActionId, ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.sdk.worker import CONTROLLER_LOST
 
 GRACE_SECONDS = 5.0
 """For an action to let itself be cancelled, before its pod is ended."""

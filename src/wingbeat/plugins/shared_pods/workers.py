@@ -32,7 +32,6 @@ from wingbeat.plugins.protocol import Transition
 from wingbeat.plugins.reusable.connection import Connection
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.warm import WarmProcesses
-from wingbeat.plugins.reusable.worker import UNABLE, notice_silence
 from wingbeat.plugins.shared_pods.build import (
     ANNOTATION_ENDING,
     PORT,
@@ -43,6 +42,7 @@ from wingbeat.plugins.shared_pods.build import (
     told_policy,
 )
 from wingbeat.resources import ActionId, ErrorKind, PluginPhase
+from wingbeat.sdk.worker import UNABLE, notice_silence
 from wingbeat.supervisor import supervise
 
 SECRETS = Resource("", "v1", "secrets")

@@ -28,6 +28,7 @@ import hashlib
 import hmac
 import importlib
 import importlib.util
+import inspect
 import io
 import itertools
 import json
@@ -56,6 +57,27 @@ REMEMBERED = 10_000
 """Tokens that are known to have run, after the server has forgotten them."""
 KINDS = 1000
 """Of command lines that are remembered."""
+THREAD_RUNNERS = ("run_sync_in_thread", "run_sync_with_loop")
+"""The SDK's function that runs a synchronous task. 2.6.0 and older have the second name."""
+NEEDS = (
+    "flyte._bin.runtime:main(org,project,domain,run_name,name,raw_data_path,outputs_path,run_base_dir,version,"
+    "image_cache,checkpoint_path,prev_checkpoint,inputs,run_start_time,tgz,pkl,dest,resolver,resolver_args)",
+    "flyte._internal.runtime.rusty:create_controller(endpoint,insecure)",
+    "flyte._internal.runtime.rusty:run_task(task,controller,org,project,domain,run_name,name,raw_data_path,output_path,"
+    "run_base_dir,version,image_cache,checkpoint_path,prev_checkpoint,code_bundle,input_path,run_start_time)",
+    "flyte._internal.runtime.rusty:download_load_pkl(destination,version,pkl)",
+    "flyte._internal.runtime.rusty:download_tgz(destination,version,tgz)",
+    "flyte._internal.runtime.rusty:load_task_from_code_bundle(resolver,resolver_args)",
+    "flyte._internal.runtime.entrypoints:load_and_run_task(action,raw_data_path,output_path,run_base_dir,version,"
+    "controller,resolver,resolver_args,code_bundle,input_path,run_start_time)",
+    "flyte._internal.runtime.convert:convert_from_native_to_error(err)",
+    "flyte._internal.runtime.convert:Error.recoverable",
+    "flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",
+    "flyte._internal.controllers.remote:RemoteController.watch_for_errors",
+    "flyte.models:TaskContext.attempt_number",
+    "|".join(f"flyte._utils.asyncify:{name}" for name in THREAD_RUNNERS),
+)
+"""This file's row in the table of internals.py, which describes the notation."""
 
 current: contextvars.ContextVar[Run | None] = contextvars.ContextVar("wingbeat_run", default=None)
 
@@ -157,6 +179,47 @@ class Bytes(io.RawIOBase):
 # --- the SDK ---------------------------------------------------------------------------------------------------------
 
 
+def missing_parameters(function: Any, names: list[str]) -> list[str]:
+    if hasattr(function, "make_context"):  # A click command.
+        return [name for name in names if all(option.name != name for option in function.params)]
+    accepted = inspect.signature(function).parameters
+    kinds = {parameter.kind for parameter in accepted.values()}
+    if {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD} <= kinds:
+        return []  # A wrapper that forwards everything, such as one of our patches.
+    return [name for name in names if name not in accepted]
+
+
+def resolve(need: str) -> Any:
+    """The object that one alternative of a need names. Raises LookupError."""
+    name, _, parameters = need.removesuffix(")").partition("(")
+    module, _, attribute = name.partition(":")
+    dotted = f"{module}.{attribute}".rstrip(".")
+    try:
+        found = functools.reduce(getattr, filter(None, attribute.split(".")), importlib.import_module(module))
+        missing = missing_parameters(found, parameters.split(",")) if parameters else []
+    except Exception as error:
+        raise LookupError(f"{dotted} is not available ({type(error).__name__}: {error})") from error
+    if missing:
+        raise LookupError(f"{dotted} has no parameter {missing[0]!r}")
+    return found
+
+
+def unmet(needs: tuple[str, ...]) -> str:
+    """Why the installed SDK does not meet the needs; empty if it does. internals.py shares this probe, which is here
+    because pods get this file alone."""
+    for need in needs:
+        errors = []
+        for alternative in need.split("|"):
+            try:
+                resolve(alternative)
+                break
+            except LookupError as error:
+                errors.append(str(error))
+        else:
+            return errors[0]
+    return ""
+
+
 def follow_attempts() -> None:
     """The SDK reads the number of the attempt from the environment, which all actions here share."""
     context = importlib.import_module("flyte.models").TaskContext
@@ -178,7 +241,8 @@ def repeat_names() -> None:
 def follow_threads() -> None:
     """Know which actions run a synchronous function: it cannot be cancelled."""
     module: Any = importlib.import_module("flyte._utils.asyncify")
-    original = module.run_sync_in_thread
+    name = next(name for name in THREAD_RUNNERS if hasattr(module, name))
+    original = getattr(module, name)
 
     async def run_sync_in_thread(*args: Any, **kwargs: Any) -> Any:
         run = current.get()
@@ -189,14 +253,14 @@ def follow_threads() -> None:
             run.threaded = False
         return result
 
-    module.run_sync_in_thread = run_sync_in_thread
+    setattr(module, name, run_sync_in_thread)
 
 
 def start_time(text: str | None) -> dt.datetime:
     """As `a0` reads it: what is no time is the beginning of 1970, the same for all attempts."""
     with contextlib.suppress(ValueError, AttributeError):
-        return dt.datetime.fromisoformat((text or "").strip().replace("Z", "+00:00")).astimezone(dt.UTC)
-    return dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
+        return dt.datetime.fromisoformat((text or "").strip().replace("Z", "+00:00")).astimezone(dt.timezone.utc)
+    return dt.datetime(1970, 1, 1, tzinfo=dt.timezone.utc)
 
 
 def notice_silence(writer: asyncio.StreamWriter) -> None:
@@ -437,12 +501,13 @@ class Worker:
         async with self.loading:
             if key not in self.tasks:
                 bundle = None
+                where = {"destination": given["dest"], "version": given["version"]}
                 try:
                     if given["pkl"]:
-                        bundle, task = await self.rusty.download_load_pkl(given["dest"], given["version"], given["pkl"])
+                        bundle, task = await self.rusty.download_load_pkl(**where, pkl=given["pkl"])
                     else:
                         if given["tgz"]:
-                            bundle = await self.rusty.download_tgz(given["dest"], given["version"], given["tgz"])
+                            bundle = await self.rusty.download_tgz(**where, tgz=given["tgz"])
                         task = self.rusty.load_task_from_code_bundle(given["resolver"], list(given["resolver_args"]))
                 except Exception:
                     return None
@@ -486,10 +551,7 @@ def written(prefix: str) -> str:
 
 
 def can_run() -> bool:
-    try:
-        return importlib.util.find_spec("flyte._internal.runtime.rusty") is not None
-    except ImportError:
-        return False
+    return not unmet(NEEDS)
 
 
 def use_interpreter_of_a0() -> None:
@@ -508,10 +570,14 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
     """`argv`: the path of the socket or the number of the port, the policy's concurrency, and the file that adapts the
     SDK, if any."""
     path, concurrency, *adapters = argv
-    if not can_run() and path.isdigit():
-        use_interpreter_of_a0()
-    if not can_run():
-        print("wingbeat: this version of flyte cannot run reusable environments; install a newer one", file=sys.stderr)
+    if problem := unmet(NEEDS):
+        if path.isdigit():
+            use_interpreter_of_a0()
+        print(
+            f"wingbeat: this version of flyte cannot run reusable environments: {problem}. Install the server's "
+            "version of flyte in the image, or remove `reusable` from the environment",
+            file=sys.stderr,
+        )
         sys.exit(UNABLE)
     for adapter in adapters:
         spec = importlib.util.spec_from_file_location("_wingbeat_adapter", adapter)
