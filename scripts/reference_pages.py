@@ -1,4 +1,4 @@
-"""Generates the CLI, settings and phase references from the source. `make docs` runs it."""
+"""Generates the CLI, settings, phase and SDK references from the source. `make docs` runs it."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from wingbeat.cli.root import cli
 from wingbeat.cli.settings_help import default_text
 from wingbeat.engine.transitions import STEPS
 from wingbeat.plugins.pod import PodSettings
+from wingbeat.sdk.internals import FEATURES
 from wingbeat.server.config.fields import REQUIRED
 from wingbeat.server.config.settings import Settings
 
@@ -31,6 +32,13 @@ CLI = """\
 Every command accepts `--help`. Exit codes are 0 for success, 1 for failure, 2 for a usage error, and 3 if no server is
 running. Options that a subcommand shares with its group are listed under the group.
 For the SDK's commands, see `flyte --help`."""
+
+SDK = """\
+# SDK-dependent features
+
+These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names and signatures
+in each Python environment before it uses them. `wingbeat doctor` shows the result for the task Python and for each
+built environment, except container images."""
 
 SETTINGS = """\
 # Settings
@@ -195,10 +203,20 @@ def phases_page() -> Iterator[str]:
     yield "\n    ".join(["```mermaid\nstateDiagram-v2", "direction LR", *dict.fromkeys(edges)]) + "\n```"
 
 
+def sdk_page() -> Iterator[str]:
+    yield SDK
+    rows = []
+    for name, feature in FEATURES.items():
+        modules = dict.fromkeys(need.partition(":")[0] for need in feature.needs)
+        rows.append((name, feature.without, ", ".join(f"`{module}`" for module in modules)))
+    yield table(("Feature", "If the SDK does not fit", "Modules used"), rows)
+
+
 PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "cli.md": cli_page,
     "settings.md": settings_page,
     "phases.md": phases_page,
+    "sdk.md": sdk_page,
 }
 
 

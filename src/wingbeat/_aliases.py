@@ -27,6 +27,7 @@ _MOVES = (
     ("server", "server.pages", "answering"),
     ("server", "server.web", "app_verbs asgi gate health http metrics pruning"),
     ("plugins.process", "plugins.common", "classify quantities secrets traceback"),
+    ("plugins.container", "sdk", "runner"),
     ("plugins.reusable", "sdk", "worker"),
 )
 ALIASES = {f"wingbeat.{old}.{name}": f"wingbeat.{new}.{name}" for old, new, names in _MOVES for name in names.split()}

@@ -1,5 +1,6 @@
 """Each check has a case in which it is not content, and says what to do."""
 
+import datetime as dt
 import json
 import socket
 import sys
@@ -10,6 +11,7 @@ import pytest
 from wingbeat.cli import checks
 from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.disk import file_system_type
+from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.server.config.settings import Settings, load_settings
 
 from .conftest import Cli
@@ -113,3 +115,24 @@ def test_the_file_system_is_that_of_the_nearest_folder_that_exists() -> None:
     assert file_system_type(Path("/proc/self/no/such/folder")) == "proc"
     root_is_mounted = "/" in [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
     assert (file_system_type(Path("/")) != "unknown") is root_is_mounted  # in a chroot it is not
+
+
+def test_each_environment_is_probed_in_its_own_interpreter(settings: Settings, tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text("import flyte._utils.asyncify as it; del it.run_sync_in_thread")
+    changed = tmp_path / "python"
+    changed.write_text(f'#!/bin/sh\nPYTHONPATH={tmp_path} exec {sys.executable} "$@"\n')
+    changed.chmod(0o755)
+    store = EnvironmentStore(settings.data_dir / "images")
+    for digest, interpreter in (("a" * 24, changed), ("b" * 24, tmp_path / "gone")):
+        with store.build(digest, lambda: None) as stage:
+            versions = {"python_version": "3.11.0", "sdk_version": "2.99.0"}
+            now = dt.datetime.now(dt.UTC)
+            stage.commit(Environment(digest=digest, interpreter=str(interpreter), created_at=now, **versions))
+    own, rest, unfit, gone = (finding for finding in run_checks(settings) if finding.check == "SDK features")
+    assert (own.level, rest.level, unfit.level, gone.level) == (Level.OK, Level.OK, Level.WARN, Level.WARN)
+    assert "task Python" in own.detail and "supports all" in own.detail
+    assert "storage folder" in rest.detail and "reusable" not in rest.detail
+    assert unfit.detail.startswith(
+        "environment aaaaaaaaaaaa (flyte 2.99.0) does not support reusable environments, so their tasks fail: "
+    )
+    assert "could not be probed" in gone.detail and unfit.todo and gone.todo

@@ -14,7 +14,7 @@ from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.core.types_pb2 import BlobType, LiteralType, SimpleType
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 
-from wingbeat.plugins.container.runner import INLINE_BYTES, Failure, check_said, lay_out_inputs, take_outputs
+from wingbeat.sdk.runner import INLINE_BYTES, Failure, check_said, lay_out_inputs, take_outputs
 
 TEXT = LiteralType(simple=SimpleType.STRING)
 NUMBER = LiteralType(simple=SimpleType.INTEGER)

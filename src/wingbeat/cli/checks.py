@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
@@ -22,7 +23,9 @@ from wingbeat.cli.disk import GOOD_FREE, LEAST_FREE, NETWORK, file_system_type, 
 from wingbeat.cli.errors import command, existing
 from wingbeat.cli.interpreter import look_at, package_version
 from wingbeat.cli.running import data_dir_option, readiness, try_rpc
+from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
 from wingbeat.installation import app_proxy, extra_command, install_command
+from wingbeat.sdk.internals import FEATURES
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.settings import DEFAULT_PORT, Settings
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
@@ -209,6 +212,38 @@ def _python(settings: Settings) -> Iterator[Finding]:
             f"the `flyte` installed with this command is {here}, but tasks use {python.sdk}",
             install_command(f"flyte=={here}", python=python.path),
         )
+    yield from _sdk_features(str(python.path), f"task Python (flyte {python.sdk})", Level.FAIL)
+
+
+def _environments(settings: Settings) -> Iterator[Finding]:
+    def check(environment: tuple[str, str]) -> list[Finding]:
+        return list(_sdk_features(*environment, Level.WARN))
+
+    with ThreadPoolExecutor(4) as pool:
+        for findings in pool.map(check, built_environments(settings.data_dir).items()):
+            yield from findings
+
+
+def _sdk_features(interpreter: str, where: str, severity: Level) -> Iterator[Finding]:
+    """`severity` is the level for a required feature that does not fit."""
+    try:
+        problems = feature_problems(interpreter)
+    except ProbeFailed as error:
+        todo = f"check that it starts: {command(interpreter, '-c', 'import flyte')}"
+        yield Finding("SDK features", severity, f"{where} could not be probed: {error}", todo)
+        return
+    if fitting := [name for name, problem in problems.items() if not problem]:
+        which = f"all {len(fitting)} features" if len(fitting) == len(problems) else ", ".join(fitting)
+        yield Finding("SDK features", Level.OK, f"{where} supports {which}")
+    for name, problem in problems.items():
+        if problem:
+            feature = FEATURES[name]
+            yield Finding(
+                "SDK features",
+                severity if feature.required else Level.WARN,
+                f"{where} does not support {name}, so {feature.without}: {problem}",
+                f"use flyte {package_version('flyte')} there, or upgrade Wingbeat if that SDK is newer",
+            )
 
 
 def _tools(settings: Settings) -> Iterator[Finding]:
@@ -371,6 +406,7 @@ CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _database,
     _storage,
     _python,
+    _environments,
     _tools,
     _limits,
     _memory_limits,

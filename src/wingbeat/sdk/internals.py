@@ -6,19 +6,27 @@ import importlib
 from typing import NamedTuple
 
 from . import worker
-from .worker import resolve as resolve
-
 from .client.internals import FEATURES as CLIENT_FEATURES
+from .modules import LOADERS, PROGRAMS
+from .worker import resolve as resolve
 
 
 class Feature(NamedTuple):
     needs: tuple[str, ...]
     """Each is `module:attribute`, optionally with the parameters that we pass by name, as in `module:function(a,b)`.
-    Alternatives are separated by `|`."""
+    Alternatives are separated by `|`. For a function that we replace, `module:function(a,b)!` also rules out any other
+    parameter."""
     without: str
     """What happens on an SDK that does not fit."""
     required: bool = False
     """Work that depends on it is refused, instead of running without it."""
+    plugin: str = ""
+    """The feature applies only where this distribution is installed."""
+
+
+def _loaders(program: str) -> tuple[str, ...]:
+    module, names = LOADERS[program]
+    return tuple(f"{module}:{name}" for name in names)
 
 
 FEATURES = {
@@ -48,6 +56,47 @@ FEATURES = {
         required=True,
     ),
     "reusable environments": Feature(worker.NEEDS, "their tasks fail", required=True),
+    "container task errors": Feature(
+        ("flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),
+        "a failed container task reports an exit code instead of its error",
+    ),
+    "PyTorch on one machine": Feature(
+        ("flyteplugins.pytorch.task:LaunchConfig(min_nodes,max_nodes,nproc_per_node,rdzv_backend,local_addr)",),
+        "PyTorch tasks fail",
+        required=True,
+        plugin="flyteplugins-pytorch",
+    ),
+    "forking": Feature(
+        (
+            f"{PROGRAMS['a0']}:main.main(args,prog_name)",
+            "flyte.syncify._api:_BackgroundLoop(name)",
+            "flyte.syncify._api:_BackgroundLoop.stop",
+        ),
+        "every task starts a new interpreter, as with `--mode spawn`",
+    ),
+    "start detection": Feature(
+        ("flyte._internal.runtime.entrypoints:load_and_run_task",),
+        "the start of a task is inferred from its threads",
+    ),
+    "task preloading": Feature(_loaders("a0"), "every task imports its libraries itself"),
+    "app preloading": Feature(_loaders("fserve"), "every app replica imports its libraries itself"),
+    "plain HTTP without TLS set-up": Feature(
+        (
+            "flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
+            "flyte.remote._client.auth._session:_supports_system_certs()!",
+            "flyte.remote._client.auth._session:get_async_session",
+        ),
+        "tasks start more slowly",
+    ),
+    "configuration without git": Feature(
+        ("flyte.config._reader:_config_path_from_git_root()!",), "tasks start more slowly"
+    ),
+    "unpacking without tar": Feature(
+        ("flyte._code_bundle.bundle:_extract_tar(archive,dest)!",), "tasks start more slowly"
+    ),
+    "app definition without source lookup": Feature(
+        ("flyte.app._app_environment:inspect.getframeinfo",), "apps start more slowly"
+    ),
 }
 FEATURES.update((name, Feature(*row)) for name, row in CLIENT_FEATURES.items())
 

@@ -191,16 +191,19 @@ def missing_parameters(function: Any, names: list[str]) -> list[str]:
 
 def resolve(need: str) -> Any:
     """The object that one alternative of a need names. Raises LookupError."""
-    name, _, parameters = need.removesuffix(")").partition("(")
+    name, _, parameters = need.removesuffix("!").removesuffix(")").partition("(")
     module, _, attribute = name.partition(":")
     dotted = f"{module}.{attribute}".rstrip(".")
     try:
-        found = functools.reduce(getattr, filter(None, attribute.split(".")), importlib.import_module(module))
+        found: Any = functools.reduce(getattr, filter(None, attribute.split(".")), importlib.import_module(module))
         missing = missing_parameters(found, parameters.split(",")) if parameters else []
+        actual = ",".join(inspect.signature(found).parameters) if need.endswith("!") else parameters
     except Exception as error:
         raise LookupError(f"{dotted} is not available ({type(error).__name__}: {error})") from error
     if missing:
         raise LookupError(f"{dotted} has no parameter {missing[0]!r}")
+    if actual != parameters:
+        raise LookupError(f"{dotted} takes ({actual}) instead of ({parameters})")
     return found
 
 
@@ -379,7 +382,7 @@ class Worker:
         """Whether the other end shows the key. Who does not gets little time and memory."""
         try:
             shown = await asyncio.wait_for(reader.readexactly(KEY_BYTES), KEY_SECONDS)
-        except (OSError, EOFError, asyncio.TimeoutError):  # noqa: UP041 (Python 3.10 has two)
+        except (OSError, EOFError, asyncio.TimeoutError):
             return False
         return hmac.compare_digest(hashlib.sha256(shown.strip()).hexdigest(), self.key)
 

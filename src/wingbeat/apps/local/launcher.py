@@ -23,14 +23,11 @@ from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.common.secrets import secret_files
 from wingbeat.plugins.process import Pending, Places
 from wingbeat.resources import ActionId
+from wingbeat.sdk.modules import APP_PRELOAD
 from wingbeat.storage import task_variables
 
 PRELOAD = (
-    "flyte._bin.serve",
-    "flyte.app",
-    "flyte.app._parameter",
-    "flyte.app.extras",
-    "flyte._internal.resolvers.app_env",
+    *APP_PRELOAD,
     "fastapi",
     "fastapi.responses",
     "fastapi.staticfiles",

@@ -20,6 +20,7 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Any
 
+from ...sdk.modules import PROGRAMS
 from .. import host, seen
 from . import libraries
 from .loading import LoadWatcher
@@ -37,7 +38,7 @@ SECRETS_FOLDER = "/etc/flyte/secrets"
 TOKEN_VARIABLE = b"WINGBEAT_TOKEN="
 TOKEN_ROOM = 160
 """Bytes that the server reserves in our own environment for the token of each forked child."""
-SDK_PROGRAMS = {"a0": "flyte._bin.runtime", "fserve": "flyte._bin.serve", SCRIPT: ""}
+SDK_PROGRAMS = {**PROGRAMS, SCRIPT: ""}
 """What runs in a fork of the preloaded SDK: tasks and apps."""
 # Read once, when the interpreter, the allocator or the SDK starts: a fork cannot follow a change of these.
 START_VARIABLES = ("LD_", "PYTHON", "MALLOC_", "GLIBC_TUNABLES", "FLYTE_IO_", "_F_TE_MAX_COROS", "OTEL_")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import sys
 
+from ...sdk.modules import DATA_FRAME_HANDLERS
+
 FORK_SAFE = frozenset(
     {"numpy", "scipy", "pandas", "pyarrow", "sklearn", "joblib", "torch", "xgboost", "lightgbm", "statsmodels"}
     | {"matplotlib", "seaborn", "PIL", "networkx", "sympy", "xarray"}
@@ -18,7 +20,7 @@ ON_FIRST_USE = {
     "narwhals._pandas_like.namespace": ("narwhals", "pandas.core"),
     "narwhals._interchange.dataframe": ("narwhals", "pandas.core"),
     "narwhals.stable.v2._namespace": ("narwhals.stable.v2", "pandas.core"),
-    "flyte.io._dataframe.basic_dfs": ("pyarrow.lib", "pandas.core"),
+    DATA_FRAME_HANDLERS: ("pyarrow.lib", "pandas.core"),
 }
 """Imported by the first use of a DataFrame, and read no settings. Each is preloaded if the modules beside it are."""
 

@@ -9,11 +9,8 @@ import os
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-LOADERS = {
-    "a0": ("flyte._internal.runtime.entrypoints", ("load_task", "load_pkl_task")),
-    "fserve": ("flyte._bin.serve", ("load_app_env", "load_pkl_app_env")),
-}
-"""The SDK's functions that import the user's file."""
+from ...sdk import internals
+from ...sdk.modules import LOADERS
 
 
 class Step(NamedTuple):
@@ -46,10 +43,10 @@ class LoadWatcher:
         return self._pid == os.getpid()
 
     def start(self, program: str) -> None:
-        module, names = importlib.import_module(LOADERS[program][0]), LOADERS[program][1]
-        if not all(hasattr(module, name) for name in names):
+        if internals.problem("task preloading" if program == "a0" else "app preloading"):
             self.finish({"cold": "this version of the SDK loads tasks differently"})
             return
+        module, names = importlib.import_module(LOADERS[program][0]), LOADERS[program][1]
         for name in names:
             self.patch(module, name, self._load)
         for name in ("putenv", "unsetenv"):  # os.environ calls these

@@ -1,5 +1,6 @@
 """Raw containers: any command, in a container or a sandbox of this computer."""
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.container.engines import INSTALL, client_variables, ending, works
 from wingbeat.plugins.container.plugin import RUNNER, ContainerPlugin
 from wingbeat.plugins.container.requests import data_config, data_request, with_inputs
@@ -19,3 +20,5 @@ __all__ = [
     "with_inputs",
     "works",
 ]
+
+forward_attributes(__name__)

@@ -1,6 +1,6 @@
 """Raw containers (`flyte.extras.ContainerTask`, shell tasks): any command, with files for inputs and outputs.
 
-Each attempt is a process like that of any other task: a runner (runner.py) that lays out the inputs, has an engine of
+Each attempt is a process like that of any other task: sdk/runner.py, which lays out the inputs, has an engine of
 this computer run the command, and takes what it has left. So limits, logs, aborts and restarts are those of all tasks.
 """
 
@@ -32,9 +32,10 @@ from wingbeat.plugins.container.requests import data_request, with_inputs
 from wingbeat.plugins.process import Place, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.process.specs import Specs
 from wingbeat.plugins.protocol import PermanentPluginError
+from wingbeat.sdk import runner
 from wingbeat.storage import COPYING_SCRIPT, Storage
 
-RUNNER = Path(__file__).with_name("runner.py")
+RUNNER = Path(runner.__file__)
 
 
 class ContainerSpecs(Specs):

@@ -3,7 +3,7 @@
 This is what Flyte's copilot does beside a container, in one process around it. On a cluster, where the container is
 not ours to start, two processes beside it do the same: `before` and `after`. It runs in the environment of tasks, where
 Wingbeat is not installed: standard library, Python 3.10's syntax, and the SDK's storage and messages. All that it is
-told is one JSON object, made by requests.py and whoever starts it.
+told is one JSON object, made by plugins/container/requests.py and whoever starts it.
 
 The contract: each input is the file (or folder) `<inputs>/<name>`, and all of them are in `inputs.pb` and, in the
 format asked for, `inputs.json` or `inputs.yaml`. Each output is read from `<outputs>/<name>`, or `<name>.*` where there
@@ -106,17 +106,18 @@ def plain(primitive: Any) -> Any:
     kind = primitive.WhichOneof("value")
     value: Any = getattr(primitive, kind) if kind else ""
     if kind == "datetime":
-        return value.ToDatetime(dt.UTC).isoformat()
+        return value.ToDatetime(dt.timezone.utc).isoformat()
     if kind == "duration":
         return str(value.ToTimedelta())
     return value
 
 
 async def lay_out_inputs(request: dict[str, Any], folder: str) -> None:
-    from flyte._internal.runtime import io
+    from flyte import storage
+    from flyteidl2.task.common_pb2 import Inputs
 
     try:
-        given = (await io.load_inputs(request["inputs"])).proto_inputs
+        given = Inputs.FromString(b"".join([chunk async for chunk in storage.get_stream(request["inputs"])]))
         values = {}
         for named in given.literals:
             path = below(folder, named.name)
@@ -259,7 +260,7 @@ def fill(literal: Any, kind: Any, text: str) -> None:
             primitive.boolean = word in ("true", "1")
         case SimpleType.DATETIME:
             at = dt.datetime.fromisoformat(text.strip().replace("Z", "+00:00"))
-            primitive.datetime.FromDatetime(at.astimezone(dt.UTC) if at.tzinfo else at)
+            primitive.datetime.FromDatetime(at.astimezone(dt.timezone.utc) if at.tzinfo else at)
         case SimpleType.DURATION:
             primitive.duration.FromTimedelta(duration(text.strip()))
         case SimpleType.STRUCT:
@@ -307,7 +308,7 @@ async def take_outputs(request: dict[str, Any], folder: str) -> None:
 
 
 async def tell(failure: Failure, request: dict[str, Any]) -> None:
-    """Have the task fail with it."""
+    """Have the task fail with it. The SDK's private writer is used because secrets are masked there."""
     from flyte._internal.runtime import io
     from flyteidl2.core.execution_pb2 import ExecutionError
 
