@@ -26,6 +26,7 @@ _MOVES = (
     ("server", "server.local", "app apps example folder images programs"),
     ("server", "server.pages", "answering"),
     ("server", "server.web", "app_verbs asgi gate health http metrics pruning"),
+    ("storage", "sdk", "masking"),
     ("plugins.process", "plugins.common", "classify quantities secrets traceback"),
     ("plugins.container", "sdk", "runner"),
     ("plugins.reusable", "sdk", "worker"),

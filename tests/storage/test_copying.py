@@ -59,13 +59,15 @@ def test_an_sdk_that_does_not_fit_is_left_alone_and_named() -> None:
     program = f"""
 import runpy, flyte.io
 copying = runpy.run_path({str(COPYING_SCRIPT)!r})
-flyte.io.Dir.from_local = classmethod(lambda cls, somewhere: None)
-before = flyte.io.File.__dict__["from_local"]
+flyte.io.File.download_sync = lambda self, somewhere: None
+before = flyte.storage.get
 print(copying["install"]())
-assert flyte.io.File.__dict__["from_local"] is before
+assert flyte.storage.get is before
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, env=ENVIRONMENT)
-    assert (done.returncode, done.stdout) == (0, "Dir.from_local has an unexpected signature\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "flyte.io.File.download_sync has no parameter 'local_path'\n"), (
+        done.stderr
+    )
 
 
 def test_the_script_runs_the_sdks_own_command_in_its_process(tmp_path: Path) -> None:

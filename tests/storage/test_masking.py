@@ -2,7 +2,6 @@ import json
 from urllib.parse import quote_plus
 
 import pytest
-
 from wingbeat.storage.masking import masked
 
 

@@ -46,9 +46,8 @@ _SETTINGS = re.compile(
 _ABOUT = (
     "import platform; from importlib.metadata import version; print('is', platform.python_version(), version('flyte'))"
 )
-_SCRIPTS = {
-    str(path): f"/run/wingbeat/{path.name}" for path in (COPYING_SCRIPT, COPYING_SCRIPT.with_name("masking.py"), DRIVER)
-}
+_MOUNTS = {str(COPYING_SCRIPT.parent): "/run/wingbeat/sdk", str(DRIVER): "/run/wingbeat/driver.py"}
+_SCRIPTS = {**_MOUNTS, str(COPYING_SCRIPT): "/run/wingbeat/sdk/adapter.py"}
 
 
 class ContainerBuilder:
@@ -191,7 +190,7 @@ class Containers:
         if command == "a0":
             command, arguments = "python", [str(COPYING_SCRIPT), *spec.argv]
         if str(COPYING_SCRIPT) in arguments:
-            volumes += [f"{outside}:{inside}:ro" for outside, inside in _SCRIPTS.items()]
+            volumes += [f"{outside}:{inside}:ro" for outside, inside in _MOUNTS.items()]
             arguments = [_SCRIPTS.get(word, word) for word in arguments]
         # Who it is for the server and its files: podman's root is whoever started it, docker's is the real one.
         user = "0:0" if self.engine == "podman" else f"{os.getuid()}:{os.getgid()}"

@@ -39,6 +39,7 @@ FEATURES = {
             "flyte.storage:get_underlying_filesystem(path)",
             "flyte.io._file:get_protocol",
             "flyte.io._dir:get_protocol",
+            "flyte.io:File.download_sync(local_path)",
             "flyte.models:RawDataPath.get_random_remote_path(file_name)",
             "flyte._context:Context.raw_data",
             "flyte.io.extend:DataFrameTransformerEngine.encode(df,df_type,protocol,format)",

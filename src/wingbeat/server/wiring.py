@@ -19,8 +19,8 @@ from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.machine import follow_log, read_log, tail_log, write_output
 from wingbeat.resources import ActionId, RunId, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME
+from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE
 from wingbeat.storage import access_variables
-from wingbeat.storage.copying import LAUNCHES_VARIABLE, STORAGE_VARIABLE
 
 BATCH = 200
 """Lines handed over at once."""
@@ -156,4 +156,4 @@ def storage_variables(storage_uri: str, data_dir: Path) -> dict[str, str]:
     folder = storage_uri.removeprefix("file://").removeprefix("local://")
     if "://" in folder:
         return access_variables(storage_uri, os.environ)
-    return {STORAGE_VARIABLE: str(Path(folder).resolve()), LAUNCHES_VARIABLE: str(data_dir / "attempts")}
+    return {STORAGE_VARIABLE: str(Path(folder).absolute()), LAUNCHES_VARIABLE: str(data_dir / "attempts")}

@@ -7,7 +7,6 @@ import asyncio
 import datetime as dt
 import errno
 import os
-import secrets
 import shlex
 import shutil
 import stat
@@ -16,6 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+from wingbeat.sdk import staging
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
@@ -27,7 +27,7 @@ from wingbeat.storage.protocol import (
 )
 from wingbeat.storage.readonly import adding_to, set_tree_writable, set_writable
 
-INCOMING = ".incoming"
+INCOMING = staging.INCOMING
 """Where objects are written before they get their name; inside the root, so that a rename is enough. Not listed."""
 
 _SCHEMES = ("local://", "file://")
@@ -105,8 +105,8 @@ class FolderStorage:
         """A new file's descriptor; it becomes `path` when the block ends well, durably, and is removed otherwise.
         Without `replace`, FileExistsError when `path` is there already."""
         with _problems(path):
-            temporary = self.incoming / secrets.token_hex(12)
-            file = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+            name, file = staging.new_file(self._real, 0o600)
+            temporary = Path(name)
             try:
                 yield file
                 os.fsync(file)

@@ -19,6 +19,7 @@ import socket
 import ssl
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http import HTTPStatus
@@ -27,6 +28,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult, quote, urlsplit
 
+from wingbeat.sdk import staging
 from wingbeat.storage.folder import FolderStorage
 from wingbeat.storage.opening import open_storage
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageFull, StorageUnavailable
@@ -36,6 +38,7 @@ from wingbeat.tls import HANDSHAKE, ServerCertificate
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _CONNECTIONS = 128
+_SWEEP_SECONDS = 3
 _TRANSFERS = 24
 """Uploads at the same time, each with 2 MiB of buffers; further ones wait."""
 _IDLE = 60.0
@@ -365,6 +368,12 @@ def main() -> None:
             pass
         server.drain(5)
 
+    def sweep() -> None:
+        while isinstance(storage, FolderStorage):
+            staging.sweep(storage.base_uri)
+            time.sleep(_SWEEP_SECONDS)
+
+    threading.Thread(target=sweep, daemon=True).start()
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.drain, args=(5,), daemon=True).start())
     threading.Thread(target=until_input_ends, daemon=True).start()
     with suppress(BrokenPipeError):  # the server is gone already, which the thread above sees too

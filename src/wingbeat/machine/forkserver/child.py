@@ -18,6 +18,7 @@ import sys
 import tempfile
 import time
 import traceback
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from ...sdk.modules import PROGRAMS
@@ -183,6 +184,8 @@ def run_child(
         if not claim(request["folder"]):
             os._exit(0)
         env = request["env"]
+        if hasattr(zygote.adapter, "extend_to_children"):
+            zygote.adapter.extend_to_children(env)
         if request.get("secret_files") or request.get("view") or request.get("hide"):
             files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
             seen.enter(
@@ -195,7 +198,8 @@ def run_child(
         if redirect is not None and not enter_redirect(zygote.redirecting, redirect) and is_sdk and not fresh:
             zygote.redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if is_sdk and not fresh:
-            code = run_sdk(zygote.sdk, argv, env, ready, watcher_for(zygote, request, ready))  # type: ignore[arg-type]
+            watcher, require = watcher_for(zygote, request, ready), getattr(zygote.adapter, "require", None)
+            code = run_sdk(zygote.sdk, argv, env, ready, watcher, require)  # type: ignore[arg-type]
             zygote.shutdown.run(code)
         else:
             code = run_fresh(zygote, request)
@@ -264,8 +268,16 @@ def execute(argv: list[str], env: dict[str, str]) -> int:
         return 126 if error.errno == errno.EACCES else 127
 
 
-def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int, watcher: LoadWatcher | None = None) -> int:
-    """Do in this process what a fresh `a0` or `fserve` would do, and return its exit code."""
+def run_sdk(
+    sdk: Sdk,
+    argv: list[str],
+    env: dict[str, str],
+    ready: int,
+    watcher: LoadWatcher | None = None,
+    require: Callable[[], None] | None = None,
+) -> int:
+    """Do in this process what a fresh `a0` or `fserve` would do, and return its exit code. `require` exits if the
+    launch must not run on this SDK."""
     program = os.path.basename(argv[0])
     changed = {name for name in {*env, *os.environ} if env.get(name) != os.environ.get(name)}
     os.environ.clear()
@@ -296,6 +308,8 @@ def run_sdk(sdk: Sdk, argv: list[str], env: dict[str, str], ready: int, watcher:
     elif program == "a0" and sdk.reports_ready:
         sdk.on_ready(lambda: signal_ready(ready))
     try:
+        if require is not None:
+            require()
         if program == SCRIPT:
             load("_wingbeat_script", argv[1]).main(argv[2:], lambda: signal_ready(ready))
         else:

@@ -24,7 +24,7 @@ from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, r
 from .masking import Masker
 from .output import Log, SharedLog
 from .replay import Preloaded
-from .sdk import Sdk, Unforkable, adapt
+from .sdk import Sdk, Unforkable, adapt, load
 from .shutdown import Shutdown
 from .stamps import site_folders, stamps_of
 
@@ -70,6 +70,7 @@ class Zygote:
         self.why = configuration.get("why", "")
         self.confines = False
         """It hides files from its children, so they must not be able to ask it for launches."""
+        self.adapter: Any = load("_wingbeat_adapter", configuration["adapter"]) if configuration["adapter"] else None
         if configuration["mode"] == "fork":
             try:
                 self.sdk = Sdk(configuration["preload"])

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 
 from wingbeat.machine import ProcessState, ProcessStatus
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind
+from wingbeat.sdk.task import REFUSAL, REFUSED
 
 TAIL_LINES = 20
 SHUTDOWN = "shutdown"
@@ -86,6 +87,10 @@ def classify_exit(status: ProcessStatus, *, memory_limit: int, tail: list[str]) 
         return _user(
             "OutputsMissing",
             f"the task's process exited with code 0 but wrote no outputs (did it call exit itself?){shown}",
+        )
+    if status.exit_code == REFUSED and (refusal := next((line for line in tail if REFUSAL in line), "")):
+        return Outcome(
+            error=ErrorInfo(message=refusal.partition(REFUSAL)[2], code="SdkIncompatible", kind=ErrorKind.USER)
         )
     if any(_LATE_START in line for line in tail):
         return _system("StartTimeout", f"the task's process was too slow to start on a busy machine{shown}")

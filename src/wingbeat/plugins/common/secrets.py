@@ -12,7 +12,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SECRETS_FOLDER
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
-from wingbeat.storage.masking import SOURCES_VARIABLE
+from wingbeat.sdk.masking import SOURCES_VARIABLE
 
 OLD_PREFIX = "_UNION_"
 """Flyte's webhook puts it before the name of a secret for which no variable is named, and says so in another one."""

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import importlib
 import logging
-import runpy
+import os
 from collections.abc import Callable
-from pathlib import Path
 
 from .. import internals
 
@@ -15,9 +14,10 @@ def register() -> None:
     """Apply each patch that fits the SDK, once per process, and warn of the others."""
     _patch("client data frame type", _installer(".frame_type"))
     _patch("client reading through the server", _register_file_system)
-    if hasattr(importlib.import_module("flyte.io").File.download, "_wingbeat_copies"):
+    if "task" in internals.installed():
         return  # A task gets plain paths, and its storage is already set up.
-    _apply("client storage folder", "downloads from the storage folder may be read-only", _install_storage)
+    if os.name == "posix":  # Elsewhere, no path is a server's storage folder.
+        _apply("client storage folder", "downloads from the storage folder may be read-only", _installer("..storage"))
     _patch("client data frame reading", _installer(".frames"))
     _patch("client storage detection", _installer(".session"))
     _patch("client directory uploads", _installer(".uploads"))
@@ -26,10 +26,6 @@ def register() -> None:
 def _installer(module: str) -> Callable[[], str | None]:
     """Importing a patch imports the internals that it uses, so that must wait for the probe."""
     return lambda: importlib.import_module(module, __package__).install()
-
-
-def _install_storage() -> None:
-    runpy.run_path(str(Path(__file__).resolve().parents[2] / "storage" / "copying.py"))["install_downloads"]()
 
 
 def _register_file_system() -> None:

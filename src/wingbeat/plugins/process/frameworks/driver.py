@@ -74,16 +74,14 @@ _SETUPS: dict[str, Callable[..., None]] = {"dask": _dask, "ray": _ray, "spark": 
 
 def main(adapter: str, framework: str, *argv: str) -> None:
     sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() != Path(__file__).resolve().parent]
-    os.environ["_WINGBEAT_ADAPTER"] = adapter
+    entry = runpy.run_path(adapter)
+    entry["extend_to_children"](os.environ)  # The set-up starts workers.
     try:
         _SETUPS[framework](**json.loads(os.environ.pop("_WINGBEAT_FRAMEWORK_OPTIONS")))
     except ModuleNotFoundError as error:
         sys.exit(f"wingbeat: {error}. Add it to the task's image: .with_pip_packages('flyteplugins-{framework}')")
-    runpy.run_path(adapter)["main"](list(argv))
+    entry["main"](list(argv))
 
 
 if __name__ == "__main__":
     main(*sys.argv[1:])
-elif __name__ == "__mp_main__":
-    # PyTorch's ranks and Dask's workers are spawned processes that store and download files too.
-    runpy.run_path(os.environ["_WINGBEAT_ADAPTER"])["install"]()

@@ -1,7 +1,6 @@
 """Masks a task's secrets in its errors, before the SDK stores or sends them.
 
 It runs in the task's process, so it knows the values that the task received even if they have been rotated since.
-copying.py loads it by path: only the standard library and `flyte` can be imported.
 """
 
 from __future__ import annotations
@@ -15,6 +14,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, quote_plus
 
+from . import internals
+
+FEATURE = "secret masking"
 SOURCES_VARIABLE = "_WINGBEAT_SECRET_SOURCES"
 """A JSON list of the variable names and absolute file paths that hold the task's secrets."""
 MASK = "***"
@@ -51,13 +53,14 @@ def install() -> str:
     """Returns "" on success, otherwise why this SDK does not fit."""
     # Values are read before user code can remove them: now, and in a fork of the zygote when the SDK initializes.
     _read_secrets()
-    try:
-        from flyte import _initialize
-        from flyte._internal.runtime import convert, io
+    if FEATURE in internals.installed():
+        return ""
+    if problem := internals.problem(FEATURE):
+        return problem
+    from flyte import _initialize
+    from flyte._internal.runtime import convert, io
 
-        initialize, construct, upload = _initialize.init_in_cluster, convert.Error.__init__, io.upload_error
-    except (ImportError, AttributeError) as error:
-        return f"secrets are not masked in errors, because the SDK has changed: {error}"
+    initialize, construct, upload = _initialize.init_in_cluster, convert.Error.__init__, io.upload_error
 
     @functools.wraps(initialize)
     def init_in_cluster(*args: Any, **kwargs: Any) -> Any:
@@ -74,4 +77,5 @@ def install() -> str:
     _initialize.init_in_cluster = init_in_cluster  # type: ignore[assignment]
     convert.Error.__init__ = init_error  # type: ignore[method-assign]
     io.upload_error = upload_error
+    internals.installed().add(FEATURE)
     return ""

@@ -1,0 +1,67 @@
+"""The entry to this package for interpreters that do not have Wingbeat installed. It is loaded by path:
+
+- a process that has the SDK calls `install()` or `require()`;
+- `python adapter.py a0 --inputs ...` does so and runs the SDK's own command in the same process.
+"""
+
+from __future__ import annotations
+
+import importlib
+import importlib.machinery
+import importlib.util
+import os
+import signal
+import sys
+from collections.abc import MutableMapping
+from pathlib import Path
+from typing import Any
+
+_FOLDER = Path(__file__).absolute().parent
+
+
+def _module(name: str) -> Any:
+    if "_wingbeat" not in sys.modules:
+        package = importlib.machinery.ModuleSpec("_wingbeat", None, is_package=True)
+        package.submodule_search_locations = [str(_FOLDER.parent)]
+        sys.modules["_wingbeat"] = importlib.util.module_from_spec(package)
+    return importlib.import_module(f"_wingbeat.sdk.{name}")
+
+
+def install() -> str:
+    """Patch the SDK, once. Returns "" on success, otherwise why this SDK does not fit."""
+    return str(_module("task").install())
+
+
+def require() -> None:
+    """Patch the SDK, and exit with an explanation if this launch cannot run safely."""
+    _module("task").require()
+
+
+def extend_to_children(env: MutableMapping[str, str]) -> None:
+    """Have every Python interpreter that starts with `env` patch the SDK when it imports it."""
+    startup = str(_FOLDER / "startup")
+    others = env["PYTHONPATH"].split(os.pathsep) if env.get("PYTHONPATH") else []
+    env["PYTHONPATH"] = os.pathsep.join([startup, *(entry for entry in others if entry != startup)])
+
+
+def main(argv: list[str]) -> None:
+    from importlib.metadata import entry_points
+
+    # The script's own folder is first on the path; no module of it may shadow one of the task's.
+    if sys.path and Path(sys.path[0]).resolve() == _FOLDER.resolve():
+        del sys.path[0]
+    if os.getpid() == 1:
+        # In a container: the kernel drops the signals that process 1 does not handle.
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    name = argv[0]
+    found = [point for point in entry_points(group="console_scripts") if point.name == name]
+    if not found:
+        sys.exit(f"wingbeat: {sys.executable} has no command {name!r}; install the SDK there: pip install flyte")
+    require()
+    extend_to_children(os.environ)
+    sys.argv = argv
+    sys.exit(found[0].load()())
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,66 @@
+"""Patches the SDK in any Python process that a task or app starts, if that process imports it.
+
+This folder is on their PYTHONPATH. The interpreter can be any Python 3, and its start must stay fast.
+"""
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+_FOLDER = os.path.dirname(os.path.abspath(__file__))
+
+
+class _Finder:
+    """Finds the package `_wingbeat`, and adds the patches to the import of `flyte`."""
+
+    def find_spec(self, name: str, path: "Any" = None, target: "Any" = None) -> "Any":
+        if name == "_wingbeat":
+            from importlib.machinery import ModuleSpec
+
+            package = ModuleSpec(name, None, is_package=True)
+            package.submodule_search_locations = [os.path.dirname(os.path.dirname(_FOLDER))]
+            return package
+        if name != "flyte":
+            return None
+        others = (each for each in sys.meta_path if not isinstance(each, _Finder) and hasattr(each, "find_spec"))
+        spec: Any = next(filter(None, (each.find_spec(name, path, target) for each in others)), None)
+        if spec is not None and spec.loader is not None:
+            spec.loader = _Loader(spec.loader)
+        return spec
+
+
+class _Loader:
+    def __init__(self, loader: "Any") -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> "Any":
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: "Any") -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        if hasattr(module, "TaskEnvironment"):  # not another module of that name
+            from importlib import import_module
+
+            import_module("_wingbeat.sdk.task").require(main=False)
+
+
+def _import_shadowed() -> None:
+    """Run the sitecustomize module that this one hides."""
+    sys.path[:] = [entry for entry in sys.path if entry != _FOLDER]
+    this = sys.modules.pop("sitecustomize")
+    try:
+        __import__("sitecustomize")
+    except ImportError as error:
+        if error.name != "sitecustomize":
+            raise
+    finally:
+        sys.modules.setdefault("sitecustomize", this)
+
+
+if __name__ == "sitecustomize":
+    sys.meta_path.insert(0, _Finder())
+    _import_shadowed()

@@ -1,0 +1,47 @@
+"""Prepares the SDK in the processes of a task or app, and refuses to run where a required patch does not fit."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from importlib import import_module
+
+from . import internals, masking, storage
+from .roots import STORAGE_VARIABLE
+
+REFUSED = 78
+"""The exit code of a refusal. Its message starts with `REFUSAL`."""
+REFUSAL = "wingbeat: incompatible SDK: "
+
+
+def _patch(*, main: bool) -> dict[str, str]:
+    """Apply the patches that fit. Returns the reason for each that does not."""
+    if main:  # Other processes may be clients, such as a `flyte run` that the task starts.
+        internals.installed().add("task")
+    problems = {feature.FEATURE: feature.install() for feature in (storage, masking)}
+    return {feature: problem for feature, problem in problems.items() if problem}
+
+
+def install() -> str:
+    """Returns "" on success, otherwise why this SDK does not fit."""
+    return "; ".join(_patch(main=True).values())
+
+
+def require(*, main: bool = True) -> None:
+    """Install, and exit if this launch needs a patch that does not fit."""
+    risks = {
+        storage.FEATURE: os.environ.get(STORAGE_VARIABLE) and "files could be lost",
+        masking.FEATURE: json.loads(os.environ.get(masking.SOURCES_VARIABLE, "[]")) and "errors could reveal secrets",
+    }
+    for feature, problem in _patch(main=main).items():
+        if risks[feature]:
+            version = getattr(import_module("flyte"), "__version__", "")
+            print(
+                f"{REFUSAL}Wingbeat's {feature} does not work with flyte {version} in {sys.prefix}, so "
+                f"{risks[feature]}: {problem}. Use another version of flyte, or upgrade Wingbeat; `wingbeat doctor` "
+                "checks each environment.",
+                file=sys.stderr,
+                flush=True,
+            )
+            sys.exit(REFUSED)

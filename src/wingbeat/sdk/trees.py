@@ -1,0 +1,126 @@
+"""Listing and copying local files, with a bucket's view of a tree: only files exist, and they are sorted by name."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import logging
+import os
+import stat
+import sys
+from collections.abc import Iterator
+
+_FICLONE = 0x40049409
+_CHUNK = 1 << 20
+
+
+def _kind(entry: os.DirEntry[str]) -> str:
+    """`file`, `folder`, `link` to a folder, or empty for sockets, pipes and broken links."""
+    try:
+        if entry.is_file():
+            return "file"
+        return ("link" if entry.is_symlink() else "folder") if entry.is_dir() else ""
+    except OSError as error:
+        if error.errno not in (errno.ELOOP, errno.ENOTDIR):
+            raise
+        return ""
+
+
+def _is_cycle(link: str) -> bool:
+    target = os.path.realpath(link)
+    while link != (parent := os.path.dirname(link)):
+        if (os.path.realpath(link := parent) + "/").startswith(target.rstrip("/") + "/"):
+            return True
+    return False
+
+
+def children(folder: str, *, upload: bool = False) -> tuple[list[os.DirEntry[str]], list[os.DirEntry[str]]]:
+    """The files and the folders in `folder`. As in the SDK, an `upload` does not follow links to folders."""
+    files, folders = [], []
+    with os.scandir(folder) as entries:
+        for entry in sorted(entries, key=lambda each: each.name):
+            kind = _kind(entry)
+            if kind == "file":
+                files.append(entry)
+            elif kind == "link" and upload:
+                logging.getLogger("flyte").warning(
+                    "%s is a link to a folder, so it is not uploaded. To include it, copy the folder there.", entry.path
+                )
+            elif kind == "folder" or (kind == "link" and not _is_cycle(entry.path)):
+                folders.append(entry)
+    return files, folders
+
+
+def files_below(folder: str, *, upload: bool = False) -> Iterator[str]:
+    """Relative paths."""
+    files, folders = children(folder, upload=upload)
+    yield from (entry.name for entry in files)
+    for entry in folders:
+        yield from (f"{entry.name}/{name}" for name in files_below(entry.path, upload=upload))
+
+
+def has_files(folder: str) -> bool:
+    try:
+        with os.scandir(folder) as entries:
+            if any(_kind(entry) == "file" for entry in entries):
+                return True
+        return any(has_files(entry.path) for entry in children(folder)[1])
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def copy_content(source: int, target: int) -> None:
+    """Between descriptors, in constant memory: by reflink or in the kernel where possible."""
+    if sys.platform == "linux":
+        try:
+            fcntl.ioctl(target, _FICLONE, source)
+            return
+        except OSError:
+            pass
+        with contextlib.suppress(OSError):  # The loop below continues, or raises the error again.
+            while os.sendfile(target, source, None, 1 << 30):
+                pass
+            return
+    with open(target, "wb", closefd=False) as writer:
+        while chunk := os.read(source, _CHUNK):
+            writer.write(chunk)
+
+
+def mode_of_copy(source: int) -> int:
+    """A copy stays executable or private, and is always writable."""
+    return stat.S_IMODE(os.fstat(source).st_mode) & 0o777 | 0o600
+
+
+def copy(source: str, target: str) -> None:
+    """`target` must not exist."""
+    reader = os.open(source, os.O_RDONLY)
+    try:
+        writer = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode_of_copy(reader))
+        try:
+            copy_content(reader, writer)
+        finally:
+            os.close(writer)
+    finally:
+        os.close(reader)
+
+
+def replace_with_copy(source: str, target: str) -> None:
+    """`target` is the previous file or the whole copy, never a part."""
+    partial = os.path.join(os.path.dirname(target), f".{os.urandom(8).hex()}.part")
+    try:
+        copy(source, partial)
+        os.replace(partial, target)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            os.unlink(partial)
+        raise
+
+
+def with_parents(names: Iterator[str], folder: str) -> Iterator[str]:
+    """Yield the relative `names`, after creating each one's parent below `folder`."""
+    last = None
+    for name in names:
+        if (parent := os.path.dirname(name)) != last:
+            os.makedirs(os.path.join(folder, last := parent), exist_ok=True)
+        yield name
