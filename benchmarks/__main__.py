@@ -22,6 +22,7 @@ PROGRAMS = (
     "more_libraries",
     "reusable",
     "bulk",
+    "folder",
     "console",
     "images",
     "ingress",

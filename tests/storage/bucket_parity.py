@@ -19,11 +19,12 @@ import pandas as pd
 import pyarrow as pa
 from flyte import storage
 from flyte._context import Context, internal_ctx
-from flyte.io import DataFrame, Dir, File, HashFunction
+from flyte.io import DataFrame, Dir, File
+from flyte.io._hashing_io import HashlibAccumulator
 from flyte.models import RawDataPath
 from flyte.storage._parallel_reader import DownloadQueueEmpty
 from flyte.types import TypeEngine
-from hypothesis import HealthCheck, seed, settings
+from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
@@ -83,7 +84,7 @@ async def write(uri, data, how, local):
     elif how == "from_local_sync":
         assert File.from_local_sync(local, uri).path == uri
     elif how == "hashed":
-        return (await File.from_local(local, uri, HashFunction.from_fn(lambda x: hashlib.md5(x).hexdigest()))).hash
+        return (await File.from_local(local, uri, HashlibAccumulator(hashlib.md5()))).hash
     elif how == "put":
         assert await storage.put(str(local), uri) == uri
     else:
@@ -294,8 +295,16 @@ class Parity(RuleBasedStateMachine):
 
 
 os.environ[STORAGE_VARIABLE] = FOLDER
+sys.unraisablehook = lambda _: None  # obstore reports an error for each file that it failed to open
 flyte.init(log_level=50)
 assert task.install() == ""
-limits = {"max_examples": int(EXAMPLES), "stateful_step_count": 25, "suppress_health_check": list(HealthCheck)}
-run_state_machine_as_test(seed(1)(Parity), settings=settings(**limits, database=None, deadline=None))
+limits = {
+    "max_examples": int(EXAMPLES),
+    "stateful_step_count": 25,
+    "report_multiple_bugs": False,
+    "suppress_health_check": list(HealthCheck),
+}
+run_state_machine_as_test(
+    seed(1)(Parity), settings=settings(**limits, database=None, deadline=None, phases=[Phase.generate])
+)
 print("no difference")

@@ -347,4 +347,4 @@ def test_the_folder_behaves_like_the_bucket(s3: S3, storage: Storage, tmp_path: 
     variables = task_variables(s3.variables, {}) | {"TMPDIR": str(tmp_path), "AWS_ALLOW_HTTP": "true"}
     command = [sys.executable, HERE / "bucket_parity.py", folder, storage.base_uri, "60"]
     done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables, cwd=tmp_path)
-    assert (done.returncode, done.stdout) == (0, "no difference\n"), done.stderr[-6000:]
+    assert (done.returncode, done.stdout) == (0, "no difference\n"), done.stderr

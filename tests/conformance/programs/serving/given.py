@@ -49,7 +49,7 @@ def serve(greeting: str, model: flyte.io.File, weights: flyte.io.Dir, newest: fl
         seen = {
             "greeting": [greeting, os.environ["GREETING"]],
             "model": pathlib.Path(model.path).read_text(),
-            "weights": [path.read_text() for path in pathlib.Path(weights.path).rglob("one.txt")],
+            "weights": [pathlib.Path(weights.path, "one.txt").read_text()],
             "newest": pathlib.Path(newest.path).read_text(),
             "neighbour": answer.read().decode(),
         }

@@ -1,0 +1,112 @@
+"""Writes to the storage folder are atomic, and what killed writers leave is removed."""
+
+import errno
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from wingbeat.sdk import adapter, staging
+from wingbeat.sdk.folder import FolderFileSystem
+from wingbeat.storage import FolderStorage
+
+
+@pytest.fixture
+def root(tmp_path):
+    return Path(FolderStorage(tmp_path / "storage").base_uri)
+
+
+@pytest.fixture
+def fs():
+    return FolderFileSystem()
+
+
+def test_the_sweep_removes_only_what_no_writer_holds(root):
+    held, descriptor = staging.new_file(str(root))
+    left, closed = staging.new_file(str(root))
+    os.close(closed)
+    (root / ".incoming/folder/sub").mkdir(parents=True)
+    with staging.new_folder(str(root)) as held_folder:
+        for path in (held, left, held_folder, root / ".incoming/folder"):
+            os.utime(path, (1, 1))
+        staging.sweep(str(root))
+        assert {str(path) for path in (root / ".incoming").iterdir()} == {held, held_folder}
+    os.close(descriptor)
+
+
+@pytest.mark.parametrize(("mode", "result"), [("w", "new"), ("a", "old linenew"), ("r+", "new line")])
+def test_every_write_mode_publishes_at_close(root, fs, mode, result):
+    fs.pipe_file(f"{root}/a/file", b"old line")
+    with fs.open(f"{root}/a/file", mode) as file:
+        file.write("new")
+        file.flush()
+        assert (root / "a/file").read_text() == "old line"
+    assert (root / "a/file").read_text() == result
+
+
+@pytest.mark.parametrize(("error", "result"), [(SystemExit, b"old"), (KeyboardInterrupt, b"old"), (KeyError, b"new")])
+def test_an_interruption_discards_a_write_and_an_ordinary_error_does_not(root, fs, error, result):
+    fs.pipe_file(f"{root}/file", b"old")
+    with pytest.raises(error), fs.open(f"{root}/file", "wb") as file:
+        file.write(b"new")
+        raise error
+    assert (root / "file").read_bytes() == result
+    assert not any((root / ".incoming").iterdir())
+
+
+def test_a_file_can_be_written_while_an_interruption_is_handled(root, fs):
+    try:
+        raise KeyboardInterrupt
+    except KeyboardInterrupt:
+        fs.pipe_file(f"{root}/last words", b"saved")
+    assert (root / "last words").read_bytes() == b"saved"
+
+
+def test_a_full_disk_leaves_the_previous_object(small_disk, fs, tmp_path):
+    root = Path(FolderStorage(small_disk).base_uri)
+    (tmp_path / "large").write_bytes(bytes(4 << 20))
+    fs.pipe_file(f"{root}/file", b"old")
+    for write in (lambda to: fs.pipe_file(to, bytes(4 << 20)), lambda to: fs.put(tmp_path / "large", to)):
+        with pytest.raises(OSError) as error:
+            write(f"{root}/file")
+        assert error.value.errno == errno.ENOSPC
+        assert (root / "file").read_bytes() == b"old"
+        assert not any((root / ".incoming").iterdir())
+
+
+def test_another_disk_can_be_mounted_in_the_storage(small_disk, fs, tmp_path):
+    FolderStorage(tmp_path)
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/a").write_text("a")
+    fs.pipe_file(f"{small_disk}/file", b"written")
+    fs.put(tmp_path / "source", f"{small_disk}/tree", recursive=True)
+    assert fs.cat(fs.find(str(small_disk))) == {f"{small_disk}/file": b"written", f"{small_disk}/tree/a": b"a"}
+
+
+def test_a_name_cannot_be_both_a_file_and_a_folder(root, fs):
+    fs.pipe_file(f"{root}/a/b", b"kept")
+    for name in ("a", "a/b/c"):
+        with pytest.raises(OSError, match="choose another name"):
+            fs.pipe_file(f"{root}/{name}", b"")
+    assert fs.cat_file(f"{root}/a/b") == b"kept"
+
+
+def test_copies_stay_executable_and_old_links_in_the_storage_are_followed(root, fs, tmp_path):
+    (root / "old/real").mkdir(parents=True)
+    (root / "old/real/run.sh").write_text("true")
+    (root / "old/real/run.sh").chmod(0o555)
+    (root / "old/link").symlink_to("real")
+    (root / "old/real/cycle").symlink_to("..")
+    fs.get(f"{root}/old", tmp_path / "copy", recursive=True)
+    modes = {str(path.relative_to(tmp_path)): path.stat().st_mode & 0o700 for path in tmp_path.glob("copy/**/*.sh")}
+    assert modes == {"copy/link/run.sh": 0o700, "copy/real/run.sh": 0o700}
+
+
+def test_a_child_interpreter_keeps_its_own_sitecustomize_and_imports_no_sdk(tmp_path):
+    (tmp_path / "sitecustomize.py").write_text("print('own')")
+    env = {"PYTHONPATH": str(tmp_path)}
+    adapter.extend_to_children(env)
+    program = "import sys; print('flyte' in sys.modules, sys.path[1])"
+    assert subprocess.check_output([sys.executable, "-c", program], env=env, text=True) == f"own\nFalse {tmp_path}\n"
