@@ -26,7 +26,7 @@ def test_ordinary_code_gets_the_results_of_a_bucket(outcome):
 @pytest.mark.submits("buckets", "interrupted", "--marker", "{folder}/marker")
 def test_an_interrupted_write_leaves_the_previous_object_and_no_partial_file(outcome):
     assert outcome.outputs == [["whole", "whole", "/model=whole"]]
-    incoming, deadline = outcome.server.data / "data" / ".incoming", time.monotonic() + 60
+    incoming, deadline = outcome.server.data / "storage" / ".incoming", time.monotonic() + 60
     while any(incoming.iterdir()):
         assert time.monotonic() < deadline
         time.sleep(0.1)

@@ -66,7 +66,7 @@ async def main() -> dict[str, list[str]]:
         seeded.append(await File.from_local(folder_of({"same": text}) / "same"))
     direct = File.new_remote("direct.parquet")
     pd.DataFrame({"n": [1, 2]}).to_parquet(direct.path)
-    frames = [DataFrame.from_existing_remote(os.path.dirname(direct.path), format="parquet") for _ in "12"]
+    frames = [DataFrame.from_existing_remote(direct.path.rpartition("/")[0], format="parquet") for _ in "12"]
     async with seeded[0].open("r") as reader:
         text = await reader.read()
     return {

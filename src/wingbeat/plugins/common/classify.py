@@ -88,13 +88,17 @@ def classify_exit(status: ProcessStatus, *, memory_limit: int, tail: list[str]) 
             "OutputsMissing",
             f"the task's process exited with code 0 but wrote no outputs (did it call exit itself?){shown}",
         )
-    if status.exit_code == REFUSED and (refusal := next((line for line in tail if REFUSAL in line), "")):
-        return Outcome(
-            error=ErrorInfo(message=refusal.partition(REFUSAL)[2], code="SdkIncompatible", kind=ErrorKind.USER)
-        )
+    if error := refusal(status, tail):
+        return Outcome(error=error)
     if any(_LATE_START in line for line in tail):
         return _system("StartTimeout", f"the task's process was too slow to start on a busy machine{shown}")
     return _user(f"ExitCode{status.exit_code}", f"the task's process exited with code {status.exit_code}{shown}")
+
+
+def refusal(status: ProcessStatus, tail: list[str]) -> ErrorInfo | None:
+    """The error of a process that refused to run on its SDK. A retry would not help."""
+    line = next((line for line in tail if REFUSAL in line), "") if status.exit_code == REFUSED else ""
+    return ErrorInfo(message=line.partition(REFUSAL)[2], code="SdkIncompatible", kind=ErrorKind.USER) if line else None
 
 
 def broke_with_supervisor(status: ProcessStatus, outcome: Outcome) -> bool:

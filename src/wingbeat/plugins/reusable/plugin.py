@@ -14,7 +14,7 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import Machine, ProcessState, ProcessStatus
-from wingbeat.plugins.common.classify import TAIL_LINES, Outcome, classify_exit
+from wingbeat.plugins.common.classify import Outcome, refusal
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
@@ -26,7 +26,6 @@ from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Replicas
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
-from wingbeat.sdk.task import REFUSED
 from wingbeat.sdk.worker import CONTROLLER_LOST, UNABLE
 from wingbeat.storage import Storage
 
@@ -124,9 +123,6 @@ class ReusablePlugin:
         left = await self._results.left(context, status)
         if left is not None:
             return ended(context, left, status)
-        if status.exit_code == REFUSED:
-            tail = await self._settings.log_tail(end.log, TAIL_LINES)
-            return ended(context, classify_exit(status, memory_limit=0, tail=tail), status)
         if status.killed == "abort":
             return _taken_along("its shared process was killed to terminate another action")
         if status.exit_code == CONTROLLER_LOST:
@@ -154,6 +150,8 @@ class ReusablePlugin:
 
 
 def _not_started(pool: Pool, status: ProcessStatus, tail: list[str]) -> Transition:
+    if error := refusal(status, tail):
+        return Transition(phase=PluginPhase.PERMANENT_FAILURE, error=error)
     how = status.reason or (f"signal {status.signal}" if status.signal else f"exit code {status.exit_code}")
     summary = f"the process of the reusable environment {pool.policy.name} ended while starting ({how})"
     unable = status.exit_code == UNABLE
