@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import errno
+import glob
 import os
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine
@@ -53,8 +54,14 @@ def _root(path: str) -> str:
 
 
 def _is_literal(path: object) -> bool:
-    """Anything else is a list, a pattern or missing, and is left to fsspec."""
-    return isinstance(path, (str, os.PathLike)) and os.path.exists(local_path(path))
+    """False for a list or a pattern, which are left to fsspec. Raises FileNotFoundError."""
+    if not isinstance(path, (str, os.PathLike)):
+        return False
+    if os.path.exists(name := local_path(path)):
+        return True
+    if glob.has_magic(name):
+        return False
+    raise _missing(name)
 
 
 def _in_thread(name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
