@@ -1,16 +1,20 @@
 """Clients with real older SDKs from the package index."""
 
+import datetime as dt
 import functools
 import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import flyte
+import httpx
 import pytest
-from tests.conformance.conftest import Server, run_name
+from tests.conformance.conftest import Result, Server, run_name
 from uv import find_uv_bin
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+OLDER = "2.8.0"
 
 
 @pytest.fixture(scope="module")
@@ -27,8 +31,12 @@ def sdk(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     return install
 
 
+def command(server: Server, client: Path, *args: str, **variables: str) -> Result:
+    return server.run(str(client / "flyte"), "--config", str(server.data / "flyte.yaml"), *args, **variables)
+
+
 def submit(server: Server, client: Path, *args: str) -> str:
-    return run_name(server.run(str(client / "flyte"), "--config", str(server.data / "flyte.yaml"), "run", *args))
+    return run_name(command(server, client, "run", *args))
 
 
 @pytest.mark.parametrize("version", ["2.5.5", "2.5.20", "2.6.0"])
@@ -36,3 +44,30 @@ def test_reusable_environments_run(start_server, sdk, version):
     server = start_server()
     details = server.finish(submit(server, sdk(version), "versioned.py", "reused"), timeout=300)
     assert details["outputs"] == [[version, "True"]], details["root"]
+
+
+def test_what_an_older_sdk_deployed_keeps_its_sdk_and_the_servers_packages(start_server, sdk):
+    server, client, expected = start_server(), sdk(OLDER), f"{OLDER} 3 True"
+    due = dt.datetime.now(dt.UTC) + dt.timedelta(seconds=10)
+    command(server, client, "deploy", "earlier.py", "env", FIRST=due.isoformat())
+    command(server, client, "deploy", "earlier.py", "shop")
+    pickled = run_name(server.run(str(client / "python"), "earlier.py", str(server.data / "flyte.yaml")))
+    details = server.finish(pickled, timeout=300)
+    assert details["outputs"] == [expected], details["root"]
+    details = server.finish(server.triggered("earlier.main")[0])
+    assert details["outputs"] == [[expected, expected]], details["root"]
+    assert httpx.get(server.reader.ask("app", name="shop")["endpoint"], timeout=100).text == expected
+
+
+def test_without_an_index_an_older_task_runs_on_the_servers_sdk(server_with, sdk, tmp_path):
+    server = server_with(UV_OFFLINE="1", UV_CACHE_DIR=str(tmp_path))
+    run = submit(server, sdk(OLDER), "earlier.py", "main")
+    details = server.finish(run)
+    assert details["outputs"] == [[f"{flyte.version()} 3 True"] * 2], details["root"]
+    assert f"its own flyte {OLDER} could not be installed" in str(details["root"])
+    assert (server.data / "server.log").read_text().count("building an environment") == 1
+
+
+def test_a_task_keeps_its_newer_sdk_in_an_image_with_an_older_one(start_server):
+    details = start_server().go("pinned", "main", timeout=300)
+    assert details["outputs"] == [[flyte.version(), "iniconfig", "red"]], details["root"]

@@ -162,27 +162,17 @@ async def test_a_default_image_of_a_python_that_is_not_here_is_refused(plane, ma
     assert (error.code, error.message) == (Code.INVALID_ARGUMENT, "there is no Python 3.7 here")
 
 
-@pytest.mark.parametrize(
-    ("image", "theirs", "fits"),
-    [
-        ("any", "2.12.9", True),
-        ("any", "2.11.4", False),
-        (f"ghcr.io/flyteorg/flyte:py{OWN}-v2.12.1", "2.12.1", True),
-        (f"env:flyte:abc@{DIGEST}", "2.11.4", True),
-        (f"env:flyte:abc@{DIGEST}", "2.12.1", False),
-    ],
-)
-async def test_the_sdk_of_a_task_has_to_be_that_of_where_it_runs(plane, make, image, theirs, fits):
+@pytest.mark.parametrize("image", ["any", f"env:flyte:abc@{DIGEST}"])
+@pytest.mark.parametrize(("theirs", "accepted"), [("2.5.5", True), ("2.99.0", True), ("2.5.4", False)])
+async def test_a_task_is_accepted_with_any_sdk_that_can_be_installed(plane, make, image, theirs, accepted):
     ready(plane, sdk_version="2.11.0")
     spec = make.task_spec(image=image)
     runtime = spec.task_template.metadata.runtime
     runtime.type, runtime.flavor, runtime.version = RuntimeMetadata.FLYTE_SDK, "python", theirs
-    if fits:
-        await plane.create("hello", task_spec=spec)
-        return
-    error = await refused(plane.create("hello", task_spec=spec))
-    assert error.code is Code.INVALID_ARGUMENT
-    assert f"flyte {theirs}" in error.message and "pip install 'flyte==" in error.message
+    if accepted:
+        assert (await plane.create("hello", task_spec=spec)).action.status.phase == ActionPhase.QUEUED
+    else:
+        assert "needs flyte 2.5.5 or newer" in (await refused(plane.create("hello", task_spec=spec))).message
 
 
 @pytest.mark.parametrize("version", ["0.2.0b9", "2.0.0b30", "2.0.12", "2.5.4"])

@@ -104,7 +104,6 @@ REFUSED = {
     "raw-inputs-gone": {"offloaded_input_data": OffloadedInputData(uri="{storage}/none/inputs.pb")},
     "raw-output-base-outside": {"run_spec": RunSpec(run_base_dir="/elsewhere")},
     "raw-no-task": {"task_spec": TaskSpec()},
-    "other-sdk": {"task_spec": sdk("2.6.13")},
     "old-sdk": {"task_spec": sdk("2.0.12")},
 }
 

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from flyteidl2.core.tasks_pb2 import Container, TaskTemplate
 
+from wingbeat.images import environments
 from wingbeat.images.ondemand import Job, OnDemand
+from wingbeat.images.resolve import Here
+from wingbeat.images.store import EnvironmentStore
 from wingbeat.machine import LaunchError, LaunchSpec, ProcessState, ProcessStatus
+from wingbeat.plugins import PermanentPluginError
+from wingbeat.plugins.process import Pending
 from wingbeat.resources import ActionId
 
 
@@ -129,3 +136,28 @@ async def test_different_environments_are_built_beside_each_other_up_to_a_number
     played.machine.end.set()
     await played.until_woken(3)
     assert len(played.machine.launched) == 3
+
+
+async def after_a_failed_overlay(played: Played, root: Path, sdk: str):
+    """Returns a function that asks again where a task with the default image of that SDK runs."""
+    here = Here(interpreter="/server/bin/python", python="3.11", sdk="2.12.1")
+    jobs = SimpleNamespace(overlay=lambda overlay: job(failure="no index"))
+    places = environments.Environments(EnvironmentStore(root), here, played.builds, jobs, private={})
+    template = TaskTemplate(container=Container(image=f"ghcr.io/flyteorg/flyte:py3.11-v{sdk}"))
+    played.machine.end.set()
+    assert isinstance(await places.find(action("a"), template, "token"), Pending)
+    await played.until_woken(1)
+    return lambda: places.find(action("a"), template, "token")
+
+
+async def test_an_older_sdk_that_cannot_be_installed_is_retried_without_delaying_tasks(played, tmp_path, monkeypatch):
+    find = await after_a_failed_overlay(played, tmp_path, "2.9.0")
+    assert ((await find()).interpreter, played.builds.started) == ("/server/bin/python", 1)
+    monkeypatch.setattr(environments, "RETRY_OVERLAY_SECONDS", -1)
+    assert ((await find()).interpreter, played.builds.started) == ("/server/bin/python", 2)
+
+
+async def test_a_default_image_with_a_newer_sdk_that_cannot_be_installed_fails(played, tmp_path):
+    find = await after_a_failed_overlay(played, tmp_path, "2.100.0")
+    with pytest.raises(PermanentPluginError, match="no index"):
+        await find()

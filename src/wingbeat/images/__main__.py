@@ -3,8 +3,9 @@
     build      for a run of the task `build-image`: inputs and outputs are those of a task
     rebuild    an environment that was removed, from the recipe that was kept of it
     base       one with a Python and the SDK, and nothing else
+    overlay    one with the SDK, which takes all other packages from another interpreter
 
-`rebuild` and `base` write the failure into the file `--result`, as JSON; without one they have succeeded.
+All but `build` write the failure into the file `--result`, as JSON; without one they have succeeded.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ from wingbeat.images.context import Context, unpack
 from wingbeat.images.environments import stored_name
 from wingbeat.images.failures import BadSpec, BuildFailed
 from wingbeat.images.limits import Limits, size_text
-from wingbeat.images.recipe import Recipe, read_spec
+from wingbeat.images.pythons import describe
+from wingbeat.images.recipe import PackagesOf, Recipe, read_spec
 from wingbeat.images.resolve import reference
 from wingbeat.images.running import Log
 from wingbeat.images.store import Environment, EnvironmentStore
@@ -65,9 +67,12 @@ def _arguments(argv: list[str]) -> argparse.Namespace:
     base = commands.add_parser("base")
     base.add_argument("--python", required=True)
     base.add_argument("--name", required=True)
-    for command in (rebuild, base):
+    overlay = commands.add_parser("overlay")
+    overlay.add_argument("--interpreter", required=True)
+    overlay.add_argument("--name", required=True)
+    for command in (rebuild, base, overlay):
         command.add_argument("--result", required=True, type=Path)
-    for command in (build, rebuild, base):
+    for command in (build, rebuild, base, overlay):
         command.add_argument("--root", required=True, type=Path)
         command.add_argument("--sdk", required=True)
         command.add_argument("--hidden", action="append", type=Path, default=[])
@@ -112,6 +117,15 @@ class Session:
 
     def base(self) -> Environment:
         environment = self.builder.build(Recipe(python=self.given.python, sdk=self.given.sdk), None)
+        self.store.set_name(self.given.name, environment.digest)
+        return environment
+
+    def overlay(self) -> Environment:
+        assert isinstance(self.builder, Builder)
+        python, folders = describe(self.given.interpreter)
+        layer = PackagesOf(interpreter=self.given.interpreter, folders=folders)
+        recipe = Recipe(python=python.minor, sdk=self.given.sdk, layers=(layer,))
+        environment = self.builder.build(recipe, None, python=python)
         self.store.set_name(self.given.name, environment.digest)
         return environment
 
@@ -217,7 +231,7 @@ def main(argv: list[str]) -> int:
     session = Session(given)
     if given.command == "build":
         return asyncio.run(_run_of_build(session))
-    return _own(session, session.rebuild if given.command == "rebuild" else session.base)
+    return _own(session, {"rebuild": session.rebuild, "base": session.base, "overlay": session.overlay}[given.command])
 
 
 if __name__ == "__main__":

@@ -91,10 +91,12 @@ class Builder:
         self._build_run = build_run
         self._deadline = time.monotonic() + limits.build_seconds
 
-    def build(self, recipe: Recipe, context: Context | None, *, force: bool = False) -> Environment:
+    def build(
+        self, recipe: Recipe, context: Context | None, *, force: bool = False, python: Python | None = None
+    ) -> Environment:
         """The ready environment of a recipe. With `force` the image itself is built anew, unless something uses it.
-        Raises BuildFailed."""
-        python = choose(recipe.python, environ=self._environ, say=self._log.say)
+        `python` replaces the search for the recipe's version. Raises BuildFailed."""
+        python = python or choose(recipe.python, environ=self._environ, say=self._log.say)
         self._log.say(f"Python {python.version} ({python.path}), flyte {recipe.sdk}")
         nodes = nodes_of(recipe, context, python)
         if force and not self._store.remove(nodes[-1].digest):

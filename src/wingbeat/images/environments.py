@@ -2,16 +2,23 @@
 
 A task's image leads to the server's own Python or to an environment of the store (see resolve.py). What is not there
 and can be built is built on demand, and whoever asked waits.
+
+A task runs on the minor version of the SDK that created it, since another may not read its arguments or pickles. Where
+its interpreter has another version, it gets an overlay: its own SDK in front of that interpreter's packages.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Protocol
 
+import msgspec
 from flyteidl2.core.tasks_pb2 import RuntimeMetadata
+from packaging.version import InvalidVersion, Version
 
 from wingbeat.images.containers import Containers
 from wingbeat.images.layout import files_and_view
@@ -23,9 +30,11 @@ from wingbeat.images.resolve import (
     Foreign,
     Here,
     Named,
+    Overlay,
     Own,
     Refused,
     Rule,
+    is_newer,
     resolve,
     same_minor,
     sdk_too_old,
@@ -38,11 +47,16 @@ from wingbeat.plugins.process import Pending, Place
 from wingbeat.plugins.process.pods import pod_of
 from wingbeat.resources import ActionId
 
+RETRY_OVERLAY_SECONDS = 600.0
+"""Between attempts to build an overlay. Tasks do not wait for any but the first."""
+
 
 class Jobs(Protocol):
     """How what is missing is built."""
 
     def base(self, base: Base) -> Job: ...
+
+    def overlay(self, overlay: Overlay) -> Job: ...
 
     def again(self, wanted: Named, digest: str) -> Job | None:
         """From the recipe that was kept of it; None where none was."""
@@ -54,6 +68,10 @@ class Jobs(Protocol):
 def base_name(base: Base) -> str:
     """The name that the environment of a default image has in the store."""
     return f"flyte:py{base.python}-v{base.sdk}"
+
+
+def overlay_name(overlay: Overlay) -> str:
+    return f"flyte:py{overlay.python}-v{overlay.sdk}-on-{hashlib.sha256(overlay.interpreter.encode()).hexdigest()[:12]}"
 
 
 def stored_name(engine: str, name: str) -> str:
@@ -91,21 +109,16 @@ class Environments:
         if not template.HasField("container") and not template.HasField("k8s_pod"):
             return ""
         rule = resolve(pod_of(template).container.image, self._here)
-        if problem := _outdated(template, rule):
+        if problem := _outdated(template, rule, self._here):
             return problem
         if isinstance(rule, Refused):
             return rule.message
-        if isinstance(rule, Foreign):
+        if isinstance(rule, Foreign | Own) or self._needs_only_sdk(rule):
             return ""
-        if isinstance(rule, Own):
-            if template.container.image == BUILDER:
-                return ""
-            return _sdk_problem(template, self._here.sdk, f"tasks run with flyte {{}} ({self._here.interpreter})")
         if isinstance(rule, Base):
             return await asyncio.to_thread(self._jobs.python_problem, rule)
-        found = await asyncio.to_thread(self._known, rule)
-        if found is not None:
-            return _sdk_problem(template, found.sdk_version, f"its image {rule.name} has flyte {{}}")
+        if await asyncio.to_thread(self._known, rule) is not None:
+            return ""
         if await asyncio.to_thread(self._jobs.again, rule, rule.digest) is not None:
             return ""
         return _unknown(template, rule)
@@ -119,31 +132,83 @@ class Environments:
     async def find(self, id: ActionId, template: Any, token: str) -> Place | Pending:
         image = pod_of(template).container.image
         rule = resolve(image, self._here)
-        if problem := _outdated(template, rule):
+        if problem := _outdated(template, rule, self._here):
             raise PermanentPluginError("SdkTooOld", problem)
+        here = self._here
+        if image == BUILDER:
+            return Place(interpreter=here.interpreter, private=self._private, launch={"private_tmp": False})
         if isinstance(rule, Own):
-            private = self._private if image == BUILDER else {}
-            launch = {"private_tmp": False} if image == BUILDER else {}
-            return Place(interpreter=self._here.interpreter, reason=rule.reason, private=private, launch=launch)
+            own = Place(interpreter=here.interpreter, reason=rule.reason)
+            return await self._with_sdk(own, here.python, here.sdk, _sdk_of(template), id, token)
+        if isinstance(rule, Base) and self._needs_only_sdk(rule):
+            own = Place(
+                interpreter=here.interpreter,
+                reason=f"image {image}: it runs in the server's own Python {here.python} ({here.interpreter})",
+            )
+            required = is_newer(rule.sdk, here.sdk)
+            return await self._with_sdk(own, here.python, here.sdk, rule.sdk, id, token, required=required)
         if isinstance(rule, Refused):
             raise PermanentPluginError("ImageRefused", rule.message)
         if isinstance(rule, Foreign):
             assert self._containers is not None
             return self._containers.place(image, f"image {image}: in a {self._engine} container")
-        place = await asyncio.to_thread(self._take, rule, image, token)
-        if place is not None:
-            return place
+        if found := await asyncio.to_thread(self._take, rule, token):
+            if self._containers is not None:
+                what = f"Python {found.python_version}, flyte {found.sdk_version}"
+                return self._containers.place(found.container, f"image {found.container}: in a container, {what}")
+            place = await asyncio.to_thread(place_of, found, image)
+            sdk = rule.sdk if isinstance(rule, Base) else _sdk_of(template)
+            return await self._with_sdk(place, found.python_version, found.sdk_version, sdk, id, token)
         job = await asyncio.to_thread(self._job, rule)
         if job is None:
             assert isinstance(rule, Named)
             raise PermanentPluginError("ImageNotFound", _unknown(template, rule))
+        self._check_build(job, id)
+        if isinstance(rule, Base) and (problem := await asyncio.to_thread(self._jobs.python_problem, rule)):
+            raise PermanentPluginError("PythonNotFound", problem)
+        return self._build(job, id)
+
+    def _needs_only_sdk(self, rule: Rule) -> bool:
+        """Whether it is a default image that would run in the server's own Python, but for its SDK."""
+        return isinstance(rule, Base) and rule.python == self._here.python
+
+    async def _with_sdk(
+        self, place: Place, python: str, has: str, wanted: str, id: ActionId, token: str, *, required: bool = False
+    ) -> Place | Pending:
+        """`place`, whose SDK is `has`, with the SDK `wanted`. If that cannot be installed and is not `required`, the
+        task runs on the SDK that is there: a host without a package index must keep its schedules."""
+        if same_minor(wanted, has):
+            return place
+        overlay = Overlay(place.interpreter, python, wanted)
+        if found := await asyncio.to_thread(self._take, overlay, token):
+            return msgspec.structs.replace(
+                place,
+                interpreter=found.interpreter,
+                launch={**place.launch, "command_folders": (str(Path(place.interpreter).parent),)},
+                reason=f"{place.reason}, with its own flyte {wanted} from environment {found.digest[:12]}",
+            )
+        job = await asyncio.to_thread(self._jobs.overlay, overlay)
+        if required:
+            self._check_build(job, id)
+        failure, age = self._builds.last_failure(job.key)
+        if required or not failure:
+            return self._build(job, id)
+        if age > RETRY_OVERLAY_SECONDS:
+            self._builds.start(job, None)
+        return msgspec.structs.replace(
+            place,
+            reason=f"{place.reason}, on flyte {has} because its own flyte {wanted} could not be installed; see "
+            f"{self._builds.log_path(job.key)}",
+        )
+
+    def _check_build(self, job: Job, id: ActionId) -> None:
         if failure := self._builds.failure(job.key, id):
             raise PermanentPluginError(
                 "ImageBuildFailed",
                 f"{job.title} could not be built: {failure}\nFull log: {self._builds.log_path(job.key)}",
             )
-        if isinstance(rule, Base) and (problem := await asyncio.to_thread(self._jobs.python_problem, rule)):
-            raise PermanentPluginError("PythonNotFound", problem)
+
+    def _build(self, job: Job, id: ActionId) -> Pending:
         self._builds.start(job, id)
         return Pending(f"{job.title} is being built; its log: {self._builds.log_path(job.key)}")
 
@@ -161,28 +226,24 @@ class Environments:
     def _held(self) -> list[str]:
         return sorted({token for info in self._store.list() for token in info.leases})
 
-    def _known(self, rule: Named | Base) -> Environment | None:
+    def _known(self, rule: Named | Base | Overlay) -> Environment | None:
         """The ready environment of a rule. A name stands for what the image says, so another digest of the same name
         (the Python of this computer is another one by now) is as good."""
         if isinstance(rule, Base):
             return self._store.by_name(base_name(rule))
+        if isinstance(rule, Overlay):
+            return self._store.by_name(overlay_name(rule))
         found = self._store.get(rule.digest) if rule.digest else None
         if found is not None and found.engine == self._engine:
             return found
         return self._store.by_name(stored_name(self._engine, rule.name))
 
-    def _take(self, rule: Named | Base, image: str, token: str) -> Place | None:
+    def _take(self, rule: Named | Base | Overlay, token: str) -> Environment | None:
         found = self._known(rule)
-        if found is None:
-            return None
         try:
-            found = self._store.acquire(found.digest, token)
+            return self._store.acquire(found.digest, token) if found else None
         except EnvironmentMissing:
             return None  # removed since
-        if self._containers is not None:
-            what = f"Python {found.python_version}, flyte {found.sdk_version}"
-            return self._containers.place(found.container, f"image {found.container}: in a container, {what}")
-        return place_of(found, image)
 
     def _job(self, rule: Named | Base) -> Job | None:
         return self._jobs.base(rule) if isinstance(rule, Base) else self._jobs.again(rule, rule.digest)
@@ -213,26 +274,29 @@ def place_of(environment: Environment, image: str) -> Place:
     )
 
 
-def _outdated(template: Any, rule: Rule) -> str:
+def _sdk_of(template: Any) -> str:
+    """The version of the SDK that created a task; empty if it is unknown."""
     runtime = template.metadata.runtime
-    if runtime.type != RuntimeMetadata.FLYTE_SDK or runtime.flavor != "python":
+    python = runtime.type == RuntimeMetadata.FLYTE_SDK and runtime.flavor == "python"
+    return _normalized(runtime.version) if python else ""
+
+
+@lru_cache(maxsize=64)
+def _normalized(version: str) -> str:
+    try:
+        return str(Version(version))
+    except InvalidVersion:
         return ""
-    if not sdk_too_old(runtime.version, preinstalled=not isinstance(rule, Base | Named)):
+
+
+def _outdated(template: Any, rule: Rule, here: Here) -> str:
+    version = _sdk_of(template)
+    installs = isinstance(rule, Base | Named) or (isinstance(rule, Own) and not same_minor(version, here.sdk))
+    if not version or not sdk_too_old(version, preinstalled=not installs):
         return ""
     return (
-        f"task {template.id.name} was created with flyte {runtime.version}, but Wingbeat needs flyte {MINIMUM_SDK} or "
+        f"task {template.id.name} was created with flyte {version}, but Wingbeat needs flyte {MINIMUM_SDK} or "
         f"newer. Upgrade it, then run or deploy the task again: python -m pip install 'flyte>={MINIMUM_SDK}'"
-    )
-
-
-def _sdk_problem(template: Any, ours: str, where: str) -> str:
-    """What one minor version of the SDK writes into a task (its arguments, its pickles) another may not read."""
-    runtime = template.metadata.runtime
-    if runtime.type != RuntimeMetadata.FLYTE_SDK or runtime.flavor != "python" or same_minor(runtime.version, ours):
-        return ""
-    return (
-        f"task {template.id.name} was created with flyte {runtime.version}, but {where.format(ours)}. Install the same "
-        f"version where you submit or deploy it, and try again: python -m pip install 'flyte=={ours}'"
     )
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.images import pythons
-from wingbeat.images.environments import base_name
+from wingbeat.images.environments import base_name, overlay_name
 from wingbeat.images.ondemand import Job
-from wingbeat.images.resolve import Base, Named
+from wingbeat.images.resolve import Base, Named, Overlay
 from wingbeat.images.store import EnvironmentStore
 from wingbeat.machine import ProcessStatus
 
@@ -42,11 +42,11 @@ class BuildCommands:
         self._store = store
         self._storage_uri = storage_uri
         self._engine = engine
-        self._common = (
-            *("--root", str(store.root), "--sdk", sdk, "--hidden", str(hidden)),
+        self._options = (
+            *("--root", str(store.root), "--hidden", str(hidden)),
             *("--timeout", f"{timeout:g}", "--max-size", str(max_size)),
-            *(("--engine", engine) if engine else ()),
         )
+        self._common = (*self._options, "--sdk", sdk, *(("--engine", engine) if engine else ()))
 
     def of_run(self) -> tuple[str, ...]:
         """For a run, with the variables of task templates."""
@@ -65,6 +65,12 @@ class BuildCommands:
         common = [*self._common]
         common[common.index("--sdk") + 1] = base.sdk
         return self._job(key, title, words, tuple(common))
+
+    def overlay(self, overlay: Overlay) -> Job:
+        name = overlay_name(overlay)
+        words = ("overlay", "--interpreter", overlay.interpreter, "--name", name, "--sdk", overlay.sdk)
+        key = f"overlay-{hashlib.sha256(name.encode()).hexdigest()[:12]}"
+        return self._job(key, f"the environment with flyte {overlay.sdk}", words, self._options)
 
     def again(self, wanted: Named, digest: str) -> Job | None:
         if not digest or self._store.recipe(digest) is None:

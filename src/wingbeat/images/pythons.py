@@ -19,6 +19,12 @@ from wingbeat.images.failures import BuildFailed
 
 _NAME = re.compile(r"python3(\.\d+)?")
 _PROGRAM = "import json, platform, sys; print(json.dumps([platform.python_version(), sys.base_prefix]))"
+_SITE_PROGRAM = """
+import json, platform, site, sys
+user = [site.getusersitepackages()] if site.ENABLE_USER_SITE else []
+folders = [entry for entry in sys.path if entry in site.getsitepackages() + user]
+print(json.dumps([sys._base_executable, platform.python_version(), folders]))
+"""
 OLDEST = (3, 10)
 """Older ones cannot have the SDK."""
 _FETCH_SECONDS = 300
@@ -72,6 +78,16 @@ def choose(minor: str, *, environ: Mapping[str, str], say: Callable[[str], None]
     if found is not None:
         return found
     raise BuildFailed(f"{missing(minor)}\nuv could not fetch one: {words}", "PythonNotFound")
+
+
+def describe(interpreter: str) -> tuple[Python, tuple[str, ...]]:
+    """The installation behind an interpreter, and the interpreter's site-packages folders. Raises BuildFailed."""
+    try:
+        done = subprocess.run([interpreter, "-c", _SITE_PROGRAM], capture_output=True, text=True, timeout=60, cwd="/")
+        path, version, folders = json.loads(done.stdout.strip().rpartition("\n")[2])
+    except (OSError, ValueError, subprocess.TimeoutExpired) as error:
+        raise BuildFailed(f"{interpreter} is not a working Python interpreter: {error}", "PythonNotFound") from error
+    return Python(path, version), tuple(folders)
 
 
 def is_too_old(minor: str) -> bool:

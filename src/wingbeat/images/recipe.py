@@ -228,6 +228,16 @@ class Workdir(Layer, frozen=True, kw_only=True, tag="workdir"):
         return f"working folder {self.folder}"
 
 
+class PackagesOf(Layer, frozen=True, kw_only=True, tag="packages_of"):
+    """Makes another interpreter's packages importable, after the environment's own. No image specification has it."""
+
+    interpreter: str
+    folders: tuple[str, ...]
+
+    def title(self) -> str:
+        return f"other packages from {self.interpreter}"
+
+
 AnyLayer = (
     PipPackages
     | Requirements
@@ -239,6 +249,7 @@ AnyLayer = (
     | CopyConfig
     | Env
     | Workdir
+    | PackagesOf
 )
 
 

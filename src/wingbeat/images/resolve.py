@@ -5,6 +5,8 @@
   `Image._get_default_image_for`) is the server's own Python where version and SDK fit, else an environment of them.
 - Anything else (`Image.from_base`) cannot be had without containers: the server's own Python, or a refusal.
 - With containers, every image that is not ours is what it says: one of a registry, or of this computer.
+
+Where the result has another minor version of the SDK than the task, environments.py puts an `Overlay` on it.
 """
 
 from __future__ import annotations
@@ -68,6 +70,14 @@ class Base(msgspec.Struct, frozen=True):
     sdk: str
 
 
+class Overlay(msgspec.Struct, frozen=True):
+    """An environment with this SDK, which finds all other packages in the interpreter that it extends."""
+
+    interpreter: str
+    python: str
+    sdk: str
+
+
 class Foreign(msgspec.Struct, frozen=True):
     """A real image, by its name."""
 
@@ -124,6 +134,12 @@ def same_minor(theirs: str, ours: str) -> bool:
     """Whether two versions of the SDK agree in what they write into tasks. True where one of them is unknown."""
     a, b = _MINOR.match(theirs), _MINOR.match(ours)
     return a is None or b is None or a.groups() == b.groups()
+
+
+def is_newer(theirs: str, ours: str) -> bool:
+    """Whether `theirs` is a later minor version. False where one of them is unknown."""
+    a, b = _MINOR.match(theirs), _MINOR.match(ours)
+    return a is not None and b is not None and [*map(int, a.groups())] > [*map(int, b.groups())]
 
 
 @lru_cache(maxsize=64)

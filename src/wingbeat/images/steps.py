@@ -22,6 +22,7 @@ from wingbeat.images.recipe import (
     CopyConfig,
     Env,
     Layer,
+    PackagesOf,
     PipPackages,
     PoetryProject,
     PythonWheels,
@@ -70,6 +71,10 @@ class Steps:
                 site.variables = {**site.variables, **dict(layer.variables)}
             case Workdir():
                 site.workdir = site.place(layer.folder)
+            case PackagesOf():
+                # Unlike a plain path, addsitedir also reads the folder's .pth files, which editable installs need.
+                lines = [f"import site; site.addsitedir({folder!a})\n" for folder in layer.folders]
+                (next(site.directory.glob("lib/python3*/site-packages")) / "wingbeat.pth").write_text("".join(lines))
             case AptPackages():
                 self._apt(layer)
             case CopyConfig():

@@ -88,7 +88,9 @@ def environment(launch: Launch, marker: str, defaults: Mapping[str, str] | None 
     """All variables of its process: those of the task, its secrets, and what the machine adds."""
     spec = launch.spec
     env = variables.merge(defaults or {}, {**spec.env, **spec.secret_env})
-    env["PATH"] = os.pathsep.join([str(Path(spec.interpreter).parent), env.get("PATH") or variables.DEFAULT_PATH])
+    env["PATH"] = os.pathsep.join(
+        [str(Path(spec.interpreter).parent), *spec.command_folders, env.get("PATH") or variables.DEFAULT_PATH]
+    )
     if not env.get("HOME"):
         env["HOME"] = str(launch.facts.folder / "work")
         with contextlib.suppress(KeyError):

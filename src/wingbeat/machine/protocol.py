@@ -96,6 +96,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     tree, and for its connections to itself. See `Machine.no_redirects`."""
     preload: tuple[str, ...] = ()
     """Modules that its zygote shall have imported beforehand, where they are installed. Each set is another zygote."""
+    command_folders: tuple[str, ...] = ()
+    """Put on PATH right after the interpreter's folder."""
     durable: bool = True
     """Whether the launch has to be known after a loss of power, so that it is not made again. What may run again starts
     without waiting for the disk."""

@@ -12,12 +12,14 @@ import math
 from collections.abc import Mapping
 
 import msgspec
+from flyteidl2.app.app_definition_pb2 import Spec
 from flyteidl2.core.identifier_pb2 import Identifier
-from flyteidl2.core.tasks_pb2 import Container, TaskTemplate
+from flyteidl2.core.tasks_pb2 import Container, RuntimeMetadata, TaskTemplate
 
 from wingbeat.apps.backend import AppId, Revision, Secrets
 from wingbeat.apps.local.commands import at_port, checks_port
 from wingbeat.apps.local.state import Instance
+from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.common.secrets import secret_files
@@ -61,6 +63,17 @@ def action_of(app: AppId, name: str) -> ActionId:
     return ActionId(app.org, app.project, app.domain, f"app:{app.name}", name)
 
 
+def _template(revision: Revision) -> TaskTemplate:
+    """What decides where an app runs: its image, and the SDK that deployed it if that can be installed."""
+    template = TaskTemplate(id=Identifier(name=revision.app.name), container=Container(image=revision.image))
+    runtime = Spec.FromString(revision.spec).runtime_metadata
+    if not sdk_too_old(runtime.version, preinstalled=False):
+        template.metadata.runtime.CopyFrom(
+            RuntimeMetadata(type=RuntimeMetadata.FLYTE_SDK, flavor=runtime.flavor, version=runtime.version)
+        )
+    return template
+
+
 class Launcher:
     def __init__(self, machine: Machine, secrets: Secrets, settings: LaunchSettings) -> None:
         self._machine = machine
@@ -70,7 +83,7 @@ class Launcher:
     async def launch(self, revision: Revision, instance: Instance, log_path: str) -> str:
         """Have the replica started, or return what it waits for. Raises LaunchError where it never can be, and OSError
         where it cannot now."""
-        template = TaskTemplate(id=Identifier(name=revision.app.name), container=Container(image=revision.image))
+        template = _template(revision)
         id, token = action_of(revision.app, instance.name), token_of(instance.name)
         try:
             place = await self._settings.places.find(id, template, token)
