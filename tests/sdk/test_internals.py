@@ -37,7 +37,7 @@ def test_only_the_sdk_package_names_private_modules_of_flyte():
         if "flyte" in path.read_text() and any(map(PRIVATE.search, names_in(path)))
     }
     assert "sdk/modules.py" in naming
-    assert {name for name in naming if not name.startswith("sdk/")} <= {"storage/copying.py", "storage/masking.py"}
+    assert {name for name in naming if not name.startswith("sdk/")} == set()
 
 
 @pytest.mark.parametrize(
