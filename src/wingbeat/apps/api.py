@@ -18,6 +18,7 @@ from flyteidl2.app.app_service_connect import AppService
 
 from wingbeat.apps import messages, records, specs
 from wingbeat.apps.addresses import find_owner
+from wingbeat.apps.backend import AppId
 from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.lifecycle import Deployment, Lifecycle
 from wingbeat.apps.records import AppRecord
@@ -25,8 +26,10 @@ from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.watches import Watches
 from wingbeat.auth import Role, caller
 from wingbeat.control.rpc import listing
+from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, Overtaken
 from wingbeat.database import Connection, Database
+from wingbeat.execution.fields import carry_over
 from wingbeat.resources import normalize_org
 
 
@@ -69,11 +72,19 @@ class AppApi(AppService):  # type: ignore[misc]
         app = request.app
         id = specs.app_id(app.metadata.id)
         _check_spec(app)
+        await self._admit(id, request)
         running = app.spec.desired_state != Spec.DESIRED_STATE_STOPPED
         record = await self._lifecycle.deploy(
             Deployment(app=id, spec=app.spec, meta=app.metadata, reason="deployed", running=running)
         )
         return CreateResponse(app=self.render(record))
+
+    async def _admit(self, id: AppId, request: Any) -> None:
+        """Raises InvalidRequest. The reconciler adds the warnings to the app's condition, from what is stored."""
+        old = await self._db.read(lambda c: records.find(c, id))
+        admit(request, self._settings.mode, *([specs.parse(old.spec)] if old else []))
+        for envelope in (request, request.app):
+            carry_over(envelope, request.app.metadata)
 
     async def get(self, request: Any, ctx: Any) -> Any:
         if request.WhichOneof("identifier") == "ingress":
@@ -95,6 +106,7 @@ class AppApi(AppService):  # type: ignore[misc]
             # Whatever else is in the message is what the client remembers of the app, not a wish.
             return UpdateResponse(app=self.render(await self._lifecycle.stop(id)))
         _check_spec(app)
+        await self._admit(id, request)
         wanted = Deployment(
             app=id,
             spec=app.spec,

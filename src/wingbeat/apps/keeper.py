@@ -28,6 +28,7 @@ from wingbeat.apps.settings import AppSettings
 from wingbeat.control.rpc.errors import ControlError, NotNow
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 from wingbeat.database.times import to_micros
+from wingbeat.execution.fields import review
 from wingbeat.supervisor import Supervisor, supervise
 
 log = logging.getLogger(__name__)
@@ -282,7 +283,10 @@ class Keeper:
             # It was accepted under other settings, and does not answer there any more.
             lost = specs.domain_refused(record.id, spec.ingress, self._settings)
             warning = OPEN if specs.unprotected(spec, self._settings) else ""
-            told = msgspec.structs.replace(told, message="; ".join(filter(None, (told.message, lost, warning))))
+            stored = (spec, specs.parse_meta(record.meta))
+            ignored = dict.fromkeys(each.warning for part in stored for each in review(part, self._settings.mode))
+            parts = (told.message, lost, *ignored, warning)
+            told = msgspec.structs.replace(told, message="; ".join(filter(None, parts)))
         conditions = extend(
             record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id
         )

@@ -10,6 +10,7 @@ import msgspec
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.apps.names import path_of, public_url
 from wingbeat.execution import Contract
+from wingbeat.execution.fields import Mode
 
 ANY = "any"
 """In a list of domains: all there are."""
@@ -87,3 +88,7 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a watch may be silent."""
     cluster: Cluster | None = None
     """None: apps are processes of this computer."""
+
+    @property
+    def mode(self) -> Mode:
+        return Mode.MACHINE if self.cluster is None else Mode.KNATIVE

@@ -55,6 +55,7 @@ from wingbeat.control.workflow.runs import RunApi
 from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.tracked import TrackedRunApi, TrackedRuns
 from wingbeat.control.workflow.waiting import SetWaiting, Waiting
+from wingbeat.control.workflow.warnings import ChildWarnings
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Database, Records
 from wingbeat.resources import ActionId
@@ -125,7 +126,7 @@ class ControlPlane:
             settings,
             user,
         )
-        enqueuer = Enqueuer(store, db, records, storage, recovery)
+        enqueuer = Enqueuer(store, db, records, storage, recovery, ChildWarnings(db, records, settings))
         self.scheduler = Scheduler(db, self.submission, catch_up=settings.catch_up)
         self.publisher = Publisher(db, storage, self.submission, user)
         self.artifacts = ArtifactApi(db, self.publisher, self.projects, user)
@@ -133,7 +134,7 @@ class ControlPlane:
         data = DataProxyApi(
             storage, links, records, self.specs, self.projects, self.submission, tracked, logs or NoLogs(), settings
         )
-        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed)
+        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed, settings.mode)
         runs = RunApi(
             self.submission,
             records,
@@ -147,7 +148,7 @@ class ControlPlane:
             data=data,
         )
         services: list[tuple[type[Any], Any]] = [
-            (ClusterServiceASGIApplication, ClusterApi()),
+            (ClusterServiceASGIApplication, ClusterApi(settings.mode)),
             (DataProxyServiceASGIApplication, data),
             (RunLogsServiceASGIApplication, RunLogsApi(data)),
             (TranslatorServiceASGIApplication, TranslatorApi(records, storage, triggers)),
@@ -160,12 +161,12 @@ class ControlPlane:
             ),
             (QueueServiceASGIApplication, QueueApi(enqueuer, self.aborts, user)),
             (StateServiceASGIApplication, StateApi(self.watches)),
-            (TaskServiceASGIApplication, TaskApi(db, self.projects, user, self.scheduler.changed)),
+            (TaskServiceASGIApplication, TaskApi(db, self.projects, user, self.scheduler.changed, settings.mode)),
             (TriggerServiceASGIApplication, triggers),
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),
             (SecretServiceASGIApplication, SecretApi(secrets or self.vault)),
             (IdentityServiceASGIApplication, IdentityApi(user)),
-            (SettingsServiceASGIApplication, SettingsApi(db, self.projects.setting_checks)),
+            (SettingsServiceASGIApplication, SettingsApi(db, self.projects.setting_checks, settings.mode)),
             (ImageServiceASGIApplication, ImageApi(images)),
             (ArtifactServiceASGIApplication, self.artifacts),
         ]

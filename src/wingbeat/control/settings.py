@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from wingbeat.execution.fields import Mode
 from wingbeat.resources import DEFAULT_ORG
 
 DOMAINS = (("development", "Development"), ("staging", "Staging"), ("production", "Production"))
@@ -45,3 +46,7 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def runs_pods(self) -> bool:
         return self.start_command != "wingbeat up"
+
+    @property
+    def mode(self) -> Mode:
+        return Mode.PODS if self.runs_pods else Mode.MACHINE

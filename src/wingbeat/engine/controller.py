@@ -44,6 +44,7 @@ from wingbeat.engine.settling import Settling
 from wingbeat.engine.state import EndedAttempt, EngineState, read_state, written_at
 from wingbeat.engine.timeouts import overdue
 from wingbeat.execution import BadOutputBase, TaskExecutionContext
+from wingbeat.execution.fields import Mode, review_template
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
 from wingbeat.plugins.validation import validated
 from wingbeat.resources import (
@@ -99,9 +100,12 @@ class Controller:
         plugin_timeout: float = 120.0,
         trace: Trace | None = None,
         storage: Storage | None = None,
+        review: Mode | None = None,
     ) -> None:
         """A plugin has `plugin_timeout` seconds for one look, and `kill_timeout` to end an attempt. Checkpoints are
-        looked up in `storage`; without it, a retry gets the path of the previous attempt's."""
+        looked up in `storage`; without it, a retry gets the path of the previous attempt's. `review` is
+        for actions from a control plane that does not check their fields against Wingbeat's rules."""
+        self._review = review
         self._storage = storage
         self._trace = trace
         self._store = store
@@ -352,6 +356,12 @@ class Controller:
             context = self._context(action, state, parse_template(action.spec.task_template), now)
         except BadOutputBase as error:
             return await self._persist(action, decide_invalid(action, state, "InvalidSpec", str(error), now))
+        warnings: tuple[Reason, ...] = ()
+        if self._review is not None and not (state.generation or action.status.plugin_phase):
+            found = review_template(action.spec.task_template, self._review)
+            if refusals := ". ".join(finding.refusal for finding in found if finding.refused):
+                return await self._persist(action, decide_invalid(action, state, "InvalidSpec", refusals, now))
+            warnings = tuple(Reason(finding.warning, now, warning=True) for finding in found)
         if step is Step.LOOKUP:
             assert self._caching is not None
             verdict = await self._caching.before(action, facts, context.paths.prefix)
@@ -362,9 +372,8 @@ class Controller:
                 )
             if verdict.wait is not None:
                 now, state = self._clock.mend(state)
-                decision = decide_transition(
-                    action, state, facts, verdict.wait, cache=cache, policy=self._policy, now=now
-                )
+                wait = msgspec.structs.replace(verdict.wait, reasons=(*warnings, *verdict.wait.reasons))
+                decision = decide_transition(action, state, facts, wait, cache=cache, policy=self._policy, now=now)
                 # When it has waited for too long, what was launched and not written down ends as well.
                 return await self._persist(action, decision, plugin, context)
             state = msgspec.structs.replace(state, cache_checked=True)
@@ -374,7 +383,7 @@ class Controller:
                 self._caching.hold(action)
         if self._storage is not None and needs_lookup(action, state):
             return await self._relaunch(self._storage, action, state, facts, plugin, context, cache)
-        return await self._handle(action, state, facts, plugin, context, cache)
+        return await self._handle(action, state, facts, plugin, context, cache, warnings)
 
     async def _relaunch(
         self,

@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import msgspec
+import structlog
 from flyteidl2.task.task_definition_pb2 import Task, TaskDetails, TaskMetadata, TaskSpec, TaskTriggersSummary
 from flyteidl2.task.task_service_connect import TaskService
 from flyteidl2.task.task_service_pb2 import (
@@ -25,12 +27,16 @@ from wingbeat.control.deployments.triggers import (
     triggers_of_task,
 )
 from wingbeat.control.rpc import listing, wire
+from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database, get_blob, put_blob
 from wingbeat.database.times import from_micros
+from wingbeat.execution.fields import Mode, carry_over, newer_text
 from wingbeat.resources import TaskId, normalize_org
+
+log = structlog.get_logger("wingbeat.control")
 
 _COLUMNS = (
     "org, project, domain, name, version, environment, short_name, short_description, env_description, entrypoint, "
@@ -89,8 +95,14 @@ def missing_task(id: TaskId) -> Missing:
 
 class TaskApi(TaskService):  # type: ignore[misc]
     def __init__(
-        self, db: Database, projects: Projects, user: str, triggers_changed: Callable[[], Awaitable[None]]
+        self,
+        db: Database,
+        projects: Projects,
+        user: str,
+        triggers_changed: Callable[[], Awaitable[None]],
+        mode: Mode = Mode.MACHINE,
     ) -> None:
+        self._mode = mode
         self._db = db
         self._projects = projects
         self._user = user
@@ -103,6 +115,9 @@ class TaskApi(TaskService):  # type: ignore[misc]
         if not request.HasField("spec"):
             raise InvalidRequest(f"the task {id.name!r} has no specification")
         await self._projects.check(id.org, id.project, id.domain)
+        for warning in admit(request, self._mode):
+            log.warning(warning, task=id.name, version=id.version)
+        carry_over(request, request.spec)
         automations = [normalize_automation(t.automation_spec, t.name) for t in request.triggers]
         spec, user = request.spec, caller_name(self._user)
         environment = spec.environment.name
@@ -140,7 +155,12 @@ class TaskApi(TaskService):  # type: ignore[misc]
                     delete_trigger(c, (id.org, id.project, id.domain, id.name, old.id.name.name), user)
             for trigger, automation in zip(request.triggers, automations, strict=True):
                 key = (id.org, id.project, id.domain, id.name, trigger.name)
-                put_trigger(c, key, _trigger_spec(trigger.spec, id.version), automation, user)
+                target = msgspec.structs.replace(id, version=newer_text(trigger.spec, "task_version") or id.version)
+                if target != id and find_spec(c, target) is None:
+                    raise missing_task(target)
+                stored = _trigger_spec(trigger.spec, target.version)
+                carry_over(trigger, stored)
+                put_trigger(c, key, stored, automation, user)
 
         await self._db.write(job)
         await self._triggers_changed()
@@ -231,6 +251,7 @@ def _trigger_spec(spec: Any, version: str) -> Any:
     wrapper = spec.WhichOneof("input_wrapper")
     if wrapper is not None:
         getattr(result, wrapper).CopyFrom(getattr(spec, wrapper))
+    carry_over(spec, result)
     return result
 
 

@@ -6,6 +6,7 @@ import datetime as dt
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import structlog
 from flyteidl2.common.identifier_pb2 import TriggerIdentifier, TriggerName
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec, TriggerAutomationSpecType
 from flyteidl2.trigger.trigger_definition_pb2 import (
@@ -31,13 +32,17 @@ from flyteidl2.trigger.trigger_service_pb2 import (
 from wingbeat.auth import caller_name
 from wingbeat.control.deployments.schedules import BadSchedule, schedule_of
 from wingbeat.control.rpc import listing, wire
+from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.clock import now, now_micros
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest, Missing, Stale
 from wingbeat.control.rpc.redaction import hide_notifications
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros, optional_time, to_micros
+from wingbeat.execution.fields import Mode, carry_over
 from wingbeat.resources import normalize_org
+
+log = structlog.get_logger("wingbeat.control")
 
 _COLUMNS = (
     "org, project, domain, task_name, name, revision, active, task_version, automation_type, spec, automation, "
@@ -216,8 +221,16 @@ def normalize_automation(automation: Any, name: str) -> Any:
 
 
 class TriggerApi(TriggerService):  # type: ignore[misc]
-    def __init__(self, db: Database, projects: Projects, user: str, changed: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        db: Database,
+        projects: Projects,
+        user: str,
+        changed: Callable[[], Awaitable[None]],
+        mode: Mode = Mode.MACHINE,
+    ) -> None:
         """`changed` is called when triggers have changed."""
+        self._mode = mode
         self._db = db
         self._projects = projects
         self._user = user
@@ -228,6 +241,9 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         if not key[3]:
             raise InvalidRequest(f"the trigger {key[4]!r} has no task name")
         await self._projects.check(*key[:3])
+        for warning in admit(request, self._mode):
+            log.warning(warning, task=key[3], trigger=key[4])
+        carry_over(request, request.spec)
         automation = normalize_automation(request.automation_spec, key[4])
         user, expected = caller_name(self._user), request.revision
 

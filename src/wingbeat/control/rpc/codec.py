@@ -17,6 +17,7 @@ from google.protobuf.json_format import MessageToJson, Parse
 
 from wingbeat.control.rpc.errors import CLIENT
 from wingbeat.control.rpc.streams import STREAM_LIMIT
+from wingbeat.execution.fields import note_json
 
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 """Of one message, decompressed."""
@@ -56,7 +57,7 @@ class ProtobufCodec:
 
 
 class JsonCodec:
-    """Proto3 JSON. Unknown fields are passed over, as newer clients may send them."""
+    """Proto3 JSON. Unknown fields are no error, as newer clients may send them; they are noted for `admit`."""
 
     def name(self) -> str:
         return "json"
@@ -67,6 +68,7 @@ class JsonCodec:
     def decode(self, data: bytes | bytearray, message: Any) -> Any:
         try:
             Parse(bytes(data) or b"{}", message, ignore_unknown_fields=True)
+            note_json(bytes(data) or b"{}", message)
         except (Exception, RecursionError) as error:
             raise _malformed(message, "JSON", error) from error
         return message

@@ -17,9 +17,11 @@ from flyteidl2.settings.settings_service_pb2 import (
     UpdateSettingsResponse,
 )
 
+from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, Stale
 from wingbeat.control.tenancy.setting_values import problems, values_of
 from wingbeat.database import Connection, Database
+from wingbeat.execution.fields import Mode, carry_over
 from wingbeat.resources import normalize_org
 
 Scope = tuple[str, str, str]
@@ -29,12 +31,14 @@ Check = Callable[[Connection], list[str]]
 
 
 class SettingsApi(SettingsService):  # type: ignore[misc]
-    def __init__(self, db: Database, checks: Sequence[Check] = ()) -> None:
+    def __init__(self, db: Database, checks: Sequence[Check] = (), mode: Mode = Mode.MACHINE) -> None:
+        self._mode = mode
         self._db = db
         self._checks = checks
 
     async def _save(self, settings: Any, write: Callable[[Connection], Any]) -> Any:
         """Raises InvalidRequest, and stores nothing, if a value is invalid or causes a new violation."""
+        admit(settings, self._mode)
         if invalid := [f"{key}: {why}" for key, why in problems(values_of(settings)).items()]:
             raise InvalidRequest(f"the settings were not saved: {'. '.join(invalid)}")
 
@@ -111,6 +115,8 @@ def settings_of(c: Connection, org: str, domain: str, project: str) -> Any:
 
 def _merge(result: Any, levels: Sequence[tuple[int, Any]]) -> None:
     """Into an empty message; `levels` are messages of its type, the nearest first."""
+    for _, message in levels:
+        carry_over(message, result)
     for field in result.DESCRIPTOR.fields:
         parts = [(level, getattr(message, field.name)) for level, message in levels if message.HasField(field.name)]
         if "state" not in field.message_type.fields_by_name:

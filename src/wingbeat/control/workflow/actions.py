@@ -31,6 +31,7 @@ from wingbeat.control.workflow.endings import CANCELLED, Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Records
+from wingbeat.execution.fields import carry_over
 
 
 def _subject(identity: Any) -> str:
@@ -51,6 +52,7 @@ class ActionsApi(ActionsService):  # type: ignore[misc]
         self._user = user
 
     async def enqueue(self, request: Any, ctx: Any) -> Any:
+        carry_over(request, request.action)
         await self._enqueuer.enqueue(request.action)
         return EnqueueResponse()
 
@@ -98,6 +100,7 @@ class QueueApi(QueueService):  # type: ignore[misc]
         kind = request.WhichOneof("spec")
         if kind is not None:
             getattr(action, kind).CopyFrom(getattr(request, kind))
+        carry_over(request, action)
         await self._enqueuer.enqueue(action)
         return EnqueueActionResponse()
 

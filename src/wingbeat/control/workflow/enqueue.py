@@ -23,6 +23,7 @@ from wingbeat.control.rpc.names import check_action_name
 from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.taskactions import child_action, child_record
+from wingbeat.control.workflow.warnings import ChildWarnings
 from wingbeat.database import (
     Connection,
     Database,
@@ -55,7 +56,16 @@ _KINDS = {1: "USER", 2: "SYSTEM"}
 
 
 class Enqueuer:
-    def __init__(self, store: Store, db: Database, records: Records, storage: Storage, recovery: Recovery) -> None:
+    def __init__(
+        self,
+        store: Store,
+        db: Database,
+        records: Records,
+        storage: Storage,
+        recovery: Recovery,
+        warnings: ChildWarnings | None = None,
+    ) -> None:
+        self._warnings = warnings
         self._store = store
         self._db = db
         self._records = records
@@ -94,8 +104,8 @@ class Enqueuer:
                     # Somebody who asks at the same time may be faster.
                     with contextlib.suppress(AlreadyExists):
                         await self._create(id, request, task, spec, anew=True)
-        except Gone:
-            # Its own children are confirmed to a parent that has ended, too.
+        except (Gone, InvalidRequest):
+            # A known child is confirmed even if its parent has ended, or if a new one like it would be refused.
             if not await self._known(id):
                 raise
 
@@ -119,6 +129,8 @@ class Enqueuer:
         if taken.event is not None:
             await self._taken_over(record, spec, taken.event)
             return
+        if self._warnings is not None:
+            await self._warnings.admit(parent, request, task)
         action = child_action(id, parent, request, recover_from=taken.source)
         await self._normalize_key(action, request.task.spec.task_template)
         try:

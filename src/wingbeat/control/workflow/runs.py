@@ -34,6 +34,7 @@ from wingbeat.auth import caller, caller_name
 from wingbeat.control.data.images import tell_failed_build
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import listing, wire
+from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, Unsupported
 from wingbeat.control.rpc.names import missing_action, missing_run
 from wingbeat.control.workflow.endings import Aborts, Signals, payload_literal
@@ -43,6 +44,7 @@ from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.tree import Tree
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Filter, FilterFunction, Order, RecordNotFound, RecordQuery, Records
+from wingbeat.execution.fields import Mode
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionId,
@@ -160,6 +162,7 @@ class RunApi(RunService):  # type: ignore[misc]
         return ListRunsResponse(runs=[wire.run(r) for r in records], token=token)
 
     async def list_actions(self, request: Any, ctx: Any) -> Any:
+        admit(request, Mode.MACHINE)  # The rules for listings are the same in all modes.
         run = wire.run_id(request.run_id)
         message = request.request
         for each in message.filters:

@@ -8,7 +8,6 @@ from typing import Any
 
 import msgspec
 from flyteidl2.task.common_pb2 import Inputs
-from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.auth import caller_name
@@ -21,6 +20,7 @@ from wingbeat.control.deployments.triggers import find_trigger, missing_trigger,
 from wingbeat.control.notifications import notices
 from wingbeat.control.notifications.notifier import Notifier
 from wingbeat.control.rpc import wire
+from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, Draining, Exists, InvalidRequest
 from wingbeat.control.rpc.names import check_run_name, new_run_name
@@ -30,7 +30,9 @@ from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.taskactions import root_action, run_annotations
+from wingbeat.control.workflow.warnings import unknown_queue
 from wingbeat.database import Database, RecordNotFound, Records, pending
+from wingbeat.execution.fields import review
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionEvent,
@@ -57,6 +59,8 @@ class Wanted(msgspec.Struct):
     offloaded: Any = None
     trigger_name: str = ""
     trigger_revision: int = 0
+    stored: tuple[Any, ...] = ()
+    """The deployed messages that it was resolved from."""
 
 
 class Submission:
@@ -106,6 +110,8 @@ class Submission:
         wanted = await self._resolve(request)
         recover_from = await self._recovery.source(wanted.run_spec, run)
         stored = await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project))
+        ignored = admit(request, self._settings.mode, *wanted.stored)
+        ignored += [each.warning for each in review(stored, self._settings.mode)]
         take_over(wanted.run_spec, stored)
         if images.is_build(wanted.spec.task_template):
             stored.ClearField("task_resource")  # The builder has its own limits.
@@ -161,7 +167,7 @@ class Submission:
             if rules:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
-        ignored = _ignored(wanted.run_spec, self._settings)
+        ignored += unknown_queue(wanted.run_spec.queue, self._settings)
         ignored += self._notifier.missing(rules, self._settings.start_command)
         if reasons := (*events, *(Reason(message, at, warning=True) for message in ignored)):
             await self._records.apply(
@@ -218,7 +224,8 @@ class Submission:
             )
         elif kind == "task_id":
             id = wire.task_id(request.task_id)
-            wanted = Wanted(task=id, spec=await self.registered(id), run_spec=run_spec)
+            spec = await self.registered(id)
+            wanted = Wanted(task=id, spec=spec, run_spec=run_spec, stored=(spec,))
         elif kind == "trigger_name":
             wanted = await self._of_trigger(request)
         else:
@@ -263,6 +270,7 @@ class Submission:
             offloaded=trigger.spec.offloaded_input_data if wrapper == "offloaded_input_data" else None,
             trigger_name=trigger.id.name.name,
             trigger_revision=trigger.id.revision,
+            stored=(spec, trigger.spec, trigger.automation_spec),
         )
 
     async def _given_inputs(self, wanted: Wanted) -> Any:
@@ -335,15 +343,3 @@ def _check_variables(pairs: list[Any]) -> None:
                 "'=', and neither name nor value may contain a NUL character; change it where the run or its task "
                 "sets it"
             )
-
-
-def _ignored(run_spec: RunSpec, settings: ControlSettings) -> list[str]:
-    """What the run asks for and does not get, in words; shown among its events."""
-    words = []
-    if run_spec.queue and run_spec.queue not in settings.queues:
-        known = ", ".join(settings.queues) or "none is configured"
-        words.append(
-            f"queue {run_spec.queue!r} not found ({known}), so no queue limit or priority applies; add it: "
-            f"{settings.start_command} --queues {run_spec.queue}=LIMIT"
-        )
-    return words

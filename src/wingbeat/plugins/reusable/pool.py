@@ -20,6 +20,7 @@ import msgspec
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.execution.fields import newer_text
 from wingbeat.machine.line import Line, Place
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import RunId
@@ -72,6 +73,8 @@ def _environment(data: bytes, run: RunId, variables: tuple[tuple[str, str], ...]
     parts = [run.org, run.project, run.domain, policy.name, version, variables]
     if defaults:  # Workers that were started under other project settings are not reused.
         parts.append(defaults)
+    if any(named := [newer_text(said, "name"), newer_text(said, "version")]):
+        parts.append(named)
     if said.scope == said.RUN:
         parts.append(run.run)
     return Environment(policy=policy, key=hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:16])

@@ -18,6 +18,7 @@ from wingbeat.engine import Catalog, parse_template
 from wingbeat.engine.conditions import Announce
 from wingbeat.engine.controller import Trace
 from wingbeat.execution import Contract
+from wingbeat.execution.fields import Mode
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable
 from wingbeat.machine import Queue
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
@@ -113,8 +114,9 @@ class ClusterEngine:
         supervisor: Supervisor | None = None,
         signing_key: bytes = b"",
         app_aliases: bool = False,
+        review_fields: bool = False,
     ) -> None:
-        """Without `secrets` a webhook puts them into pods."""
+        """Without `secrets` a webhook puts them into pods. `review_fields` is for Flyte's control plane."""
         self._client = client
         self._settings = settings = settings if isinstance(settings, Settings) else settings.model()
         self._supervisor = supervisor or Supervisor(leader=False)
@@ -153,6 +155,7 @@ class ClusterEngine:
             store,
             limits.over(plugins),
             storage=storage,
+            review=Mode.PODS if review_fields else None,
             root=root,
             raw_data_prefix=raw_data_prefix,
             coalesce=(0.0, 0.0) if settings.database_actions else (GATHER_STARTS, GATHER_RUNS),

@@ -130,7 +130,7 @@ class ControllerServer(_OnKubernetes):
         bucket = open_storage(bucket_of(self.settings.storage))
         catalog = RemoteCatalog(self.settings.cache or self.endpoint, bucket, utc_now)
         self._stack.push_async_callback(catalog.close)
-        await self._build_engine(bucket, root=bucket.base_uri, catalog=catalog)
+        await self._build_engine(bucket, root=bucket.base_uri, catalog=catalog, review_fields=True)
         self._events.log_context, self._events.log_info = self.engine.log_context, self.engine.log_info
         if tracing := self.tracing:
             self._events.delivered = lambda event: tracing.event(event, self.controller.informer.get(event.id))

@@ -1,0 +1,18 @@
+"""Refuses requests whose fields cannot be ignored, and words the warnings for the rest."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.execution.fields import Mode, review
+
+
+def admit(request: Any, mode: Mode, *stored: Any) -> list[str]:
+    """The warnings for `request` and for the `stored` messages that it uses. Raises InvalidRequest, but never for what
+    is stored: an earlier release accepted that, and it must keep running."""
+    accepted = [finding for message in stored for finding in review(message, mode)]
+    asked = review(request, mode)
+    if refusals := [finding.refusal for finding in asked if finding.refused and finding not in accepted]:
+        raise InvalidRequest(". ".join(refusals[:5]))
+    return list(dict.fromkeys(finding.warning for finding in (*asked, *accepted)))

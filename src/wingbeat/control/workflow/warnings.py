@@ -1,0 +1,67 @@
+"""Warnings about what a run's child actions ask for and do not get."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import Any
+
+from flyteidl2.task.task_definition_pb2 import TaskSpec
+
+from wingbeat.control.deployments.tasks import find_spec
+from wingbeat.control.rpc.admission import admit
+from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.control.settings import ControlSettings
+from wingbeat.database import Database, RecordNotFound, Records
+from wingbeat.resources import ROOT_ACTION, ActionEvent, ActionPhase, Reason, TaskAction, TaskId
+
+_REMEMBERED = 4096
+
+
+def unknown_queue(queue: str, settings: ControlSettings) -> list[str]:
+    """The warning for a queue that is not configured, if it is one."""
+    if not queue or queue in settings.queues:
+        return []
+    known = ", ".join(settings.queues) or "none is configured"
+    return [
+        f"queue {queue!r} not found ({known}), so no queue limit or priority applies; add it: "
+        f"{settings.start_command} --queues {queue}=LIMIT"
+    ]
+
+
+class ChildWarnings:
+    """Records each warning once, on the run's root action, however many children cause it."""
+
+    def __init__(self, db: Database, records: Records, settings: ControlSettings) -> None:
+        self._db = db
+        self._records = records
+        self._settings = settings
+        self._recorded: set[tuple[str, tuple[str, ...]]] = set()
+        """By the parent's uid. It only saves writes."""
+
+    async def admit(self, parent: TaskAction, request: Any, task: TaskId | None) -> None:
+        """`request` is an `actions.Action`. Raises InvalidRequest."""
+        mode = self._settings.mode
+        try:
+            warnings = admit(request, mode)
+        except InvalidRequest:
+            deployed = await self._db.read(lambda c: find_spec(c, task)) if task else None
+            if deployed is None:
+                raise
+            warnings = admit(request, mode, TaskSpec.FromString(deployed))
+        warnings += unknown_queue(request.task.queue, self._settings)
+        if warnings and (key := (parent.metadata.uid, tuple(warnings))) not in self._recorded:
+            await self._record(parent, warnings)
+            if len(self._recorded) >= _REMEMBERED:
+                self._recorded.clear()
+            self._recorded.add(key)
+
+    async def _record(self, parent: TaskAction, warnings: Sequence[str]) -> None:
+        root = parent.id.run_id.action(ROOT_ACTION)
+        with contextlib.suppress(RecordNotFound):
+            # Records merge events of equal time and text, so the run's creation time makes this idempotent.
+            at = (await self._records.get(root)).created_at
+            reasons = tuple(Reason(message, at, warning=True) for message in warnings)
+            await self._records.apply(
+                [ActionEvent(id=root, attempt=1, phase=ActionPhase.QUEUED, occurred_at=at, reasons=reasons)]
+            )
