@@ -25,6 +25,13 @@ def test_a_missing_module_is_named_with_how_to_add_it(server, outcome):
     assert "No module named 'a_package_that_nobody_has'" in line and "with_pip_packages" in line
 
 
+@pytest.mark.submits("ignored_options", "main")
+def test_an_option_that_children_do_not_get_is_one_warning_on_the_run(server, outcome):
+    assert outcome.details["phase"] == "SUCCEEDED"
+    (warning,) = [line for line in why(server, outcome.run).out.splitlines() if " is ignored" in line]
+    assert "task roomy.double: shared memory size '1Gi' is ignored" in warning
+
+
 def why(server, action, **more):
     return server.run("wingbeat", "why", action, "--data-dir", str(server.data), **more)
 
