@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 _FOLDER = Path(__file__).absolute().parent
+_STARTUP = str(_FOLDER / "startup")
 
 
 def _module(name: str) -> Any:
@@ -34,14 +35,15 @@ def install() -> str:
 
 def require() -> None:
     """Patch the SDK, and exit with an explanation if this launch cannot run safely."""
+    if _STARTUP in sys.path:  # in a fork; a new interpreter has removed it at its start
+        sys.path.remove(_STARTUP)
     _module("task").require()
 
 
 def extend_to_children(env: MutableMapping[str, str]) -> None:
     """Have every Python interpreter that starts with `env` patch the SDK when it imports it."""
-    startup = str(_FOLDER / "startup")
     others = env["PYTHONPATH"].split(os.pathsep) if env.get("PYTHONPATH") else []
-    env["PYTHONPATH"] = os.pathsep.join([startup, *(entry for entry in others if entry != startup)])
+    env["PYTHONPATH"] = os.pathsep.join([_STARTUP, *(entry for entry in others if entry != _STARTUP)])
 
 
 def main(argv: list[str]) -> None:
