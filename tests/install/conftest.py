@@ -68,6 +68,7 @@ def source(shared):
     source = shared / "source"
     shutil.copytree(ROOT / "src", source / "src", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copytree(ROOT / "console", source / "console", ignore=shutil.ignore_patterns("node_modules", "generated"))
+    shutil.copytree(ROOT / "packages", source / "packages", ignore=shutil.ignore_patterns("__pycache__", "dist"))
     for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore"):
         shutil.copy(ROOT / name, source)
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
@@ -86,9 +87,9 @@ def wheel(shared, source):
 @pytest.fixture(scope="session")
 def python(request, shared):
     """`system` is 3.11.2 on Debian 12, without tar filters. conda-forge's builds lack pidfd_open and memfd_create."""
-    if request.param == "conda":
-        prefix = shared / "conda"
-        return (prefix / "bin" if prefix.exists() else conda_create(prefix, "python=3.13")) / "python"
+    if version := {"conda": "3.13", "3.10": "3.10"}.get(request.param):
+        prefix = shared / f"conda-{version}"
+        return (prefix / "bin" if prefix.exists() else conda_create(prefix, f"python={version}")) / "python"
     return Path(os.environ.get("INSTALL_TEST_PYTHON", "/usr/bin/python3"))
 
 
