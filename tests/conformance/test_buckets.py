@@ -14,11 +14,14 @@ def test_ordinary_code_gets_the_results_of_a_bucket(outcome):
     seen = outcome.outputs[0]
     first, second = seen.pop("counts")
     assert first.startswith("2 rows") and second == first, "the second call must be a cache hit"
+    not_a_folder, missing = seen.pop("errors")
+    assert "Not a directory" in not_a_folder and "/parts/none" in missing
     assert seen == {
         "links": ["/model.bin=weights"],
         "order": [str(n) for n in range(12)],
         "best": ["/model=2"],
         "parts": ["/a[1].txt=put", "/take#1=streamed", "/sub/child=from a child"],
+        "forked": ["a", "b"],
         "seeded": ["first", "second"],
     }
 

@@ -56,6 +56,15 @@ def test_an_interruption_discards_a_write_and_an_ordinary_error_does_not(root, f
     assert not any((root / ".incoming").iterdir())
 
 
+def test_a_library_can_write_to_the_name_of_an_open_file(root, fs):
+    with fs.open(f"{root}/plot.png", "wb") as file:
+        assert file.name.endswith(".png")
+        Path(file.name).write_bytes(b"drawn")
+        assert not fs.exists(f"{root}/plot.png")
+    assert Path(file.name).read_bytes() == fs.cat_file(f"{root}/plot.png") == b"drawn"
+    assert fs.find(f"{root}/plot.png") == [f"{root}/plot.png"]
+
+
 def test_a_file_can_be_written_while_an_interruption_is_handled(root, fs):
     try:
         raise KeyboardInterrupt

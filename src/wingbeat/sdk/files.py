@@ -31,10 +31,11 @@ class Upload(io.FileIO):
         staging.prepare(target)
         # A power failure must not cost the previous version, nor leave a truncated checkpoint.
         self.durable = replaces or target.endswith(_CHECKPOINT)
-        self._staged, descriptor = staging.new_file(root, permissions)
+        self._staged, descriptor = staging.new_file(root, permissions, os.path.splitext(target)[1][:32])
         self._pid, self._handling = os.getpid(), sys.exc_info()[1]
         super().__init__(descriptor, "r+b" if "+" in mode else "wb")
-        self.name = target
+        # Libraries infer a format from the name's extension, or open the name themselves.
+        self.name, self._target = self._staged, target
         if "r" in mode or ("a" in mode and replaces):
             with open(target, "rb") as previous:
                 trees.copy_content(previous.fileno(), descriptor)
@@ -53,7 +54,7 @@ class Upload(io.FileIO):
         error = sys.exc_info()[1]
         if self.complete and isinstance(error, _INTERRUPTIONS) and error is not self._handling:
             self.complete = False
-            logging.getLogger("flyte").warning("%s was not stored: %r interrupted the write", self.name, error)
+            logging.getLogger("flyte").warning("%s was not stored: %r interrupted the write", self._target, error)
 
     def close(self) -> None:
         if self.closed or self._pid != os.getpid():  # A forked process must not publish its parent's file.
@@ -64,8 +65,8 @@ class Upload(io.FileIO):
             if self.complete:
                 if self.durable:
                     os.fsync(self.fileno())
-                staging.publish(self._staged, str(self.name))
-                published = True
+                staging.publish(self._staged, self._target)
+                published, self.name = True, self._target
         finally:
             if not published:
                 with contextlib.suppress(OSError):

@@ -107,15 +107,21 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
     def ls(self, path: str, detail: bool = False, **kwargs: Any) -> list[Any]:
         path = self._strip_protocol(path)
         found = []
-        with contextlib.suppress(NotADirectoryError):
-            files, folders = trees.children(path)
-            for each in files:
-                with contextlib.suppress(FileNotFoundError):
-                    found.append(_entry(each.path, each.stat()))
-            found += [_entry(e.path) for e in folders if trees.has_files(e.path) and root_of(e.path)]
+        files, folders = trees.children(path)
+        for each in files:
+            with contextlib.suppress(FileNotFoundError):
+                found.append(_entry(each.path, each.stat()))
+        found += [_entry(each.path) for each in folders if trees.has_files(each.path) and root_of(each.path)]
         if not found:
             raise _missing(path)
         return found if detail else sorted(each["name"] for each in found)
+
+    def find(self, path: str, maxdepth: int | None = None, *args: Any, **kwargs: Any) -> Any:
+        """Unlike `walk`, this accepts a file."""
+        if self.isfile(path):
+            found = self.info(path)
+            return {found["name"]: found} if kwargs.get("detail") else [found["name"]]
+        return super().find(path, maxdepth, *args, **kwargs)
 
     def walk(self, path: str, *args: Any, **kwargs: Any) -> Any:
         return super().walk(path, *args, **{"on_error": _raise_unless_missing, **kwargs})
@@ -211,7 +217,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
 
         return LocalStore()
 
-    _info, _ls = _in_thread("info"), _in_thread("ls")
+    _info, _ls, _find = _in_thread("info"), _in_thread("ls"), _in_thread("find")
     _put, _put_file, _pipe_file = _in_thread("put"), _in_thread("put_file"), _in_thread("pipe_file")
     _get, _get_file, _cat_file = _in_thread("get"), _in_thread("get_file"), _in_thread("cat_file")
     _cp_file, _rm_file = _in_thread("cp_file"), _in_thread("rm_file")

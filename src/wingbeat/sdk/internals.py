@@ -47,6 +47,14 @@ FEATURES = {
         "tasks and apps are refused unless the storage is a bucket",
         required=True,
     ),
+    "storage in forked processes": Feature(
+        ("flyte.syncify:syncify._bg_loop.thread.is_alive",),
+        "`from_local_sync` and `Dir.download_sync` may hang in a process that a task forks",
+    ),
+    "data frame errors": Feature(
+        ("flyte.io._dataframe.dataframe:get_credentials_error(uri,protocol)",),
+        "the error for a missing data frame may not name it",
+    ),
     "secret masking": Feature(
         (
             "flyte._initialize:init_in_cluster.aio",

@@ -35,9 +35,9 @@ def _lock(descriptor: int) -> int:
     return descriptor
 
 
-def new_file(root: str, mode: int = 0o666) -> tuple[str, int]:
+def new_file(root: str, mode: int = 0o666, suffix: str = "") -> tuple[str, int]:
     """The path and descriptor of an empty staged file. It is safe from `sweep` while the descriptor is open."""
-    path = _new_name(root)
+    path = _new_name(root) + suffix
     return path, _lock(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode))
 
 

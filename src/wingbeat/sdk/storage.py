@@ -15,7 +15,7 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from . import internals, staging
+from . import corrections, internals, staging
 from .roots import LAUNCHES_VARIABLE, local_path, plain_paths, root_of
 
 FEATURE = "storage folder"
@@ -143,5 +143,6 @@ def install() -> str:
     _patch("get_random_local_path", _get_random_local_path, core, public)
     _patch("get_random_remote_path", _get_random_remote_path, import_module("flyte.models").RawDataPath)
     _patch("encode", _encode, import_module("flyte.io.extend").DataFrameTransformerEngine)
+    corrections.install()
     internals.installed().add(FEATURE)
     return ""

@@ -1,6 +1,7 @@
 """Code that relies on the storage behaving like a bucket."""
 
 import asyncio
+import multiprocessing
 import os
 import pathlib
 import random
@@ -41,6 +42,25 @@ async def contents(folder):
     return [f"{file.path.removeprefix(folder.path)}={await read(file)}" async for file in folder.walk()]
 
 
+def store_and_download(text):
+    folder = Dir.from_local_sync(folder_of({"shard": text}))
+    file = File.from_local_sync(f"{folder.download_sync()}/shard")
+    return pathlib.Path(file.download_sync()).read_text()
+
+
+async def failure(awaitable):
+    try:
+        await awaitable
+    except OSError as error:
+        return str(error)
+
+
+@env.task
+def forked() -> list[str]:
+    with multiprocessing.get_context("fork").Pool(2) as pool:
+        return pool.map_async(store_and_download, "ab").get(60)
+
+
 @env.task(cache="auto")
 async def count(frame: DataFrame) -> str:
     return f"{len(await frame.open(pd.DataFrame).all())} rows in {os.getpid()}"
@@ -75,6 +95,11 @@ async def main() -> dict[str, list[str]]:
         "best": await contents(best),
         "parts": await contents(parts),
         "seeded": [text, await read(seeded[1])],
+        "forked": await forked.aio(),
+        "errors": [
+            await failure(Dir(path=direct.path).list_files()),
+            await failure(DataFrame.from_existing_remote(f"{parts.path}/none", "parquet").open(pd.DataFrame).all()),
+        ],
         "counts": [await count(frame) for frame in frames],
     }
 

@@ -22,6 +22,8 @@ def install() -> None:
     @functools.wraps(original, updated=())
     async def upload_dir(dir_path: Path, verify: bool = True, prefix: str | None = None, **options: Any) -> str:
         files = [path for path in dir_path.rglob("*") if path.is_file()]
+        if not files and dir_path.is_dir():
+            raise ValueError(f"{dir_path} has no files to upload; to pass an empty directory, use Dir.empty()")
         if all(path.parent == dir_path for path in files):
             return str(await original.aio(dir_path=dir_path, verify=verify, prefix=prefix, **options))
         ensure_client()  # type: ignore[no-untyped-call]

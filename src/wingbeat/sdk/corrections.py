@@ -1,0 +1,42 @@
+"""Optional fixes to the SDK's code for remote storage. Each is skipped on an SDK that it does not fit."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from importlib import import_module
+from typing import Any
+
+from . import internals
+
+
+def _survive_forks() -> None:
+    """Synchronous transfers run on the SDK's background thread, which a forked process does not have."""
+    original = import_module("flyte.syncify").syncify
+
+    def syncify(function: Callable[..., Any]) -> Any:
+        def in_new_loop(*args: Any, **kwargs: Any) -> Any:
+            with ThreadPoolExecutor(1) as pool:  # The caller may be inside an event loop.
+                return pool.submit(contextvars.copy_context().run, asyncio.run, function(*args, **kwargs)).result()
+
+        return original(function) if original._bg_loop.thread.is_alive() else in_new_loop
+
+    for name in ("flyte.io._file", "flyte.io._dir"):
+        vars(import_module(name))["syncify"] = syncify
+
+
+def _keep_frame_errors() -> None:
+    """The SDK adds advice on credentials to a read error, and raises "Unsupported protocol" if it has none."""
+    engine: Any = import_module("flyte.io._dataframe.dataframe")
+    original = engine.get_credentials_error
+    engine.get_credentials_error = lambda uri, protocol: (
+        f"Failed to read the data frame at {uri}." if protocol == "file" else original(uri, protocol)
+    )
+
+
+def install() -> None:
+    for feature, patch in (("storage in forked processes", _survive_forks), ("data frame errors", _keep_frame_errors)):
+        if not internals.problem(feature):
+            patch()
