@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
 from importlib import import_module
+from importlib.metadata import entry_points
 
 from . import internals, masking, storage
 from .roots import STORAGE_VARIABLE
@@ -25,7 +27,13 @@ def _patch(*, main: bool) -> dict[str, str]:
 
 def install() -> str:
     """Returns "" on success, otherwise why this SDK does not fit."""
-    return "; ".join(_patch(main=True).values())
+    problems = _patch(main=True)
+    # The SDK would load our plugin in every task. Loaded in a zygote, it is imported and probed only once.
+    for point in entry_points(group="flyte.plugins.types"):
+        if point.name in ("wingbeat", "wingbeat-client"):
+            with contextlib.suppress(Exception):  # The SDK tries again, and reports the error.
+                point.load()()
+    return "; ".join(problems.values())
 
 
 def require(*, main: bool = True) -> None:
