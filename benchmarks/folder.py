@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 from benchmarks.fanout import fan_out
@@ -15,13 +16,9 @@ RELEASED = "722d37e"
 REPOSITORY = Path(__file__).parents[1]
 
 
-def one_round(code: Path, source: Path, mebibytes: int, files: int, tasks: int) -> list[float]:
+def one_round(checkout: Path, source: Path, mebibytes: int, files: int, tasks: int) -> list[float]:
     with folder() as home:
-        server = Server(home)
-        # Zygotes load their code by path from the server's, so the server alone selects the version.
-        server.env["PYTHONPATH"] = str(code)
-        with server:
-            del server.env["PYTHONPATH"]
+        with Server(home, programs=checkout / ".venv/bin") as server:
             fan_out(server, 4)
             rate = tasks / fan_out(server, tasks)["seconds"]
             path = home / "result.json"
@@ -37,8 +34,10 @@ def one_round(code: Path, source: Path, mebibytes: int, files: int, tasks: int) 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     mebibytes, files, tasks, rounds = (64, 500, 20, 1) if quick else (1024, 5000, 200, 5)
     with folder() as source:
-        archive = subprocess.check_output(["git", "archive", RELEASED, "src"], cwd=REPOSITORY)
+        archive = subprocess.check_output(["git", "archive", RELEASED], cwd=REPOSITORY)
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        # An installation of its own: in ours, its tasks would load our SDK plugin.
+        subprocess.run(["make", "-s", "setup", f"PYTHON={sys.executable}"], cwd=source, check=True)
         with (source / "large").open("wb") as large:
             for _ in range(mebibytes):
                 large.write(os.urandom(1 << 20))
@@ -49,7 +48,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         theirs: list[list[float]] = []
         for number in range(rounds):
             for results, top in ((ours, REPOSITORY), (theirs, source))[:: -1 if number % 2 else 1]:
-                results.append(one_round(top / "src", source, mebibytes, files, tasks))
+                results.append(one_round(top, source, mebibytes, files, tasks))
     measures = [
         (f"store a file of {mebibytes} MiB", "MiB/s", ">= 0.8"),
         ("download it", "MiB/s", ">= 0.8"),

@@ -44,15 +44,17 @@ def folder() -> Iterator[Path]:
 class Server:
     """`wingbeat up` in the foreground of a child process."""
 
-    def __init__(self, home: Path, *options: str) -> None:
+    def __init__(self, home: Path, *options: str, programs: Path = BIN) -> None:
+        """`programs` is the `bin` folder of the installation to run."""
+        self.programs = programs
         self.home = home
         self.data = home / "data"
         self.port = free_port()
         self.options = options
         self.headers: dict[str, str] = {}
-        self.flyte = BIN / "flyte"
+        self.flyte = programs / "flyte"
         kept = {name: value for name, value in os.environ.items() if name in ("PATH", "LANG", "TMPDIR")}
-        self.env = {**kept, "PATH": f"{BIN}{os.pathsep}{kept['PATH']}", "HOME": str(home), "DO_NOT_TRACK": "1"}
+        self.env = {**kept, "PATH": f"{programs}{os.pathsep}{kept['PATH']}", "HOME": str(home), "DO_NOT_TRACK": "1"}
         self.env |= {"COLUMNS": "200", "NO_COLOR": "1"}
         self.process: subprocess.Popen[bytes] | None = None
         self._connection: http.client.HTTPConnection | None = None
@@ -64,7 +66,15 @@ class Server:
         begin = time.monotonic()
         with open(self.home / "server.log", "ab") as log:
             self.process = subprocess.Popen(
-                [str(BIN / "wingbeat"), "up", "--data-dir", str(self.data), "--port", str(self.port), *self.options],
+                [
+                    self.programs / "wingbeat",
+                    "up",
+                    "--data-dir",
+                    str(self.data),
+                    "--port",
+                    str(self.port),
+                    *self.options,
+                ],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
