@@ -7,7 +7,7 @@ import re
 import httpx
 import pytest
 from flyteidl2.app.app_definition_pb2 import IngressConfig, Status
-from tests.commands import run_command
+from tests.support.commands import run_command
 
 from wingbeat.apps.settings import Addresses
 from wingbeat.control.data.logs import NoLogs

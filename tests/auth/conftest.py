@@ -7,7 +7,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.conformance.conftest import Server
+from tests.support.server import Server
 
 from wingbeat.auth.owner import owner_headers
 
@@ -26,10 +26,8 @@ def envelope(body):
 
 class Team(Server):
     def __init__(self, root, *options):
-        (root / "home").mkdir()
         super().__init__(root / "data", root / "home", "--auth", *options)
-        self.port = int(self.options[1])
-        self.http = httpx.Client(base_url=f"http://127.0.0.1:{self.port}", timeout=30)
+        self.http = httpx.Client(base_url=self.url, timeout=30)
 
     def trust(self, authority):
         self.http.close()
@@ -41,7 +39,7 @@ class Team(Server):
         return owner_headers(self.data)["authorization"].split()[1]
 
     def wingbeat(self, *arguments, **options):
-        return self.run("wingbeat", *arguments, "--data-dir", str(self.data), cwd=self.home, **options)
+        return super().wingbeat(*arguments, cwd=self.home, **options)
 
     def users(self, verb, **request):
         answer = self.http.post(f"/wingbeat/users/{verb}", json=request, headers=bearer(self.owner))

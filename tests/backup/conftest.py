@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 from tests.cli.conftest import cli  # noqa: F401
-from tests.conformance.conftest import Server
+from tests.support.server import Server
 
 PROGRAMS = Path(__file__).with_name("programs")
 FIXTURE = Path(__file__).with_name("fixtures") / "format-1-schema-14.tar.gz"
@@ -10,11 +10,7 @@ FIXTURE = Path(__file__).with_name("fixtures") / "format-1-schema-14.tar.gz"
 
 
 class Site(Server):
-    def flyte(self, *args, **kwargs):
-        return super().flyte(*args, cwd=PROGRAMS, **kwargs)
-
-    def wingbeat(self, *args, **kwargs):
-        return self.run("wingbeat", *args, "--data-dir", self.data, **kwargs)
+    programs = PROGRAMS
 
     def fill(self):
         self.flyte("create", "secret", "pin", "--value", "7000")

@@ -1,66 +1,16 @@
 import os
 import re
 import socket
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.commands import run_command
+from tests.support.cli import Cli
+from tests.support.result import Result
 
 from wingbeat.apps.local.ports import free_port
-from wingbeat.server.local.folder import DataFolder
 
 GOLDEN = Path(__file__).parent / "golden"
-
-
-@dataclass
-class Result:
-    code: int
-    out: str
-    err: str
-
-
-@dataclass
-class Cli:
-    """Runs the command as a user would: its own process, its own home."""
-
-    home: Path
-
-    @property
-    def data(self) -> Path:
-        return self.home / "data"
-
-    @property
-    def folder(self) -> DataFolder:
-        return DataFolder(self.data)
-
-    def environment(self, **more: str) -> dict[str, str]:
-        kept = {
-            name: value for name, value in os.environ.items() if not name.startswith(("WINGBEAT_", "XDG_", "FLYTE"))
-        }
-        kept |= {
-            "HOME": str(self.home),
-            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-            "DO_NOT_TRACK": "1",
-            "WINGBEAT_DATA_DIR": str(self.data),
-        }
-        return {**kept, **more}
-
-    def __call__(self, *arguments: str | Path, answer: str = "", **environment: str) -> Result:
-        done = run_command(["wingbeat", *arguments], input=answer, env=self.environment(**environment), timeout=90)
-        return Result(done.returncode, done.stdout, done.stderr)
-
-    def start(self, *arguments: str, **environment: str) -> subprocess.Popen[str]:
-        return subprocess.Popen(
-            [sys.executable, "-m", "wingbeat.cli", "up", *arguments],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            env=self.environment(**environment),
-        )
 
 
 @pytest.fixture

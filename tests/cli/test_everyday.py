@@ -12,7 +12,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.commands import run_command
+from tests.support.commands import run_command
 
 from wingbeat.apps.local.ports import free_port
 from wingbeat.server.local.folder import process_start

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.commands import run_command
+from tests.support.commands import run_command
 
 SETTINGS = """
 task_resource.min.cpu: 1

@@ -82,7 +82,7 @@ def cases(stats: dict[str, list[Any]]) -> Iterator[str]:
 
 @contextlib.contextmanager
 def serving(server: Any, shared: pathlib.Path, images: pathlib.Path | None = None) -> Iterator[Any]:
-    """`server` (of conftest.py) on a cluster of its own. Tasks see the folder `shared` where it is here.
+    """`server` (of tests/support) on a cluster of its own. Tasks see the folder `shared` where it is here.
     `images` is an archive to load instead of the suite's."""
     with contextlib.ExitStack() as stack:
         programs = build(PROGRAMS)

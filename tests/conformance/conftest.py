@@ -2,6 +2,7 @@
 
 Most tests name the run they need with `@pytest.mark.submits(program, task, *args)` and read it through `outcome`.
 All such runs are submitted when the first of them is needed, each by its own `flyte run`, and go on side by side.
+A pytest-xdist worker does not know which files it will get, so it submits the runs of one file at a time.
 """
 
 from __future__ import annotations
@@ -10,22 +11,16 @@ import concurrent.futures
 import dataclasses
 import os
 import pathlib
-import re
 import sys
-import threading
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from tests.commands import run_command
-from tests.conformance.reader import Reader
-
-from wingbeat.apps.local.ports import free_port
+from tests.support import server as harness
+from tests.support.result import Result
 
 HERE = pathlib.Path(__file__).parent
 PROGRAMS = HERE / "programs"
-BIN = pathlib.Path(sys.executable).parent
 ON_CLUSTER = os.environ.get("CONFORMANCE_ON") == "kubernetes"
 """Against tasks in pods; see cluster.py."""
 SUBMITTERS = 3
@@ -39,153 +34,32 @@ PATIENCE = 4 if ON_CLUSTER else 1
 sys.path.insert(0, str(HERE))
 
 
-@dataclasses.dataclass
-class Result:
-    code: int
-    out: str
-    err: str
+class Server(harness.Server):
+    """Applies CONFORMANCE_OPTIONS, CONFORMANCE_AUTH and CONFORMANCE_ON."""
 
-    @property
-    def text(self) -> str:
-        return self.out + self.err
-
-    @property
-    def flat(self) -> str:
-        """All words in one line: tables and boxes break lines where they like."""
-        return re.sub(r"[\s│╭╮╰╯─]+", " ", self.text)
-
-
-class Server:
-    """A Wingbeat that was started with its own command, and the flyte CLI pointed at it."""
+    slowdown = PATIENCE
 
     def __init__(self, data: pathlib.Path, home: pathlib.Path, *options: str) -> None:
-        self.data = data
-        self.home = home
-        port = str(free_port())
-        self.options = ("--port", port, *EXTRA, *(["--auth"] if AUTH else []), *options)
-        self._reader: Reader | None = None
-        self.client_wrapper: tuple[str, ...] = ()
-        kept = {
-            k: v
-            for k, v in os.environ.items()
-            if k in ("PATH", "LANG", "TMPDIR", "PYTHONDONTWRITEBYTECODE") or k.startswith(("UV_", "PIP_", "SSL_CERT_"))
-        }
-        self.env = {
-            # What builds of images download is the same for every home.
-            "UV_CACHE_DIR": str(pathlib.Path.home() / ".cache" / "uv"),
-            **kept,
-            "PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}",
-            "HOME": str(home),
-            "DO_NOT_TRACK": "1",
-            "COLUMNS": "200",
-            "TERM": "dumb",
-            "NO_COLOR": "1",
-        }
+        super().__init__(data, home, *EXTRA, *(["--auth"] if AUTH else []), *options)
 
-    # -- commands ----------------------------------------------------------------------------------------------------
-
-    def run(
-        self, *command: str, timeout: float = 120, check: bool = True, cwd: pathlib.Path | None = None, **variables: str
-    ) -> Result:
-        wrapper = self.client_wrapper if command[0] in ("flyte", sys.executable) else ()
-        done = run_command(
-            command, wrapper=wrapper, env={**self.env, **variables}, timeout=timeout, cwd=cwd or PROGRAMS
-        )
-        result = Result(done.returncode, done.stdout, done.stderr)
-        if check and result.code != 0:
-            raise AssertionError(
-                f"{command} ended with {result.code}\n{result.text}\n--- server log\n{self.log_tail()}"
-            )
-        return result
-
-    def log_tail(self) -> str:
-        path = self.data / "server.log"
-        return path.read_text()[-3000:] if path.exists() else ""
-
-    def up(self) -> None:
-        self.run("wingbeat", "up", "--detach", "--data-dir", str(self.data), *self.options)
+    def up(self, *options: str, **variables: str) -> None:
+        super().up(*options, **variables)
         if AUTH:
             self._log_in()
             self.isolate_clients()
 
-    def isolate_clients(self, *hidden: pathlib.Path) -> None:
-        """From now on, clients run in their own network namespace, without the data folder and the `hidden` ones."""
-        self.client_wrapper = (sys.executable, "-I", str(HERE / "isolated.py"), *map(str, (self.data, *hidden)), "--")
-
     def _log_in(self) -> None:
         for name, role in (("admin", "admin"), ("runner", "default=runner")):
             if not (self.home / name).exists():
-                options = ("--role", role, "--folder", str(self.home / name), "--data-dir", str(self.data))
-                self.run("wingbeat", "users", "add", name, *options)
+                self.wingbeat("users", "add", name, "--role", role, "--folder", self.home / name)
         (self.data / "flyte.yaml").write_text((self.home / "admin" / "config.yaml").read_text())
         self.env["SSL_CERT_FILE"] = str(self.home / "admin" / "ca-bundle.pem")
 
-    def close(self) -> None:
-        if self._reader:
-            self._reader.close()
-            self._reader = None
-
-    def stop(self) -> None:
-        self.close()
-        self.run("wingbeat", "stop", "--data-dir", str(self.data), check=False)
-
     def flyte(self, *args: str, **kwargs: Any) -> Result:
-        config, runner = self.data / "flyte.yaml", self.home / "runner" / "config.yaml"
+        runner = self.home / "runner" / "config.yaml"
         if runner.exists() and args[0] in ("run", "rerun", "deploy", "serve") and not {"-p", "--project"} & {*args}:
-            config = runner
-        return self.run("flyte", "--config", str(config), *args, **kwargs)
-
-    def start(self, program: str, task: str, *args: str, options: tuple[str, ...] = (), **kwargs: Any) -> str:
-        """Submit a run; returns its name."""
-        result = self.flyte("run", *options, f"{program}.py", task, *args, **kwargs)
-        return run_name(result)
-
-    # -- reading back ------------------------------------------------------------------------------------------------
-
-    @property
-    def reader(self) -> Reader:
-        if self._reader is None:
-            self._reader = Reader(self)
-        return self._reader
-
-    def details(self, run: str, *, wait: bool = False, timeout: float = 100) -> dict[str, Any]:
-        """What the SDK reads back of a run and all of its actions: see readback.py."""
-        return self.reader.ask("details", timeout * PATIENCE, run=run, wait=wait)  # type: ignore[no-any-return]
-
-    def finish(self, run: str, timeout: float = 100) -> dict[str, Any]:
-        """Wait for the end of a run and read it back."""
-        return self.details(run, wait=True, timeout=timeout)
-
-    def go(self, program: str, task: str, *args: str, timeout: float = 100, **kwargs: Any) -> dict[str, Any]:
-        """Submit, wait, read back."""
-        return self.finish(self.start(program, task, *args, **kwargs), timeout)
-
-    def logs(self, run: str, action: str = "a0", **more: Any) -> str:
-        return str(self.reader.ask("logs", run=run, action=action, **more))
-
-    def until(self, run: str, condition: Callable[[list[dict[str, Any]]], Any], timeout: float = 60) -> Any:
-        """Ask for the run's actions until `condition` of them is true; returns what it returned."""
-        end = time.monotonic() + timeout * PATIENCE
-        while True:
-            seen = self.reader.ask("actions", run=run)
-            if found := condition(seen):
-                return found
-            assert time.monotonic() < end, f"not within {timeout} s; the actions are {seen}"
-            threading.Event().wait(0.1)
-
-    def triggered(self, task: str, timeout: float = 100) -> list[str]:
-        """Runs of `task` that its triggers have started, once there are any."""
-        end = time.monotonic() + timeout * PATIENCE
-        while not (found := re.findall(r"\br[0-9a-f]{19}\b", self.flyte("get", "run", "--task-name", task).flat)):
-            assert time.monotonic() < end, self.log_tail()
-            threading.Event().wait(0.5)
-        return found
-
-
-def run_name(result: Result) -> str:
-    match = re.search(r"/runs/([a-z0-9-]+)", re.sub(r"[\s│]+", "", result.text))
-    assert match, result.text
-    return match.group(1)
+            kwargs.setdefault("config", runner)
+        return super().flyte(*args, **kwargs)
 
 
 @dataclasses.dataclass
@@ -240,7 +114,6 @@ class Outcome:
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """The server that most tests share."""
     root = tmp_path_factory.mktemp("wingbeat")
-    (root / "home").mkdir()
     it = Server(root / "data", root / "home", "--containers", "sandbox")
     if ON_CLUSTER:
         from cluster import serving
@@ -258,10 +131,10 @@ def start_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[
     """Servers of a test's own: `start_server("--cpus", "2")`."""
     started: list[Server] = []
 
-    def start(*options: str) -> Server:
+    def start(*options: str, **variables: str) -> Server:
         root = tmp_path_factory.mktemp("own")
-        (root / "home").mkdir()
         it = Server(root / "data", root / "home", *options)
+        it.env |= variables
         started.append(it)
         it.up()
         return it
@@ -272,22 +145,9 @@ def start_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[
 
 
 @pytest.fixture
-def server_with(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Server]]:
+def server_with(start_server: Callable[..., Server]) -> Callable[..., Server]:
     """A server of a test's own, with variables in its environment and that of the client."""
-    started: list[Server] = []
-
-    def start(**variables: str) -> Server:
-        root = tmp_path_factory.mktemp("own")
-        (root / "home").mkdir()
-        it = Server(root / "data", root / "home")
-        it.env |= variables
-        started.append(it)
-        it.up()
-        return it
-
-    yield start
-    for it in started:
-        it.stop()
+    return start_server
 
 
 Submission = tuple[tuple[Any, ...], tuple[tuple[str, Any], ...]]
@@ -310,24 +170,27 @@ class Submitted(dict[Submission, tuple[pathlib.Path, "concurrent.futures.Future[
 
 
 @pytest.fixture(scope="session")
-def submitted(
-    server: Server, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Submitted]:
-    """Every run that a selected test asks for, on its way. On a cluster, where a task costs many times more, each one
-    begins with its test: dozens of pods at once would only keep each other waiting."""
+def submitted(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Submitted]:
     pool = concurrent.futures.ThreadPoolExecutor(SUBMITTERS)
 
     def submit(submission: Submission) -> tuple[pathlib.Path, concurrent.futures.Future[str]]:
         folder = tmp_path_factory.mktemp("run")
         return folder, pool.submit(_submit, server, folder, submission)
 
-    result = Submitted(submit)
-    if not ON_CLUSTER:
-        for item in request.session.items:
-            for submission in _submissions(item):
-                result[submission]
-    yield result
+    yield Submitted(submit)
     pool.shutdown(cancel_futures=True)
+
+
+def _runs_of(request: pytest.FixtureRequest, submitted: Submitted) -> list[Any]:
+    """This test's runs, after submitting those of the other selected tests too. On a cluster, where a task costs many
+    times more, each run begins with its test: dozens of pods at once would only keep each other waiting."""
+    if not ON_CLUSTER:
+        is_worker = hasattr(request.config, "workerinput")
+        for item in request.session.items:
+            if item.path == request.path or not is_worker:
+                for submission in _submissions(item):
+                    submitted[submission]
+    return [submitted[submission] for submission in _submissions(request.node)]
 
 
 def _submit(server: Server, folder: pathlib.Path, submission: Submission) -> str:
@@ -347,14 +210,14 @@ def _submit(server: Server, folder: pathlib.Path, submission: Submission) -> str
 @pytest.fixture
 def started(request: pytest.FixtureRequest, server: Server, submitted: Any) -> list[tuple[str, pathlib.Path]]:
     """The names and folders of this test's runs, which may be going on still, in the order of their marks."""
-    asked = [submitted[submission] for submission in _submissions(request.node)]
+    asked = _runs_of(request, submitted)
     return [(future.result(110), folder) for folder, future in asked]
 
 
 @pytest.fixture
 def outcomes(request: pytest.FixtureRequest, server: Server, submitted: Any) -> list[Outcome]:
     """The ends of this test's runs, in the order of their marks."""
-    asked = [submitted[submission] for submission in _submissions(request.node)]
+    asked = _runs_of(request, submitted)
     return [Outcome(server, folder, server.finish(future.result(110 * PATIENCE))) for folder, future in asked]
 
 

@@ -6,8 +6,8 @@ import sys
 
 import pandas as pd
 import pytest
+from tests.support.reader import READBACK
 
-HERE = pathlib.Path(__file__).parent
 PRODUCED = [
     "kept",
     {"leaf.txt": "leaf", "part-0.txt": "part 0", "part-1.txt": "part 1"},
@@ -17,7 +17,7 @@ PRODUCED = [
 
 def open_in_a_new_shell(server, run):
     """The contents of a run's outputs, by a client that starts now and has only the written flyte.yaml."""
-    reader = str(HERE / "readback.py")
+    reader = str(READBACK)
     result = server.run(sys.executable, reader, str(server.data / "flyte.yaml"), run, "--op", "opened", cwd=server.home)
     return json.loads(result.out.splitlines()[-1])
 

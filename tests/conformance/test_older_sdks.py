@@ -10,7 +10,8 @@ from pathlib import Path
 import flyte
 import httpx
 import pytest
-from tests.conformance.conftest import Result, Server, run_name
+from tests.support.result import Result, run_name
+from tests.support.server import Server
 from uv import find_uv_bin
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

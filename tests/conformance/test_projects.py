@@ -2,12 +2,10 @@
 
 import concurrent.futures
 import json
-import pathlib
 import sys
 
 import pytest
-
-HERE = pathlib.Path(__file__).parent
+from tests.support.reader import READBACK
 
 
 def test_two_runs_of_the_same_name_in_two_projects_go_on_at_once(server, tmp_path):
@@ -17,7 +15,7 @@ def test_two_runs_of_the_same_name_in_two_projects_go_on_at_once(server, tmp_pat
         return server.start("who", "main", "--folder", str(tmp_path), "--others", "2", options=options)
 
     def read(project):
-        reader = (sys.executable, str(HERE / "readback.py"), str(server.data / "flyte.yaml"), "twin")
+        reader = (sys.executable, str(READBACK), str(server.data / "flyte.yaml"), "twin")
         result = server.run(*reader, "--wait", "--project", project)
         return json.loads(result.out.splitlines()[-1])
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect, sync_playwright
-from tests.conformance.conftest import Server
 from tests.pages.browser import find
+from tests.support.server import Server
 
 PROGRAMS = Path(__file__).with_name("programs")
 PROJECT = "/v2/domain/development/project/default"
@@ -16,10 +16,6 @@ expect.set_options(timeout=30_000)
 
 
 class Shop(Server):
-    @property
-    def url(self):
-        return f"http://127.0.0.1:{self.options[1]}"
-
     def submit(self, name, task, *arguments):
         self.flyte("run", "--name", name, "shop.py", task, *arguments, cwd=PROGRAMS)
         return f"{PROJECT}/runs/{name}"

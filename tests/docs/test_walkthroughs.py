@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.commands import run_command
+from tests.support.commands import run_command
 
 ROOT = Path(__file__).parents[2]
 INSTALL = ("python3 -m venv ~/wingbeat-env && . ~/wingbeat-env/bin/activate", "pip install .")

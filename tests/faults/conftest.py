@@ -22,7 +22,6 @@ def make_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[.
 
     def make(data: pathlib.Path | None = None) -> Server:
         root = tmp_path_factory.mktemp("faults")
-        (root / "home").mkdir()
         made.append(Server(data or root / "data", root / "home"))
         return made[-1]
 

@@ -2,55 +2,27 @@
 
 from __future__ import annotations
 
-import concurrent.futures
 import contextlib
 import dataclasses
 import itertools
 import json
 import os
 import pathlib
-import random
-import re
 import signal
-import socket
-import subprocess
-import sys
 import threading
-import time
 from collections import Counter
-from collections.abc import Callable
 from typing import Any
 
-from tests.conformance.reader import Reader
+from tests.support import server as harness
+from tests.support.reader import NoResponse
+from tests.support.waiting import until
 
 HERE = pathlib.Path(__file__).parent
 PROGRAMS = HERE / "programs"
-BIN = pathlib.Path(sys.executable).parent
 
 
 def pause(seconds: float = 0.05) -> None:
     threading.Event().wait(seconds)
-
-
-def until(condition: Callable[[], Any], seconds: float, what: str) -> Any:
-    """Look until `condition` is true; returns what it returned."""
-    end = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
-        pause()
-    return found
-
-
-def unused_port() -> int:
-    """Far from the default and from those that the kernel gives away: it must still be free after a kill."""
-    while True:
-        port = random.randrange(14000, 30000)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        return port
 
 
 def carrying(marker: str) -> dict[int, str]:
@@ -102,85 +74,19 @@ def overlaps(written: list[Stamp]) -> list[tuple[Stamp, Stamp]]:
     return [(a[-1], b[0]) for a, b in itertools.pairwise(ordered) if a[-1].at > b[0].at]
 
 
-class Server:
-    """A Wingbeat on a data folder of its own; started, killed and started again."""
+class Server(harness.Server):
+    """Can be killed, and finds the processes that work for it."""
 
-    def __init__(self, data: pathlib.Path, home: pathlib.Path) -> None:
-        self.data = data
-        self.home = home
-        self.port = unused_port()
-        self._reader: Reader | None = None
-        kept = {
-            k: v
-            for k, v in os.environ.items()
-            if k in ("LANG", "TMPDIR", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE")
-            or k.startswith(("UV_", "PIP_", "SSL_CERT_"))
-        }
-        self.env = {
-            "UV_CACHE_DIR": str(pathlib.Path.home() / ".cache" / "uv"),
-            **kept,
-            "PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}",
-            "HOME": str(home),
-            "DO_NOT_TRACK": "1",
-            "COLUMNS": "200",
-            "TERM": "dumb",
-            "NO_COLOR": "1",
-        }
-
-    # -- commands ----------------------------------------------------------------------------------------------------
-
-    def run(self, *command: str, check: bool = True, timeout: float = 120, **env: str) -> subprocess.CompletedProcess:
-        done = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            env=self.env | env,
-            timeout=timeout,
-            cwd=PROGRAMS,
-            stdin=subprocess.DEVNULL,
-        )
-        if check and done.returncode != 0:
-            raise AssertionError(
-                f"{command} ended with {done.returncode}\n{done.stdout}{done.stderr}\n--- log\n{self.log()[-5000:]}"
-            )
-        return done
-
-    def wingbeat(self, *args: str, **kwargs: Any) -> subprocess.CompletedProcess:
-        return self.run("wingbeat", *args, "--data-dir", str(self.data), **kwargs)
+    programs = PROGRAMS
+    inherited = (*harness.Server.inherited, "PYTHONPATH")
 
     def up(self, *options: str, crash_at: str = "") -> None:
-        self.wingbeat(
-            "up",
-            "--detach",
-            "--port",
-            str(self.port),
-            *options,
-            **({"WINGBEAT_CRASH_AT": crash_at} if crash_at else {}),
-        )
+        super().up(*options, **({"WINGBEAT_CRASH_AT": crash_at} if crash_at else {}))
 
     def stop(self, *options: str, check: bool = True) -> None:
-        self.let_go()
-        self.wingbeat("stop", *options, check=check)
-
-    def flyte(self, *args: str, **kwargs: Any) -> subprocess.CompletedProcess:
-        return self.run("flyte", "--config", str(self.data / "flyte.yaml"), *args, **kwargs)
-
-    def start(self, program: str, task: str, *args: str, options: tuple[str, ...] = ()) -> str:
-        """Submit a run; returns its name."""
-        done = self.flyte("run", *options, f"{program}.py", task, *args)
-        match = re.search(r"/runs/([a-z0-9-]+)", re.sub(r"[\s│]+", "", done.stdout + done.stderr))
-        assert match, done.stdout + done.stderr
-        return match.group(1)
-
-    def log(self) -> str:
-        path = self.data / "server.log"
-        return path.read_text() if path.exists() else ""
+        super().stop(*options, check=check)
 
     # -- who is there ------------------------------------------------------------------------------------------------
-
-    @property
-    def pid(self) -> int:
-        return int(json.loads((self.data / "server.json").read_text())["pid"])
 
     @property
     def endpoint(self) -> str:
@@ -234,30 +140,16 @@ class Server:
 
     # -- reading back ------------------------------------------------------------------------------------------------
 
-    def ask(self, op: str, timeout: float = 100, **arguments: Any) -> Any:
-        if self._reader is None:
-            self._reader = Reader(self)
-        return self._reader.ask(op, timeout, **arguments)
-
-    def let_go(self) -> None:
-        """A client of a server that is about to die."""
-        if self._reader is not None:
-            self._reader.close()
-            self._reader = None
-
     def summary(self, run: str, timeout: float = 400) -> dict[str, Any]:
         """Wait for the end of a run; counts of phases and attempts."""
         try:
             return self.ask("summary", timeout, run=run, wait=True)
-        except (TimeoutError, concurrent.futures.TimeoutError):
-            seen = [a for a in self.ask("actions", run=run) if a["phase"] != "SUCCEEDED"]
-            raise AssertionError(f"{run} has not ended within {timeout} s: {seen}\n{self.log()[-5000:]}") from None
+        except NoResponse:
+            seen = [a for a in self.actions(run) if a["phase"] != "SUCCEEDED"]
+            raise AssertionError(f"{run} has not ended within {timeout} s: {seen}\n{self.log_tail()}") from None
 
     def details(self, run: str, timeout: float = 100, wait: bool = True) -> dict[str, Any]:
-        return self.ask("details", timeout, run=run, wait=wait)
-
-    def actions(self, run: str) -> list[dict[str, Any]]:
-        return self.ask("actions", run=run)
+        return super().details(run, wait=wait, timeout=timeout)
 
 
 def _command(pid: int) -> str:

@@ -43,7 +43,7 @@ def test_actions_start_again_alone_when_their_warm_process_is_killed_from_outsid
     gate.touch()
     seen = server.summary(run)
     assert (seen["phase"], seen["phases"], seen["attempts"]) == ("SUCCEEDED", {"SUCCEEDED": 4}, {"1": 4})
-    server.let_go()
+    server.close()
 
 
 def _is_worker(pid):

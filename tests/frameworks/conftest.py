@@ -4,7 +4,8 @@ import pathlib
 
 import pytest
 from frameworks_environment import environment
-from tests.conformance.conftest import Server, run_name
+from tests.support.result import run_name
+from tests.support.server import Server
 
 PROGRAMS = pathlib.Path(__file__).with_name("programs")
 
@@ -19,7 +20,6 @@ def venv():
 @pytest.fixture(scope="session")
 def server(tmp_path_factory, venv):
     root = tmp_path_factory.mktemp("frameworks")
-    (root / "home").mkdir()
     it = Server(root / "data", root / "home", "--python", str(venv / "bin" / "python"))
     it.env.pop("PYTHONDONTWRITEBYTECODE", None)
     it.up()

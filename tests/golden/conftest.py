@@ -6,16 +6,12 @@ With GOLDEN_UPDATE=1 the files are written; read the difference before it is com
 from __future__ import annotations
 
 import contextlib
-import dataclasses
-import json
 import os
 import pathlib
 import re
 import signal
 import sqlite3
 import sys
-import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 
@@ -25,72 +21,42 @@ from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
 from flyteidl2.common.phase_pb2 import ActionPhase
 from flyteidl2.workflow.run_service_connect import RunServiceClientSync
 from flyteidl2.workflow.run_service_pb2 import WatchActionDetailsRequest
-from tests.commands import run_command
-
-from wingbeat.apps.local.ports import free_port
+from tests.support import server as harness
+from tests.support.result import Result
+from tests.support.waiting import until
 
 HERE = pathlib.Path(__file__).parent
 PROGRAMS = HERE / "programs"
 EXPECTED = HERE / "expected"
-BIN = pathlib.Path(sys.executable).parent
 _ANSI = re.compile(r"\x1b\[[0-9;]*m")
 _BOX = re.compile("[─-╿]")
 _PROGRESS = re.compile(r"^ *([>✓i⚠] .*| *(Exception|Error) *)\n", re.MULTILINE)
 
 
-@dataclasses.dataclass
-class Result:
-    code: int
-    text: str
+class Server(harness.Server):
+    """Shows what a refused command printed, and whether it left anything behind."""
 
-
-class Server:
-    """A Wingbeat that was started with its own command, and the flyte command pointed at it."""
+    programs = PROGRAMS
+    inherited = (*harness.Server.inherited, "PYTHONPATH")
 
     def __init__(self, root: pathlib.Path) -> None:
+        super().__init__(root / "data", root / "home", "--log-format", "json")
         self.root = root
-        self.data, self.home = root / "data", root / "home"
-        self.home.mkdir()
-        self.port = free_port()
-        self.url = f"http://127.0.0.1:{self.port}"
-        kept = {
-            k: v
-            for k, v in os.environ.items()
-            if k in ("PATH", "LANG", "TMPDIR", "PYTHONDONTWRITEBYTECODE", "PYTHONPATH")
-            or k.startswith(("UV_", "PIP_", "SSL_CERT_"))
-        }
-        self.env = {
-            **kept,
-            "PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}",
-            "HOME": str(self.home),
+        self.env |= {
             "WINGBEAT_DATA_DIR": str(self.data),
-            # What builds of images download is the same for every home, and Pythons are not fetched for a test.
-            "UV_CACHE_DIR": os.environ.get("UV_CACHE_DIR") or str(pathlib.Path.home() / ".cache" / "uv"),
             "UV_PYTHON_DOWNLOADS": "never",
-            "DO_NOT_TRACK": "1",
             "COLUMNS": "2000",
             "TERM": "xterm",
-            "NO_COLOR": "1",
         }
-
-    def wingbeat(self, *arguments: str, check: bool = True) -> None:
-        done = run_command(["wingbeat", *arguments], env=self.env, timeout=60)
-        assert done.returncode == 0 or not check, done.stderr
-
-    def up(self) -> None:
-        self.wingbeat("up", "--detach", "--port", str(self.port), "--log-format", "json")
 
     def interrupt(self) -> None:
         """Ctrl-C."""
-        os.kill(int(json.loads((self.data / "server.json").read_text())["pid"]), signal.SIGINT)
-
-    def stop(self) -> None:
-        self.wingbeat("stop", check=False)
+        os.kill(self.pid, signal.SIGINT)
 
     def flyte(self, *arguments: str) -> Result:
-        command = ["flyte", "--config", self.data / "flyte.yaml", *arguments]
-        done = run_command(command, env=self.env, cwd=PROGRAMS, merge_output=True)
-        return Result(done.returncode, _ANSI.sub("", done.stdout))
+        """May fail. Both streams are in `out`, in the order of writing."""
+        result = super().flyte(*arguments, check=False, merge_output=True)
+        return Result(result.code, _ANSI.sub("", result.out), "")
 
     def rows(self) -> Counter[str]:
         """How many rows each table of the database has."""
@@ -120,11 +86,7 @@ class Server:
                     return
 
     def until_draining(self) -> None:
-        log = self.data / "server.log"
-        end = time.monotonic() + 10
-        while "draining" not in log.read_text():
-            assert time.monotonic() < end
-            threading.Event().wait(0.05)
+        until(lambda: "draining" in self.log(), 10, "the server drains")
 
     @contextlib.contextmanager
     def unchanged(self, *except_for: str) -> Iterator[None]:
@@ -144,7 +106,7 @@ class Server:
             (self.home, "<home>"),
             (self.root, "<tmp>"),
             (PROGRAMS, "<programs>"),
-            (BIN, "<bin>"),
+            (harness.BIN, "<bin>"),
         ):
             text = text.replace(str(place), name)
         text = text.replace(str(self.port), "<port>")

@@ -36,7 +36,7 @@ BEFOREHAND = {
 def test_a_refusal_is_shown_in_words_and_leaves_nothing(server, golden, name):
     with server.unchanged(*BEFOREHAND.get(name, ())):
         result = server.flyte(*REFUSED[name])
-    result.text = without_versions(result.text)
+    result.out = without_versions(result.text)
     golden(name, result)
     # `flyte rerun` ends with 0 when it was refused.
     assert result.code != 0 or REFUSED[name][0] == "rerun"

@@ -6,7 +6,7 @@ import re
 import pytest
 import yaml
 from deploy_folder import DEPLOY
-from tests.cli.conftest import Cli
+from tests.support.cli import Cli
 
 from wingbeat.server.kubernetes.chart.monitoring import ALERTS
 

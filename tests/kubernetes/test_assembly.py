@@ -10,7 +10,6 @@ from functools import partial
 
 import pytest
 from flyteidl2.task.common_pb2 import Inputs
-from tests.commands import run_command
 from tests.conformance.test_plugins import EXAMPLE
 from tests.server.support import (
     CONTROL_LOOPS,
@@ -21,6 +20,7 @@ from tests.server.support import (
     entries,
     until,
 )
+from tests.support.commands import run_command
 
 from wingbeat.kubernetes import Election
 from wingbeat.server.kubernetes.podlogs import PODS

@@ -7,7 +7,7 @@ import uuid
 import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from prometheus_client import REGISTRY
-from tests.cli.conftest import Cli
+from tests.support.cli import Cli
 
 from wingbeat.kubernetes import Client, Election
 from wingbeat.kubernetes.client import MERGE

@@ -7,7 +7,8 @@ import pytest
 from kubernetes_operators import environment, start_dask, start_kuberay
 from kubernetes_services import services
 from tests.conformance.cluster import NAMESPACE, base_image, serving
-from tests.conformance.conftest import Server, run_name
+from tests.support.result import run_name
+from tests.support.server import Server
 
 from .images import image_archive
 
@@ -38,7 +39,6 @@ def site(tmp_path_factory):
     routes = pathlib.Path("/proc/net/route").read_text().splitlines()[1:]
     assert not routes, "Ray and the SDK's image builder probe the network: use `.ci/run operators`, which isolates them"
     root = tmp_path_factory.mktemp("operators")
-    (root / "home").mkdir()
     it = Site(root / "data", root / "home")
     it.env.pop("PYTHONDONTWRITEBYTECODE", None)
     with serving(it, tmp_path_factory.getbasetemp(), image_archive()), services(it.api, it.node):

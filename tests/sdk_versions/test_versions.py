@@ -7,11 +7,10 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.conformance.conftest import HERE, Server
 from tests.sdk_versions.programs.trees import TREE
+from tests.support.server import ISOLATED, Server
 from uv import find_uv_bin
 
-from wingbeat.apps.local.ports import free_port
 from wingbeat.images.resolve import MINIMUM_SDK
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -52,7 +51,7 @@ class Client:
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    server = Server(tmp_path_factory.mktemp("data"), tmp_path_factory.mktemp("home"), "--apps-port", str(free_port()))
+    server = Server(tmp_path_factory.mktemp("data"), tmp_path_factory.mktemp("home"))
     server.up()
     yield server
     server.stop()
@@ -76,7 +75,7 @@ def test_a_local_client_runs_the_workflow_and_reads_by_path(client, local_run):
 
 @pytest.mark.needs("bubblewrap")
 def test_a_remote_client_runs_the_workflow_and_reads_through_the_server(client):
-    _, path = client.workflow("remote", sys.executable, "-I", HERE / "isolated.py", client.server.data, "--")
+    _, path = client.workflow("remote", sys.executable, "-I", ISOLATED, client.server.data, "--")
     assert path.startswith("wingbeat:///")
 
 

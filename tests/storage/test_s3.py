@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator
 
 import httpx
 import pytest
+from tests.support.result import run_name
+from tests.support.server import Server
 
 from wingbeat.storage import (
     DataServer,
@@ -35,13 +37,10 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
 from s3_server import BUCKET, S3, find_server
 
-from wingbeat.apps.local.ports import free_port
-
 # The first one of them may have to install the server.
 pytestmark = [pytest.mark.s3, pytest.mark.timeout(900)]
 
 HERE = pathlib.Path(__file__).parent
-BIN = pathlib.Path(sys.executable).parent
 SUCCEEDED = "SUCCEEDED"
 CACHE_HIT, CACHE_POPULATED = 2, 3
 
@@ -155,59 +154,22 @@ async def test_signed_urls_upload_and_download_parts_of_large_objects(storage: S
 # -- the CLI ---------------------------------------------------------------------------------------------------------
 
 
-class Wingbeat:
-    """A started server and the `flyte` CLI, both with the same variables."""
+class Wingbeat(Server):
+    """A server and the `flyte` CLI, both with the bucket's variables."""
+
+    programs = HERE / "programs"
 
     def __init__(self, root: pathlib.Path, s3: S3, prefix: str) -> None:
-        self.data, self.home, self.prefix = root / "data", root / "home", prefix
-        self.home.mkdir()
-        self.port = str(free_port())
-        self.env = {
-            **{k: v for k, v in os.environ.items() if k in ("LANG", "TMPDIR", "PYTHONDONTWRITEBYTECODE")},
-            "PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}",
-            "HOME": str(self.home),
-            "DO_NOT_TRACK": "1",
-            "COLUMNS": "200",
-            "TERM": "dumb",
-            "NO_COLOR": "1",
-            **s3.variables,
-        }
-
-    def run(self, *command: str, check: bool = True) -> str:
-        done = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            env=self.env,
-            timeout=110,
-            cwd=HERE / "programs",
-            stdin=subprocess.DEVNULL,
-        )
-        if check:
-            log = self.data / "server.log"
-            told = f"{command}\n{done.stdout}{done.stderr}\n{log.exists() and log.read_text()}"
-            assert done.returncode == 0, told
-        return done.stdout + done.stderr
-
-    def up(self, *options: str) -> str:
-        where = ("--data-dir", str(self.data), "--port", self.port)
-        return self.run("wingbeat", "up", "--detach", *where, "--storage", f"s3://{BUCKET}/{self.prefix}", *options)
-
-    def stop(self) -> None:
-        self.run("wingbeat", "stop", "--data-dir", str(self.data), check=False)
-
-    def flyte(self, *args: str, check: bool = True) -> str:
-        return self.run("flyte", "--config", str(self.data / "flyte.yaml"), *args, check=check)
+        super().__init__(root / "data", root / "home", "--storage", f"s3://{BUCKET}/{prefix}")
+        self.prefix = prefix
+        self.env |= s3.variables
 
     def submit(self, *args: str) -> str:
-        text = self.flyte("run", *args)
-        found = re.search(r"/runs/([a-z0-9-]+)", re.sub(r"[\s│]+", "", text))
-        assert found, text
-        return found.group(1)
+        return run_name(self.flyte("run", *args))
 
     def read(self, run: str) -> dict:
         """What a client that starts now, with the same variables, reads of a run once it has ended."""
-        text = self.run(sys.executable, "open_outputs.py", str(self.data / "flyte.yaml"), run)
+        text = self.run(sys.executable, "open_outputs.py", str(self.data / "flyte.yaml"), run).text
         return json.loads(text.splitlines()[-1])
 
 
@@ -253,7 +215,7 @@ def test_a_workflow_runs_on_s3_and_its_outputs_open_in_a_client(
     assert {a["phase"] for a in first["actions"].values()} == {SUCCEEDED}
     assert first["actions"]["weigh"]["cache"] == CACHE_POPULATED
     # Of an action without data frames: for those the CLI looks for nothing that could read them.
-    io = re.sub(r"[\s│]+", "", server.flyte("get", "io", run, first["actions"]["sort"]["id"]))
+    io = re.sub(r"[\s│]+", "", server.flyte("get", "io", run, first["actions"]["sort"]["id"]).text)
     assert f"s3://{BUCKET}/{server.prefix}/uploads/" in io and f"s3://{BUCKET}/{server.prefix}/raw/" in io
 
     # The code comes back, and runs again as a deployed task of another server on the same data folder.
@@ -299,8 +261,8 @@ def test_a_pruned_run_goes_from_the_bucket_with_its_code(s3: S3, wingbeat: Calla
     server.read(run)
     assert [key for key in s3.keys(server.prefix) if f"/{run}/" in key]
     prune = ("wingbeat", "prune", "--data-dir", str(server.data), "--older-than", "0s", "--recent-uploads")
-    assert "1 run with its data and logs" in server.run(*prune, "--dry-run")
-    assert "Removed:" in server.run(*prune, "--yes")
+    assert "1 run with its data and logs" in server.run(*prune, "--dry-run").text
+    assert "Removed:" in server.run(*prune, "--yes").text
     # Inputs stay for an hour whatever is said: the run that they are for may be on its way.
     left = [key.removeprefix(f"{server.prefix}/") for key in s3.keys(server.prefix) if "/offloaded-inputs/" not in key]
     assert left == [MARKER]
@@ -309,13 +271,12 @@ def test_a_pruned_run_goes_from_the_bucket_with_its_code(s3: S3, wingbeat: Calla
 def test_a_server_whose_keys_are_wrong_does_not_start_and_says_why(s3: S3, tmp_path: pathlib.Path) -> None:
     server = Wingbeat(tmp_path, s3, "wrong")
     server.env["FLYTE_AWS_SECRET_ACCESS_KEY"] = "wrong"
-    where = ("--data-dir", str(server.data), "--port", server.port, "--storage", f"s3://{BUCKET}/wrong")
     for detach in ("--foreground", "--detach"):
-        text = server.run("wingbeat", "up", detach, *where, check=False)
+        text = server.wingbeat("up", detach, *server.options, check=False).text
         assert "SignatureDoesNotMatch" in text and f"s3://{BUCKET}/wrong" in text, text
         assert "Traceback" not in text
         assert "FLYTE_AWS_ENDPOINT" in text and "wingbeat doctor" in text
-    doctor = re.sub(r"\s+", " ", server.run("wingbeat", "doctor", *where, check=False))
+    doctor = re.sub(r"\s+", " ", server.wingbeat("doctor", *server.options, check=False).text)
     assert "SignatureDoesNotMatch" in doctor
 
 

@@ -27,7 +27,8 @@ def run_command(command, *, env, cwd=None, input="", timeout=120, merge_output=F
     """Like `subprocess.run` with captured text output. `merge_output` sends stderr to stdout.
     `wrapper` is a command prefix."""
     command = [str(word) for word in command]
-    if command[0] not in READ_AT_RUN_TIME or os.environ.get("FRESH_COMMANDS"):
+    # A crash point is read on import, so it would stay armed in a worker.
+    if command[0] not in READ_AT_RUN_TIME or os.environ.get("FRESH_COMMANDS") or "WINGBEAT_CRASH_AT" in env:
         stderr = subprocess.STDOUT if merge_output else subprocess.PIPE
         if command[0] in READ_AT_RUN_TIME:
             command[0] = str(Path(sys.executable).with_name(command[0]))

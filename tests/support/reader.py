@@ -14,15 +14,18 @@ from typing import Any
 READBACK = pathlib.Path(__file__).with_name("readback.py")
 
 
+class NoResponse(AssertionError):
+    """A request timed out."""
+
+
 class Reader:
     """One long-lived client process of the SDK that reads things back; see readback.py."""
 
     def __init__(self, server: Any, *options: str) -> None:
-        """`server` has `data` and `home`, folders, and `env`, the client's environment."""
         command = [sys.executable, str(READBACK), str(server.data / "flyte.yaml"), "--serve", *options]
         self._errors = open(server.home / "reader.log", "a")  # noqa: SIM115
         self._process = subprocess.Popen(
-            [*getattr(server, "client_wrapper", ()), *command],
+            [*server.client_wrapper, *command],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
@@ -61,14 +64,11 @@ class Reader:
         try:
             return future.result(timeout)
         except concurrent.futures.TimeoutError:
-            raise AssertionError(f"no answer to {op} {arguments} within {timeout} s") from None
+            raise NoResponse(f"no answer to {op} {arguments} within {timeout} s") from None
 
     def close(self) -> None:
-        if self._process.stdin:
-            self._process.stdin.close()
-        try:
-            self._process.wait(5)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+        self._process.kill()  # It holds no state, and the SDK is slow to exit.
+        self._process.wait()
+        assert self._process.stdin
+        self._process.stdin.close()
         self._errors.close()
