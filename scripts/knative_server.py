@@ -4,8 +4,10 @@ its controller, which makes revisions, deployments and routes of them.
     python scripts/knative_server.py build          # webhook and controller (some minutes the first time)
     python scripts/knative_server.py build all      # and what scales apps and leads requests to them, on a node
 
-Nothing of it is kept in this repository: definitions are read where Go keeps the module, programs are built into the
-cache of `kubernetes_server.py`. The version is that of `scripts/knative/go.mod`.
+Nothing of it is kept in this repository. The programs are built with Go, at the versions of `scripts/knative/go.mod`,
+into the cache of `kubernetes_server.py`. The manifests are read from the folder that `WINGBEAT_KNATIVE_RELEASES` names
+(knative-serving-VERSION.yaml and kourier-VERSION.yaml, plain or gzipped); without that setting they are downloaded
+from the releases and cached. Their image references are not used.
 """
 
 from __future__ import annotations
@@ -24,11 +26,27 @@ from typing import Any
 
 import yaml
 from kubernetes_server import ApiServer, cache_folder, end_with_parent
-from tool_cache import CannotBuild, alone_in, last_line
+from published_manifests import Manifest
+from tool_cache import NOT_RUN, CannotBuild, alone_in, last_line
 
 from wingbeat.apps.local.ports import free_port
 
 MODULE = Path(__file__).with_name("knative")
+SETTING = "WINGBEAT_KNATIVE_RELEASES"
+SERVING_VERSION, KOURIER_VERSION = "1.21.2", "1.21.0"
+SERVING_RELEASE = Manifest(
+    SETTING,
+    f"knative-serving-{SERVING_VERSION}.yaml",
+    f"https://github.com/knative/serving/releases/download/knative-v{SERVING_VERSION}/serving-core.yaml",
+    sha256=None,
+)
+"""Includes the CRDs."""
+KOURIER_RELEASE = Manifest(
+    SETTING,
+    f"kourier-{KOURIER_VERSION}.yaml",
+    f"https://github.com/knative-extensions/net-kourier/releases/download/knative-v{KOURIER_VERSION}/kourier.yaml",
+    sha256=None,
+)
 PROGRAMS = ("webhook", "controller")
 SERVING = ("activator", "autoscaler", "queue", "kourier")
 """Those that run on a node."""
@@ -39,7 +57,6 @@ CONFIGS = (
 )  # fmt: skip
 START_SECONDS = 60.0
 _PATHS = {
-    "CustomResourceDefinition": "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
     "MutatingWebhookConfiguration": "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations",
     "ValidatingWebhookConfiguration": "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",
 }
@@ -86,37 +103,10 @@ def compile_program(module: Path, package: str, target: Path, flags: str = "-s -
     new.rename(target)
 
 
-def source(module: str) -> Path:
-    """Where Go keeps a module that `MODULE` requires; fetched if it has to be. Raises CannotBuild."""
-    try:
-        result = subprocess.run(["go", "mod", "download", "-json", module], cwd=MODULE, capture_output=True, text=True)
-        return Path(json.loads(result.stdout)["Dir"])
-    except (OSError, ValueError, KeyError) as error:
-        raise CannotBuild(f"the Go module {module} cannot be had: {error}") from error
-
-
-def _objects(paths: Iterator[Path]) -> Iterator[Any]:
-    for path in sorted(paths):
-        yield from filter(None, yaml.safe_load_all(path.read_text()))
-
-
 def define(server: ApiServer, kinds: Collection[str] = ()) -> None:
     """Have the API server know Knative's resources, or only those of `kinds`. Raises CannotBuild."""
-    serving, networking, caching = (source(f"knative.dev/{name}") for name in ("serving", "networking", "caching"))
-    paths = [*(serving / "config/core/300-resources").glob("*.yaml"), *networking.glob("config/*.yaml")]
-    found = [each for each in _objects(iter([*paths, caching / "config/image.yaml"])) if "Definition" in each["kind"]]
-    found = [each for each in found if not kinds or each["spec"]["names"]["kind"] in kinds]
-    for each in found:
-        server.request("POST", _PATHS["CustomResourceDefinition"], each)
-    for each in found:
-        while not _established(server, each["metadata"]["name"]):
-            time.sleep(0.05)
-
-
-def _established(server: ApiServer, name: str) -> bool:
-    found = json.loads(server.request("GET", f"{_PATHS['CustomResourceDefinition']}/{name}"))
-    conditions = found.get("status", {}).get("conditions", [])
-    return any(each["type"] == "Established" and each["status"] == "True" for each in conditions)
+    found = SERVING_RELEASE.objects("CustomResourceDefinition")
+    server.define(*(each for each in found if not kinds or each["spec"]["names"]["kind"] in kinds))
 
 
 def start(program: Path, server: ApiServer, log: Path, **variables: str) -> subprocess.Popen[bytes]:
@@ -176,11 +166,10 @@ class Webhook:
             {"metadata": {"name": "webhook"}, "spec": {"type": "ExternalName", "externalName": "localhost"}},
         )
         self._create(f"{core}/secrets", {"metadata": {"name": "webhook-certs"}})
-        for each in _objects((source("knative.dev/serving") / "config/core/webhooks").glob("*.yaml")):
-            if each["kind"] in _PATHS:
-                for hook in each["webhooks"]:
-                    hook["clientConfig"]["service"]["port"] = port
-                self._create(_PATHS[each["kind"]], each)
+        for each in SERVING_RELEASE.objects(*_PATHS):
+            for hook in each["webhooks"]:
+                hook["clientConfig"]["service"]["port"] = port
+            self._create(_PATHS[each["kind"]], each)
         variables = {"WEBHOOK_NAME": "webhook", "WEBHOOK_PORT": str(port)}
         self._process = start(self._program, self._server, self._log, **variables)
         self._wait()
@@ -225,9 +214,12 @@ def main(arguments: Sequence[str]) -> int:
         return 2
     try:
         print(build(PROGRAMS + SERVING if "all" in arguments else PROGRAMS))
+        SERVING_RELEASE.locate()
+        if "all" in arguments:
+            KOURIER_RELEASE.locate()
     except CannotBuild as error:
         print(error)
-        return 77
+        return NOT_RUN
     return 0
 
 

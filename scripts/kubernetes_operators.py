@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from kubernetes_server import ApiServer
-from operator_definitions import DASK, DASK_FILE, read
+from operator_definitions import DASK, DASK_FILE
+from published_manifests import read
 from tool_cache import NOT_RUN, CannotBuild, alone_in, cached, last_line, virtual_environment
 
 KUBERAY = "github.com/ray-project/kuberay/ray-operator@v1.5.1"

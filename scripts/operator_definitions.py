@@ -20,6 +20,7 @@ from typing import Any
 
 import yaml
 from kubernetes_server import ApiServer
+from published_manifests import Manifest, in_folder, read
 from tool_cache import NOT_RUN, CannotBuild, alone_in, cached, wheel_file
 
 SETTING = "WINGBEAT_OPERATOR_CRDS"
@@ -52,47 +53,10 @@ DASK = "dask-kubernetes==2026.3.0 --hash=sha256:5cf138e03cb1851063b82b74e9fd4679
 DASK_FILE = "dask_kubernetes/operator/deployment/helm/dask-kubernetes-operator/crds/daskjob.yaml"
 
 
-def _local(file: str) -> Path | None:
-    if not (folder := os.environ.get(SETTING)):
-        return None
-    candidates = (Path(folder, Path(file).name + suffix) for suffix in ("", ".gz"))
-    return next((path for path in candidates if path.exists()), None)
-
-
-def _download(file: str) -> Path:
-    url, kept = f"{RELEASES}/{file}", cached("crd", FILES[file]) / Path(file).name
-    with alone_in(kept.parent):
-        if not kept.exists():
-            try:
-                with urllib.request.urlopen(url, timeout=60) as response:
-                    content = response.read()
-            except (OSError, http.client.HTTPException) as error:
-                raise CannotBuild(f"cannot download {url}: {error}; set {SETTING} to a folder of CRDs") from error
-            if hashlib.sha256(content).hexdigest() != FILES[file]:
-                raise CannotBuild(f"{url} does not have the expected checksum {FILES[file]}")
-            partial = kept.with_suffix(".new")
-            partial.write_bytes(content)
-            partial.rename(kept)
-    return kept
-
-
-def locate(file: str) -> Path:
-    """One of `FILES` on this machine. Raises CannotBuild."""
-    if not os.environ.get(SETTING):
-        return _download(file)
-    if (found := _local(file)) is None:
-        raise CannotBuild(f"{os.environ[SETTING]} ({SETTING}) has no {Path(file).name}; add it from {RELEASES}/{file}")
-    return found
-
-
 def paths() -> list[Path]:
     """Of all definitions, fetched where they are not there yet. Raises CannotBuild."""
-    return [*map(locate, FILES), _local(DASK_FILE) or wheel_file(DASK, DASK_FILE)]
-
-
-def read(path: Path) -> Any:
-    content = gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
-    return yaml.load(content, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    manifests = [Manifest(SETTING, Path(file).name, f"{RELEASES}/{file}", sha256) for file, sha256 in FILES.items()]
+    return [*map(Manifest.locate, manifests), in_folder(SETTING, Path(DASK_FILE).name) or wheel_file(DASK, DASK_FILE)]
 
 
 def define(server: ApiServer) -> None:

@@ -27,8 +27,8 @@ async def flyte() -> AsyncIterator[Flyte]:
 
 @pytest.fixture(scope="session")
 def knative_resources(api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[bool]:
-    """Knative's own definitions, from where Go keeps its module; and where it is built its webhook, which then judges
-    all Services. True with it."""
+    """Knative's own definitions, from its release; and where it is built its webhook, which then judges all
+    Services. True with it."""
     from knative_server import Webhook, built, define
     from kubernetes_server import CannotBuild
 

@@ -18,7 +18,7 @@ from typing import Any
 import base_image
 import yaml
 from image import write_archive
-from knative_server import NAMESPACE, SERVING, Webhook, build, define, source, start
+from knative_server import KOURIER_RELEASE, NAMESPACE, SERVING, SERVING_RELEASE, Webhook, build, define, start
 from kubernetes_node import Node
 from kubernetes_server import ApiServer
 from kubernetes_services import services
@@ -67,6 +67,10 @@ def _settings() -> list[Any]:
     return knative_settings(f"http://{DOMAIN}")
 
 
+def _by_name(objects: list[Any]) -> dict[str, Any]:
+    return {each["metadata"]["name"]: each for each in objects}
+
+
 def _queue_image(program: Path, folder: Path) -> Path:
     """What Knative puts beside each app."""
     layer, archive = folder / "queue-layer.tar", folder / "queue.tar"
@@ -85,17 +89,11 @@ class _Pods:
     def services(self, authorizer: str) -> None:
         """Those by which Knative and Kourier find the addresses of activators and gateways."""
         self._create("/api/v1/namespaces", {"metadata": {"name": GATEWAY}})
-        paths = [
-            source("knative.dev/serving") / "config/core/deployments/activator.yaml",
-            source("knative.dev/net-kourier") / "config/300-gateway.yaml",
-            source("knative.dev/net-kourier") / "config/200-config.yaml",
-        ]
-        for each in (body for path in paths for body in yaml.safe_load_all(path.read_text()) if body):
-            if each["metadata"]["name"] == "config-kourier":
-                each["data"] = kourier_settings(authorizer)
-            if each["kind"] in ("Service", "ConfigMap"):
-                place = f"/api/v1/namespaces/{each['metadata']['namespace']}/{each['kind'].lower()}s"
-                self._create(place, each)
+        found = _by_name(SERVING_RELEASE.objects("Service") + KOURIER_RELEASE.objects("Service", "ConfigMap"))
+        found["config-kourier"]["data"] = kourier_settings(authorizer)
+        for name in ("activator-service", "kourier", "kourier-internal", "config-kourier"):
+            each = found[name]
+            self._create(f"/api/v1/namespaces/{each['metadata']['namespace']}/{each['kind'].lower()}s", each)
 
     def run(self, name: str, labels: dict[str, str], *, port: int = 0, names: Any = None, **variables: str) -> str:
         """The address of a pod that runs one of Knative's programs and is ready."""
@@ -120,7 +118,7 @@ class _Pods:
 
     def gateway(self, kourier: str) -> str:
         """The address of Kourier's Envoy, which gets its routes from the address `kourier`."""
-        given = yaml.safe_load((source("knative.dev/net-kourier") / "config/200-bootstrap.yaml").read_text())
+        given = _by_name(KOURIER_RELEASE.objects("ConfigMap"))["kourier-bootstrap"]
         bootstrap = self._folder / "gateway"
         bootstrap.mkdir()
         settings = given["data"]["envoy-bootstrap.yaml"].replace(f"net-kourier-controller.{NAMESPACE}", kourier)
