@@ -51,12 +51,18 @@ def npm(*arguments: str, input: bytes = b"") -> bytes:
     return done.stdout
 
 
+def _progress(step: str) -> None:
+    print(f"setup: {step}", flush=True)
+
+
 def install(*, tools: bool = False) -> None:
     """`tools` adds the linters and test libraries."""
     stamp = HERE / "node_modules" / f".{_digest([HERE / 'package-lock.json'])}"
     if not stamp.exists():
+        _progress("installing the web console's npm packages")
         npm("ci", "--prefer-offline", "--ignore-scripts", "--omit=dev")
     if tools and not (HERE / "node_modules" / ".bin" / "eslint").exists():
+        _progress("installing the web console's linters and test libraries")
         npm("install", "--prefer-offline", "--ignore-scripts", "--include=dev", "--no-save")
     stamp.touch()
 
@@ -65,6 +71,7 @@ def build() -> None:
     if (stamp := _stamp()).exists():
         return
     install()
+    _progress("building the web console")
     with tempfile.TemporaryDirectory() as built:
         npm("run", "build", "--", "--outDir", built)
         shutil.rmtree(TARGET, ignore_errors=True)

@@ -13,18 +13,16 @@ from the releases and cached. Their image references are not used.
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import shutil
 import subprocess
 import sys
 import time
 import urllib.error
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
 from kubernetes_server import ApiServer, cache_folder, end_with_parent
 from published_manifests import Manifest
 from tool_cache import NOT_RUN, CannotBuild, alone_in, last_line

@@ -9,19 +9,13 @@ unless the folder has the file.
 
 from __future__ import annotations
 
-import gzip
-import hashlib
-import http.client
-import os
 import sys
-import urllib.request
 from pathlib import Path
 from typing import Any
 
-import yaml
 from kubernetes_server import ApiServer
 from published_manifests import Manifest, in_folder, read
-from tool_cache import NOT_RUN, CannotBuild, alone_in, cached, wheel_file
+from tool_cache import NOT_RUN, CannotBuild, wheel_file
 
 SETTING = "WINGBEAT_OPERATOR_CRDS"
 RELEASES = "https://raw.githubusercontent.com"

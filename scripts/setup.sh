@@ -15,8 +15,8 @@ if ! "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
 	exit 1
 fi
 
-echo "setting up $venv (a minute the first time)"
 if [ ! -x "$venv/bin/python" ]; then
+	echo "setup: creating $venv; the first setup takes a minute or two"
 	if "$python" -c 'import ensurepip' 2>/dev/null; then
 		"$python" -m venv "$venv"
 	elif command -v uv >/dev/null 2>&1; then
@@ -31,15 +31,20 @@ if [ ! -x "$venv/bin/python" ]; then
 fi
 
 if "$venv/bin/python" -m uv --version >/dev/null 2>&1; then :; else
+	echo "setup: installing uv"
 	"$venv/bin/python" -m pip install -q --disable-pip-version-check "$(grep '^uv==' requirements.lock)"
 fi
+echo "setup: installing the Python packages of requirements.lock"
 "$venv/bin/python" -m uv pip install -q --python "$venv/bin/python" -r requirements.lock
 "$venv/bin/python" console/bundle.py
+echo "setup: installing Wingbeat in editable mode"
 "$venv/bin/python" -m uv pip install -q --python "$venv/bin/python" --no-deps -e .
 if [ -n "${PYTHONDONTWRITEBYTECODE:-}" ]; then
+	echo "setup: compiling Python modules, because PYTHONDONTWRITEBYTECODE is set"
 	# Else every process would compile all that it imports, which is half the work of most commands.
 	packages=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
 	# Some packages hold templates that are no Python yet.
 	"$venv/bin/python" -m compileall -q -j 0 src "$packages" >/dev/null 2>&1 || true
 fi
 touch "$venv/.ready"
+echo "setup: done"

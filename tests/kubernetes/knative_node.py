@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 import base_image
-import yaml
 from image import write_archive
 from knative_server import KOURIER_RELEASE, NAMESPACE, SERVING, SERVING_RELEASE, Webhook, build, define, start
 from kubernetes_node import Node
