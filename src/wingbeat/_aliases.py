@@ -1,4 +1,7 @@
-"""Released import paths of modules that have moved. An old path imports the same module object as the new one."""
+"""Released import paths of modules and names that have moved. An old path gives the same object as the new one.
+
+This is the only way into `wingbeat._legacy`, which is imported when one of its names is first used.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +37,52 @@ _MOVES = (
 ALIASES = {f"wingbeat.{old}.{name}": f"wingbeat.{new}.{name}" for old, new, names in _MOVES for name in names.split()}
 ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}
 
+_NAME_MOVES = (
+    # from, to, names; `*` is every public name
+    ("apps.knative.template", "_legacy.helpers", "SECRET_LIMIT"),
+    ("apps.local.envoy.plane", "apps.local.envoy.process", "ENVIRONMENT FIRST_LOOK LAST_LOOK START_SECONDS"),
+    ("apps.local.envoy.plane", "apps.local.envoy.process", "TAKE_UP_SECONDS find_envoy"),
+    ("apps.local.proxy.application", "_legacy.helpers", "BELIEVED"),
+    ("apps.local.proxy.door", "apps.local.proxy.http1", "MAX_HEAD"),
+    ("cli.cluster", "_legacy.commands", "cluster_options on_cluster pod_settings"),
+    ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
+    ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
+    ("machine.forkserver.sdk", "sdk.modules", "PRELOAD"),
+    ("machine.forkserver.sdk", "sdk.optimizations", "SMALL_ARCHIVE compile_expressions note_only_places skip_git"),
+    ("machine.forkserver.sdk", "sdk.optimizations", "skip_unused_tls unpack_here warn_of_nothing_usual"),
+    ("machine.processes", "_legacy.helpers", "PROC"),
+    ("machine.zygote", "_legacy.zygote", "*"),
+    ("machine.zygotes", "_legacy.helpers", "REDIRECT"),
+    ("plugins.process.specs", "plugins.common.tokens", "launch_token"),
+    ("resources.taskaction", "_legacy.helpers", "to_builtins"),
+    ("sdk.worker", "_legacy.helpers", "can_run"),
+    ("server.config.settings", "server.config.fields", "DEFAULT_APPS_PORT DEFAULT_PORT Links Names Seconds Size"),
+    ("server.kubernetes.cluster", "_legacy.cluster", "ClusterSettings run_controller"),
+    ("server.kubernetes.cluster", "plugins.pod", "PodSettings"),
+    ("server.kubernetes.cluster", "server.runtime", "run_until_told"),
+    ("server.kubernetes.cluster_apps", "_legacy.cluster", "ClusterSettings"),
+    ("server.kubernetes.manifests", "_legacy.manifests", "manifests back_end with_pod_settings webhook"),
+    ("server.kubernetes.manifests", "server.kubernetes.chart.common", "CONTROLLER DATA_PORT HEALTH_PORT PORT WEBHOOK"),
+    ("server.kubernetes.manifests", "server.kubernetes.chart.common", "WEBHOOK_PATH WEBHOOK_PORT"),
+    ("server.kubernetes.manifests", "server.kubernetes.chart.deployment", "DATABASE_SECRET SETTINGS_FILE"),
+    ("server.kubernetes.manifests", "server.kubernetes.chart.deployment", "SETTINGS_FOLDER"),
+    ("server.kubernetes.manifests", "server.kubernetes.chart.rbac", "APP_RULES JOBS RBAC RULES SERVE_RULES Rules"),
+    ("server.kubernetes.serving", "_legacy.cluster", "ClusterSettings ServeSettings serve"),
+    ("server.local.app", "server.runtime", "spare_cycle_collector"),
+    ("server.pages.apps", "_legacy.pages", "app_path"),
+    ("server.pages.literals", "_legacy.pages", "BadLiterals input_values output_values literal_value"),
+    ("server.pages.logs", "_legacy.pages", "READ_SECONDS read_last"),
+    ("server.pages.markup", "_legacy.pages", "outside_link"),
+    ("server.pages.responses", "_legacy.pages", "json_answer"),
+    ("server.pages.site", "_legacy.pages", "task_path"),
+    ("server.pages.words", "_legacy.pages", "phase_sign phase_badge type_words counts duration record_duration"),
+    ("server.pages.words", "_legacy.pages", "attempt_duration moment"),
+)
+NAMES: dict[str, dict[str, str]] = {}
+"""By module, the module that now has each of its former names."""
+for _old, _new, _names in _NAME_MOVES:
+    NAMES.setdefault(f"wingbeat.{_old}", {}).update(dict.fromkeys(_names.split(), f"wingbeat.{_new}"))
+
 
 class Importer:
     """The finder and loader of the old paths. It does not subclass importlib.abc, which is slow to import."""
@@ -45,15 +94,30 @@ class Importer:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = import_module(ALIASES[module.__name__])
+        new = ALIASES[module.__name__]
+        sys.modules[module.__name__] = import_module(new)
+        if new in NAMES:  # Modules of `wingbeat.sdk` run without Wingbeat, and cannot make this call themselves.
+            forward_attributes(new)
+
+
+def _public(module: ModuleType) -> list[str]:
+    return [name for name in vars(module) if not name.startswith("_")]
 
 
 def forward_attributes(package: str) -> None:
-    """Make moved modules reachable as attributes of `package`, as its imported submodules are."""
+    """Make what has moved out of `package`, a package or a module, reachable as its attributes."""
+    owner, moved = sys.modules[package], NAMES.get(package, {})
 
-    def attribute(name: str) -> ModuleType:
-        if f"{package}.{name}" not in ALIASES:
-            raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        return import_module(f"{package}.{name}")
+    def sources() -> dict[str, str]:
+        return dict.fromkeys(_public(import_module(moved["*"])), moved["*"]) if "*" in moved else moved
 
-    vars(sys.modules[package])["__getattr__"] = attribute
+    def attribute(name: str) -> object:
+        if f"{package}.{name}" in ALIASES:
+            return import_module(f"{package}.{name}")
+        if name == "__all__" and moved:  # for `from package import *`
+            return [*_public(owner), *sources()]
+        if not name.startswith("_") and (source := sources().get(name)):
+            return getattr(import_module(source), name)
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+
+    vars(owner)["__getattr__"] = attribute

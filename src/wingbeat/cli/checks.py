@@ -26,8 +26,9 @@ from wingbeat.cli.running import data_dir_option, readiness, try_rpc
 from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
 from wingbeat.installation import app_proxy, extra_command, install_command
 from wingbeat.sdk.internals import FEATURES
+from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.quantities import format_size
-from wingbeat.server.config.settings import DEFAULT_PORT, Settings
+from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
 
 

@@ -6,17 +6,16 @@ import importlib.util
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any, TypeVar
 
 import rich_click as click
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, explained
-from wingbeat.cli.options import Decorator, setting_options, settings_of
+from wingbeat.cli.options import Decorator, settings_of
 from wingbeat.installation import extra_command
-from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import parse_addresses
-from wingbeat.server.config.settings import Settings, SettingsError
+from wingbeat.server.config.settings import Settings
 
 T = TypeVar("T")
 
@@ -25,10 +24,6 @@ def option(name: str, **how: Any) -> Decorator:
     """An option that can be given as an environment variable too, as deployments do."""
     variable = "WINGBEAT_" + name.strip("-").split("/")[0].upper().replace("-", "_")
     return click.option(name, envvar=variable, show_envvar=True, **how)
-
-
-_SHARED = [name for name in NAMES["controller"] if name in NAMES["serve"] and name not in ("host", "port")]
-cluster_options = setting_options(*_SHARED, command="controller")
 
 
 def check_packages() -> None:
@@ -67,19 +62,6 @@ def cluster_settings(values: dict[str, Any], server: str) -> Iterator[Settings]:
 
 
 @contextmanager
-def on_cluster(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Like `cluster_settings`, for programs that use the released `ClusterSettings`: yields its fields."""
-    with cluster_settings(values, "controller") as settings:
-        from wingbeat.machine import Queue
-        from wingbeat.server.kubernetes.cluster import ClusterSettings
-
-        fields = {name: value for name, value in values.items() if name not in (*_SHARED, "config")}
-        fields |= {name: getattr(settings, name) for name in _SHARED if name in ClusterSettings.__struct_fields__}
-        fields["queues"] = {name: Queue(*given) for name, given in settings.limits_by_queue.items()}
-        yield fields | {"log_links": settings.links_by_name, "pods": settings.pod_file, "identity": settings.identity}
-
-
-@contextmanager
 def checking(option: str) -> Iterator[None]:
     """What cannot be understood is the fault of this option."""
     try:
@@ -91,13 +73,6 @@ def checking(option: str) -> Iterator[None]:
 def connector_addresses(text: str) -> tuple[str, ...]:
     with checking("--connectors"):
         return parse_addresses(text.replace(",", " ").split())
-
-
-def pod_settings(path: Path, usage: str) -> Any:
-    try:
-        return Settings.model_validate({"pods": path}).pod_file
-    except SettingsError as error:
-        raise CliError(str(error), usage, EXIT_USAGE) from None
 
 
 def with_client(settings: Settings, work: Callable[[Any], Awaitable[T]]) -> T:
@@ -118,3 +93,6 @@ def with_client(settings: Settings, work: Callable[[Any], Awaitable[T]]) -> T:
         raise CliError(str(error), "kubectl get --raw /readyz") from error
     except ApiError as error:
         raise CliError(str(error), "kubectl auth can-i --list") from error
+
+
+forward_attributes(__name__)

@@ -14,7 +14,8 @@ from wingbeat.cli.errors import CliError, command, existing, explained
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import endpoint_url
 from wingbeat.resources import DEFAULT_ORG
-from wingbeat.server.config.settings import DEFAULT_PORT, Settings
+from wingbeat.server.config.fields import DEFAULT_PORT
+from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, client_settings, listen_near
 
 

@@ -27,7 +27,8 @@ from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.installation import app_proxy, extra_command
 from wingbeat.resources import DEFAULT_ORG
-from wingbeat.server.config.settings import DEFAULT_PORT, Settings
+from wingbeat.server.config.fields import DEFAULT_PORT
+from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 
 READY_SECONDS = 60.0

@@ -8,13 +8,12 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.machine import host
 
-PROC = Path("/proc")
 TOKEN_VARIABLE = "WINGBEAT_TOKEN"
 DATA_VARIABLE = "WINGBEAT_DATA"
 NO_TOKEN = "#"
@@ -190,3 +189,6 @@ def memory(processes: Iterable[Process], enough: int) -> int:
     pids = [process.pid for process in processes]
     resident = sum(map(host.resident_memory, pids))
     return resident if resident < enough else sum(map(host.used_memory, pids))
+
+
+forward_attributes(__name__)

@@ -42,8 +42,6 @@ def main() -> None:
 if __name__ == "__main__":
     main()
 elif __name__ == "wingbeat.machine.zygote":  # multiprocessing imports this file too, as __mp_main__
-    # Released import paths.
-    from wingbeat.machine.forkserver.child import *  # noqa: F403
-    from wingbeat.machine.forkserver.output import *  # noqa: F403
-    from wingbeat.machine.forkserver.sdk import *  # noqa: F403
-    from wingbeat.machine.forkserver.supervisor import *  # noqa: F403
+    from wingbeat._aliases import forward_attributes
+
+    forward_attributes(__name__)

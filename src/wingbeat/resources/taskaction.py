@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import datetime as dt
 from functools import cached_property
-from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.resources.ids import ActionId, normalize_org
 
 API_VERSION = "flyte.org/v1"
@@ -221,6 +221,4 @@ def copy(action: TaskAction) -> TaskAction:
     return _decoder.decode(_encoder.encode(action))
 
 
-def to_builtins(action: TaskAction) -> dict[str, Any]:
-    result: dict[str, Any] = msgspec.to_builtins(action)
-    return result
+forward_attributes(__name__)

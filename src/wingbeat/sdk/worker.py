@@ -553,10 +553,6 @@ def written(prefix: str) -> str:
     return "nothing"
 
 
-def can_run() -> bool:
-    return not unmet(NEEDS)
-
-
 def use_interpreter_of_a0() -> None:
     """The `python3` of an image need not be the one that tasks run in. Returns where there is no other."""
     found = shutil.which("a0")

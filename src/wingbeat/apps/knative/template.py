@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.plugins.pod import LABEL_SECRETS, NO_WEBHOOK, from_template, plain, renamed, secret_annotations
@@ -26,7 +27,6 @@ FIRST_BYTE_SECONDS = 300
 """An answer has to begin within this time, unless the template says otherwise."""
 RESERVED_PORTS = frozenset([8008, 8012, 8013, 8022, 9090, 9091])
 RESERVED_VARIABLES = frozenset(["PORT", "K_SERVICE", "K_CONFIGURATION", "K_REVISION"])
-SECRET_LIMIT = 256 * 1024
 
 
 class TemplateSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -203,3 +203,6 @@ def _secrets(app: AppId, secrets: Any, settings: TemplateSettings) -> tuple[dict
         LABEL_SECRETS: "true",
     }
     return labels, secret_annotations(secrets)
+
+
+forward_attributes(__name__)

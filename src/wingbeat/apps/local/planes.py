@@ -7,7 +7,7 @@ from typing import Any
 
 from wingbeat.apps.local.dataplane import DataPlane, DataPlaneUnavailable, Ingress
 from wingbeat.apps.local.envoy import EnvoyDataPlane
-from wingbeat.apps.local.envoy.plane import find_envoy
+from wingbeat.apps.local.envoy.process import find_envoy
 from wingbeat.apps.local.outliving import OutlivingProcess
 from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 

@@ -10,6 +10,7 @@ from typing import Any
 from flyteidl2.artifact.artifact_pb2 import ArtifactPartitionSchema, PartitionSchemaMismatch
 from flyteidl2.core.artifact_id_pb2 import ArtifactKey, ArtifactVersionId, Granularity
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.database.times import to_micros
@@ -21,8 +22,6 @@ Name = tuple[str, str, str, str]
 
 LATEST = "latest"
 """The version that stands for the newest one."""
-KIND = "flyte.io/kind"
-"""The key of the metadata that says what an artifact is: `model`, `data` or `generic`."""
 MAX_LENGTH = 255
 """Of names and versions."""
 MAX_PARENTS = 32
@@ -200,18 +199,11 @@ def partition(spec: Any) -> str:
     return json.dumps([time, *sorted((key, value.static_value) for key, value in spec.partitions.value.items())])
 
 
-def describe_partition(spec: Any) -> str:
-    """For people: `date=2026-08-01, region=us`; empty without partitions."""
-    values = [f"{key}={value.static_value}" for key, value in sorted(spec.partitions.value.items())]
-    if spec.HasField("time_partition"):
-        time = wire.from_timestamp(spec.time_partition.value.time_value)
-        whole_days = spec.time_partition.granularity not in (Granularity.MINUTE, Granularity.HOUR)
-        values.insert(0, f"{spec.time_partition.key}={time:{'%Y-%m-%d' if whole_days else '%Y-%m-%dT%H:%M'}}")
-    return ", ".join(values)
-
-
 def time_of(spec: Any) -> int | None:
     """The time partition, in microseconds."""
     if not spec.HasField("time_partition"):
         return None
     return to_micros(wire.from_timestamp(spec.time_partition.value.time_value))
+
+
+forward_attributes(__name__)

@@ -12,16 +12,6 @@ from typing import Any
 
 from ...sdk import forking, optimizations
 from ...sdk.forking import Unforkable as Unforkable
-from ...sdk.modules import PRELOAD as PRELOAD
-from ...sdk.optimizations import (  # noqa: F401 (released import paths)
-    SMALL_ARCHIVE,
-    compile_expressions,
-    note_only_places,
-    skip_git,
-    skip_unused_tls,
-    unpack_here,
-    warn_of_nothing_usual,
-)
 from .. import host
 
 
@@ -85,3 +75,9 @@ def adapt(path: str) -> None:
     why_not = load("_wingbeat_adapter", path).install()
     if why_not:
         print(f"wingbeat: {path}: {why_not}", file=sys.stderr)
+
+
+if __name__ == "wingbeat.machine.forkserver.sdk":  # The zygote imports it under another name, without Wingbeat.
+    from wingbeat._aliases import forward_attributes
+
+    forward_attributes(__name__)

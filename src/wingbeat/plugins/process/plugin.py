@@ -12,11 +12,12 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.usage import Usage
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
 from wingbeat.plugins.process.places import Pending
 from wingbeat.plugins.process.pods import pod_of, with_container
 from wingbeat.plugins.process.results import Results
-from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command, launch_token
+from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
 from wingbeat.storage import Storage

@@ -8,13 +8,13 @@ from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
-from wingbeat.plugins.common.tokens import launch_token as launch_token
 from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.places import Place, Places
 from wingbeat.plugins.process.pods import pod_of, with_container
@@ -145,3 +145,6 @@ def resources(entries: Any) -> dict[int, float]:
         except ValueError as error:
             raise PermanentPluginError("BadTaskSpecification", f"resources: {error}") from error
     return result
+
+
+forward_attributes(__name__)

@@ -16,10 +16,11 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.common.classify import Outcome, refusal
 from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
 from wingbeat.plugins.process.results import Results, ended
-from wingbeat.plugins.process.specs import Specs, check_command, launch_token
+from wingbeat.plugins.process.specs import Specs, check_command
 from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool

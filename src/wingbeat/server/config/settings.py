@@ -21,13 +21,8 @@ import yaml  # type: ignore[import-untyped]
 from pydantic import PrivateAttr, ValidationError
 from pydantic_settings import BaseSettings, EnvSettingsSource, PydanticBaseSettingsSource, SettingsConfigDict
 
-from wingbeat.server.config.fields import DEFAULT_APPS_PORT as DEFAULT_APPS_PORT
-from wingbeat.server.config.fields import DEFAULT_PORT as DEFAULT_PORT
+from wingbeat._aliases import forward_attributes
 from wingbeat.server.config.fields import DEFAULTS, NAMES, REQUIRED, AllFields
-from wingbeat.server.config.fields import Links as Links
-from wingbeat.server.config.fields import Names as Names
-from wingbeat.server.config.fields import Seconds as Seconds
-from wingbeat.server.config.fields import Size as Size
 from wingbeat.server.config.fields import default_data_dir as default_data_dir
 from wingbeat.server.config.quantities import describe_duration, parse_links, parse_queues
 from wingbeat.server.config.settings_yaml import load_yaml, normalize
@@ -366,3 +361,6 @@ def _read_yaml(path: Path, *, must_exist: bool, only: str = "") -> dict[str, Any
             hint = f"; did you mean `{near[0]}`?" if near else "; `wingbeat config` lists all of them"
             raise SettingsError(f"{path}: unknown setting `{name}`{hint}")
     return values
+
+
+forward_attributes(__name__)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Mapping
-from typing import Any
+from typing import Any, Protocol
 from urllib.parse import urlsplit
 
-import msgspec
 import structlog
 from flyteidl2.core.execution_pb2 import LogContext
 from prometheus_client import Gauge
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.engine import Catalog, parse_template
 from wingbeat.engine.conditions import Announce
@@ -24,7 +24,7 @@ from wingbeat.machine import Queue
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import ClusterServices, load_plugins
 from wingbeat.plugins.operators import operator_plugins, telling
-from wingbeat.plugins.pod import Pod, PodPlugin, PodSettings
+from wingbeat.plugins.pod import Pod, PodPlugin
 from wingbeat.plugins.shared_pods import SharedPodPlugin
 from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
 from wingbeat.server.config.settings import Settings
@@ -34,7 +34,6 @@ from wingbeat.server.kubernetes.coexistence import watch_writers
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.limits import Limits
 from wingbeat.server.kubernetes.podlogs import PODS, log_context
-from wingbeat.server.runtime import run_until_told as run_until_told
 from wingbeat.server.web.health import Check
 from wingbeat.storage import Storage
 from wingbeat.stores import Unavailable
@@ -53,36 +52,10 @@ GATHER_RUNS = 0.25
 """Seconds by which it may be told later that a task runs; what ends sooner is one write."""
 
 
-class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The released arguments of `ClusterEngine` and `run_controller`. The server itself uses `Settings`."""
+class SettingsSource(Protocol):
+    """What released callers pass in place of `Settings`."""
 
-    storage: str
-    endpoint: str
-    kubeconfig: str = ""
-    context: str = ""
-    namespace: str = "flyte"
-    host: str = "0.0.0.0"
-    port: int = 8081
-    identity: str = ""
-    max_system_failures: int = 3
-    gc_ttl: float = 3600.0
-    queues: dict[str, Queue] = {}
-    connectors: tuple[str, ...] = ()
-    connector_jobs: int = 1000
-    log_links: dict[str, str] = {}
-    pods: PodSettings = PodSettings()
-    webhook_port: int = 0
-    database_actions: bool = False
-
-    @property
-    def pod_settings(self) -> PodSettings:
-        return self.model().pod_settings
-
-    def model(self, **more: str) -> Settings:
-        values = msgspec.structs.asdict(self)
-        values["queues"] = {name: f"{queue.limit}:{queue.priority}" for name, queue in self.queues.items()}
-        pairs = {key: tuple(map("=".join, value.items())) for key, value in values.items() if isinstance(value, dict)}
-        return Settings().model_copy(update={**values, **pairs, **more, "pods": None, "pod_file": self.pods})
+    def model(self) -> Settings: ...
 
 
 class LeaseLost(Exception):
@@ -102,7 +75,7 @@ class ClusterEngine:
         client: Client,
         store: ClusterStore,
         storage: Storage,
-        settings: Settings | ClusterSettings,
+        settings: Settings | SettingsSource,
         *,
         root: str,
         raw_data_prefix: str,
@@ -313,11 +286,4 @@ def bucket_of(storage: str) -> str:
     return f"{parts.scheme}://{parts.netloc}" if parts.netloc else storage
 
 
-async def run_controller(
-    settings: ClusterSettings, *, events: str, cache: str, cluster: str, stop: asyncio.Event
-) -> None:
-    """The engine alone. `events` is where it reports, `cluster` its name there, `cache` where cached outputs are
-    known."""
-    from wingbeat.server.kubernetes.serving import ControllerServer
-
-    await ControllerServer(settings.model(events=events, cache=cache, cluster=cluster)).run(stop)
+forward_attributes(__name__)

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.knative.authorizer import Authorizer
 from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.ext_authz import Authorization
@@ -20,7 +21,7 @@ from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.kubernetes import Client
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.kubernetes.cluster import ClusterSettings
+from wingbeat.server.kubernetes.cluster import SettingsSource
 from wingbeat.server.web.asgi import Application
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.http import HttpServer
@@ -40,7 +41,7 @@ def authorization_server(settings: Settings, database: Database, apps: AppServin
 
 
 def cluster_apps(
-    settings: Settings | ClusterSettings,
+    settings: Settings | SettingsSource,
     client: Client,
     database: Database,
     control: ControlPlane,
@@ -83,3 +84,6 @@ def cluster_apps(
             ),
         ),
     )
+
+
+forward_attributes(__name__)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 from typing import Any
 
-import msgspec
-
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.service import AppServing
 from wingbeat.control.tenancy.cluster_secrets import ClusterKeeper
 from wingbeat.control.upstream.remote_cache import RemoteCatalog
@@ -17,7 +15,7 @@ from wingbeat.kubernetes import Client, ClusterSecrets, load_credentials
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings, NotInstalled, bucket_of
+from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import authorization_server, cluster_apps
 from wingbeat.server.kubernetes.coexistence import serve_conflict
@@ -136,27 +134,4 @@ class ControllerServer(_OnKubernetes):
             self._events.delivered = lambda event: tracing.event(event, self.controller.informer.get(event.id))
 
 
-class ServeSettings(ClusterSettings, frozen=True, kw_only=True):
-    """The released arguments of `serve`. The server itself uses `Settings`."""
-
-    data_dir: Path
-    database: str = ""
-    allow_remote: bool = False
-    allow_host: tuple[str, ...] = ()
-    project: str = "default"
-    domains: tuple[str, ...] = ("development", "staging", "production")
-    apps_url: str = ""
-    deliveries: dict[str, str] = msgspec.field(default_factory=dict)
-    mail_server: str = ""
-    mail_from: str = ""
-    data_port: int = 8091
-    data_endpoint: str = ""
-
-    @property
-    def data_url(self) -> str:
-        return self.model().data_url
-
-
-async def serve(settings: ServeSettings, *, stop: asyncio.Event) -> None:
-    """Serve until `stop` is set."""
-    await ClusterServer(settings.model()).run(stop)
+forward_attributes(__name__)

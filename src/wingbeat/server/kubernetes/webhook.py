@@ -19,7 +19,8 @@ import structlog
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, SharedCertificate, Unreachable
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.pod import annotated_secrets, give_secrets
-from wingbeat.server.kubernetes.manifests import WEBHOOK, WEBHOOK_PATH, webhook_name
+from wingbeat.server.kubernetes.chart.common import WEBHOOK, WEBHOOK_PATH
+from wingbeat.server.kubernetes.manifests import webhook_name
 from wingbeat.server.web.asgi import Application, Receive, Scope, Send, respond
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check

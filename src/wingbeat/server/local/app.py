@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.forward_auth import listening
 from wingbeat.apps.service import AppServing
 from wingbeat.control import Builder
@@ -40,9 +41,6 @@ from wingbeat.server.runtime import (
 )
 from wingbeat.server.runtime import (
     run_until_told,
-)
-from wingbeat.server.runtime import (
-    spare_cycle_collector as spare_cycle_collector,
 )
 from wingbeat.server.web.gate import seen_from_here
 from wingbeat.server.wiring import NAMESPACE, LogFolder, TaskSecrets, storage_variables
@@ -296,3 +294,6 @@ def run_server(settings: Settings, listener: socket.socket) -> int:
     configure_logging(settings.log_level, settings.log_format)
     run_until_told(Server(settings, listener).run)
     return 0
+
+
+forward_attributes(__name__)

@@ -29,7 +29,8 @@ from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.machine import BudgetSettings, Machine
 from wingbeat.plugins.process import Places
-from wingbeat.server.config.settings import DEFAULT_APPS_PORT, Settings
+from wingbeat.server.config.fields import DEFAULT_APPS_PORT
+from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
 from wingbeat.server.web.gate import is_loopback, seen_from_here
 from wingbeat.server.wiring import storage_variables

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps import AppId, ReplicaLogLine
 from wingbeat.apps.overview import AppView
 from wingbeat.apps.records import RevisionRecord
-from wingbeat.server.pages.site import project_path
 
 
 class Apps(Protocol):
@@ -22,5 +22,4 @@ class Apps(Protocol):
     async def revisions(self, app: AppId) -> list[RevisionRecord]: ...
 
 
-def app_path(app: AppId) -> str:
-    return project_path(app.domain, app.project, "apps", app.name)
+forward_attributes(__name__)

@@ -11,8 +11,9 @@ from itertools import islice
 from typing import Any
 
 import msgspec
-from flyteidl2.core.literals_pb2 import Literal, Scalar
-from flyteidl2.task.common_pb2 import Inputs, Outputs
+from flyteidl2.core.literals_pb2 import Scalar
+
+from wingbeat._aliases import forward_attributes
 
 MAX_TEXT = 4_000
 """Characters of one text value."""
@@ -33,42 +34,6 @@ class Value(msgspec.Struct, frozen=True):
     name: str
     kind: str
     text: str
-
-
-class BadLiterals(ValueError):
-    """The bytes are not the message they should be."""
-
-
-def input_values(data: bytes) -> tuple[list[Value], dict[str, str]]:
-    """The values and the custom context in an `inputs.pb`. Raises BadLiterals."""
-    message = Inputs()
-    _parse(message, data, "inputs")
-    return _values(message.literals), {pair.key: pair.value for pair in islice(message.context, MAX_VALUES)}
-
-
-def output_values(data: bytes) -> list[Value]:
-    """The values in an `outputs.pb`. Raises BadLiterals."""
-    message = Outputs()
-    _parse(message, data, "outputs")
-    return _values(message.literals)
-
-
-def literal_value(name: str, data: bytes) -> Value:
-    """The one value in a serialized literal. Raises BadLiterals."""
-    message = Literal()
-    _parse(message, data, "value")
-    return describe(name, message)
-
-
-def _parse(message: Any, data: bytes, what: str) -> None:
-    try:
-        message.ParseFromString(data)
-    except Exception as error:
-        raise BadLiterals(f"the {what} cannot be decoded: {error}") from error
-
-
-def _values(literals: Any) -> list[Value]:
-    return [describe(each.name, each.value) for each in islice(literals, MAX_VALUES)]
 
 
 def describe(name: str, literal: Any) -> Value:
@@ -235,3 +200,6 @@ def _bytes_words(data: bytes) -> str:
     start = base64.b16encode(data[:24]).decode().lower()
     number = f"{len(data):,} byte{'' if len(data) == 1 else 's'}"
     return f"({number}: {start}{'…' if len(data) > 24 else ''})" if data else "(no bytes)"
+
+
+forward_attributes(__name__)

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from typing import Protocol, runtime_checkable
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control import LogLine, LogSource
 from wingbeat.resources import ActionId
 from wingbeat.server.pages.markup import Html, join, tag
@@ -19,8 +20,6 @@ MAX_LINE = 4_000
 """Characters shown of one line."""
 BATCH = 500
 """Lines between two turns of others."""
-READ_SECONDS = 5.0
-"""A page does not wait longer for the lines that are there already."""
 
 _TERMINAL_CODES = re.compile(
     r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])|\x9b[0-?]*[ -/]*[@-~]"
@@ -56,18 +55,6 @@ def render(lines: Iterable[LogLine]) -> Html:
         )
         for line in lines
     )
-
-
-async def read_last(source: LogSource, id: ActionId, attempt: int, limit: int = SHOWN_LINES) -> list[LogLine]:
-    """The last lines there are now; of a source that reads slowly, what READ_SECONDS give."""
-    found: deque[LogLine] = deque(maxlen=limit)
-    try:
-        async with asyncio.timeout(READ_SECONDS):
-            async for line in _end_of(source, id, attempt, limit, follow=False):
-                found.append(line)
-    except TimeoutError:
-        pass
-    return list(found)
 
 
 async def _yielding(lines: AsyncIterator[LogLine]) -> AsyncIterator[LogLine]:
@@ -145,3 +132,6 @@ class Tail:
     async def close(self) -> None:
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
+
+
+forward_attributes(__name__)

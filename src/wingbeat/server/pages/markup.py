@@ -13,6 +13,8 @@ from collections.abc import Iterable
 from typing import TypeAlias
 from urllib.parse import quote, urlencode
 
+from wingbeat._aliases import forward_attributes
+
 VOID_ELEMENTS = frozenset({"br", "hr", "input", "link", "meta"})
 _ADDRESSES = frozenset({"href", "src"})
 _NAME = re.compile(r"[a-z][a-z0-9-]*\Z")
@@ -116,14 +118,6 @@ def tag(element: str, *children: Child, **attributes: Attribute) -> Html:
     return Html("".join(parts))
 
 
-def outside_link(url: str, text: str = "") -> Html:
-    """A link to another server, which learns nothing of this page. What is no address of the web stays text. `text` is
-    shown in place of the address."""
-    if not re.match(r"https?://[^/\s]", url):
-        return join(f"{text}: {url}" if text else url)
-    return Html(f'<a href="{escape(url)}" rel="noreferrer noopener">{escape(text or url)}</a>')
-
-
 def path(*segments: str) -> str:
     """An absolute path; each segment is percent-encoded, so that a name is never more than one segment."""
     return "/" + "/".join(_segment(segment) for segment in segments)
@@ -143,3 +137,6 @@ def query(**parameters: str | int | None) -> str:
 
 def _encodable(text: str) -> str:
     return text.encode("utf-8", "replace").decode()
+
+
+forward_attributes(__name__)

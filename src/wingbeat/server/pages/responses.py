@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import parse_qsl, unquote_to_bytes
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.server.pages.markup import Html
 from wingbeat.server.web.asgi import Scope, Send
 
@@ -112,9 +112,8 @@ def page_answer(html: Html, status: int = 200) -> Answer:
     return Answer(str(html).encode(), "text/html; charset=utf-8", PAGE_POLICY, status)
 
 
-def json_answer(value: Any) -> Answer:
-    return Answer(json.dumps(value).encode(), "application/json")
-
-
 def text_answer(text: str, status: int = 200) -> Answer:
     return Answer(text.encode("utf-8", "replace"), "text/plain; charset=utf-8", status=status)
+
+
+forward_attributes(__name__)

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.auth import caller
 from wingbeat.control import LogLinks, LogSource
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Records
-from wingbeat.resources import ActionId, RunId, TaskId
+from wingbeat.resources import ActionId, RunId
 from wingbeat.server.pages.markup import Child, Html, join, path, query, tag, visible
 from wingbeat.storage.protocol import Storage
 
@@ -98,10 +99,6 @@ def action_path(id: ActionId, *rest: str, attempt: int | None = None) -> str:
     return run_path(id.run_id, *rest) + query(i=id.action, attempt=attempt)
 
 
-def task_path(task: TaskId) -> str:
-    return project_path(task.domain, task.project, "tasks", task.name)
-
-
 def page_title(title: str) -> str:
     return visible(f"{title} · Wingbeat")
 
@@ -141,3 +138,6 @@ def document(site: Site, title: str, crumbs: list[tuple[str, str]], *main: Child
         tag("main", join(*main), id="main", **{f"data_{k}": v for k, v in data.items()}),
     )
     return join(Html("<!doctype html>\n"), tag("html", page_head(title), body, lang="en"))
+
+
+forward_attributes(__name__)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import datetime as dt
 from collections.abc import Mapping
 
-from wingbeat.resources import LOG_TAIL, ActionPhase, ActionRecord, ActionType, AttemptRecord, CacheStatus, ErrorInfo
-from wingbeat.server.pages.markup import Html, join, tag
+from wingbeat._aliases import forward_attributes
+from wingbeat.resources import LOG_TAIL, ActionPhase, CacheStatus, ErrorInfo
 
 P = ActionPhase
 _PHASES: dict[ActionPhase, tuple[str, str, str]] = {
@@ -35,7 +34,6 @@ _CACHE = {
     CacheStatus.EVICTED: "evicted from the cache",
 }
 _SOURCES = {1: "the web", 2: "the command line", 3: "a schedule", 4: "outside (tracked)", 5: "an artifact"}
-_TYPES = {ActionType.TRACE: "trace", ActionType.CONDITION: "condition"}
 _COUNT_ORDER = (
     P.FAILED, P.TIMED_OUT, P.ABORTED, P.RUNNING, P.INITIALIZING, P.PAUSED, P.WAITING_FOR_RESOURCES, P.QUEUED,
     P.SUCCEEDED, P.RECOVERED, P.UNSPECIFIED,
@@ -50,16 +48,6 @@ def phase_word(phase: ActionPhase) -> str:
     return _PHASES[phase][2]
 
 
-def phase_sign(phase: ActionPhase) -> str:
-    return _PHASES[phase][1]
-
-
-def phase_badge(phase: ActionPhase) -> Html:
-    """Sign and word, in the phase's colour."""
-    name, sign, word = _PHASES[phase]
-    return tag("span", tag("span", sign, class_="sign", aria_hidden="true"), " ", word, class_=f"phase {name}")
-
-
 def cache_words(status: CacheStatus) -> str:
     """Empty where caching is off."""
     return _CACHE.get(status, "")
@@ -67,20 +55,6 @@ def cache_words(status: CacheStatus) -> str:
 
 def source_words(source: int) -> str:
     return _SOURCES.get(source, "")
-
-
-def type_words(record: ActionRecord) -> str:
-    """`trace` or `condition`; empty for a task."""
-    return _TYPES.get(record.action_type, "")
-
-
-def counts(numbers: Mapping[ActionPhase, int]) -> Html:
-    """`3 failed, 12 running, 185 succeeded`: what needs looking at comes first."""
-    parts = [
-        tag("span", f"{_PHASES[phase][1]} {number:,} {phase_word(phase)}", class_=f"count {phase_class(phase)}")
-        for phase, number in in_order(numbers)
-    ]
-    return join([[" ", part] if index else part for index, part in enumerate(parts)])
 
 
 def in_order(numbers: Mapping[ActionPhase, int]) -> list[tuple[ActionPhase, int]]:
@@ -119,39 +93,6 @@ def span_words(seconds: float) -> str:
     return f"{whole} s"
 
 
-def duration(start: dt.datetime | None, end: dt.datetime | None, now: dt.datetime, *, running: bool = True) -> Html:
-    """How long it took; for what has not ended, a number that the page counts up."""
-    if start is None:
-        return Html("")
-    if end is None and not running:
-        return Html("")
-    text = span_words(((end or now) - start).total_seconds())
-    return tag("span", text, class_="duration", data_since=None if end else _iso(start))
-
-
-def record_duration(record: ActionRecord, now: dt.datetime) -> Html:
-    started = record.started_at or (record.created_at if record.ended_at else None)
-    return duration(started, record.ended_at, now, running=not record.phase.terminal)
-
-
-def attempt_duration(attempt: AttemptRecord, now: dt.datetime) -> Html:
-    return duration(attempt.started_at, attempt.ended_at, now, running=not attempt.phase.terminal)
-
-
-def moment(at: dt.datetime | None, now: dt.datetime, *, whole: bool = False) -> Html:
-    """A time, in UTC until the page's script writes it in the reader's zone. Short: only the time for today's."""
-    if at is None:
-        return Html("")
-    at = at.astimezone(dt.UTC)
-    near = at.date() == now.astimezone(dt.UTC).date()
-    text = at.strftime("%H:%M:%S" if near and not whole else "%Y-%m-%d %H:%M:%S")
-    return tag("time", f"{text} UTC" if whole else text, datetime=_iso(at), data_whole=whole)
-
-
-def _iso(at: dt.datetime) -> str:
-    return at.astimezone(dt.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
 def size_words(number: int) -> str:
     """Bytes: `12 bytes`, `3.4 kB`, `5.0 MB`."""
     if number < 1000:
@@ -167,3 +108,6 @@ def size_words(number: int) -> str:
 def short(text: str, limit: int) -> str:
     """The start of `text`, with an ellipsis where something was left out."""
     return text if len(text) <= limit else text[: limit - 1].rstrip() + "…"
+
+
+forward_attributes(__name__)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.activator import MAX_HELD, Activator, Way
 from wingbeat.apps.local.certificates import CertificateError, Certificates
@@ -29,12 +30,6 @@ from wingbeat.apps.local.envoy.listeners import ACCESS_LOG, CERTIFICATE, INTERNA
 from wingbeat.apps.local.envoy.meter import Meter
 from wingbeat.apps.local.envoy.parts import Json, Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
-from wingbeat.apps.local.envoy.process import ENVIRONMENT as ENVIRONMENT
-from wingbeat.apps.local.envoy.process import FIRST_LOOK as FIRST_LOOK
-from wingbeat.apps.local.envoy.process import LAST_LOOK as LAST_LOOK
-from wingbeat.apps.local.envoy.process import START_SECONDS as START_SECONDS
-from wingbeat.apps.local.envoy.process import TAKE_UP_SECONDS as TAKE_UP_SECONDS
-from wingbeat.apps.local.envoy.process import find_envoy as find_envoy
 from wingbeat.apps.local.envoy.routes import Door, needs_limiter, table
 from wingbeat.apps.local.wording import port_taken
 from wingbeat.supervisor import supervise
@@ -310,3 +305,6 @@ class EnvoyDataPlane:
 
     def _write_clusters(self, clusters: dict[str, Json]) -> str:
         return self._process.write(CLUSTERS, CLUSTER, list(clusters.values()))
+
+
+forward_attributes(__name__)

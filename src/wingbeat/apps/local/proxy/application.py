@@ -17,6 +17,7 @@ from ipaddress import ip_address, ip_network
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote_to_bytes
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
 from wingbeat.apps.local.forwarding import stripped_headers
@@ -33,8 +34,6 @@ interim response. For a request that upgrades its connection it also adds `upgra
 `splice`, which takes the connection to a replica that has agreed and lets both ends talk."""
 
 HOP_BY_HOP = frozenset({b"connection", b"keep-alive", b"proxy-connection", b"te", b"transfer-encoding", b"upgrade"})
-BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")
-"""Headers that the proxy sets for the app."""
 OURS = (b"x-wingbeat-", b"x-envoy-")
 """Prefixes of headers that never reach an app."""
 STRIPPED = {trusted: re.compile(stripped_headers(trusted=trusted).encode()) for trusted in (False, True)}
@@ -449,3 +448,6 @@ def moved(headers: Headers, prefix: str, host: bytes) -> Headers:
             value = re.sub(rb"(?i)(;\s*path=)(/[^;]*)", lambda match: match[1] + place(match[2]), value)
         found.append((name, value))
     return found
+
+
+forward_attributes(__name__)

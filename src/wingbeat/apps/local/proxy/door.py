@@ -18,8 +18,8 @@ from hypercorn.asyncio.tcp_server import TCPServer
 from hypercorn.asyncio.worker_context import WorkerContext
 from hypercorn.config import Config as HypercornConfig
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.proxy.application import Application
-from wingbeat.apps.local.proxy.http1 import MAX_HEAD as MAX_HEAD
 from wingbeat.apps.local.proxy.http1 import Http1Server
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -140,3 +140,6 @@ class _Connection(asyncio.Protocol):
         if not PREFACE.startswith(self._buffer):
             self._timer.cancel()
             self._door.http1(self._transport, self._buffer)
+
+
+forward_attributes(__name__)

@@ -1,0 +1,41 @@
+"""Released constants and small functions that Wingbeat no longer uses."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from flyteidl2.core.artifact_id_pb2 import Granularity
+
+from wingbeat.control.rpc import wire
+from wingbeat.resources.taskaction import TaskAction
+from wingbeat.sdk.worker import NEEDS, unmet
+
+SECRET_LIMIT = 256 * 1024
+BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")
+"""Headers that the proxy sets for the app."""
+PROC = Path("/proc")
+REDIRECT = Path(__file__).parent.with_name("machine") / "redirect.py"
+"""Loaded by the zygote."""
+KIND = "flyte.io/kind"
+"""The key of the metadata that says what an artifact is: `model`, `data` or `generic`."""
+
+
+def describe_partition(spec: Any) -> str:
+    """For people: `date=2026-08-01, region=us`; empty without partitions."""
+    values = [f"{key}={value.static_value}" for key, value in sorted(spec.partitions.value.items())]
+    if spec.HasField("time_partition"):
+        time = wire.from_timestamp(spec.time_partition.value.time_value)
+        whole_days = spec.time_partition.granularity not in (Granularity.MINUTE, Granularity.HOUR)
+        values.insert(0, f"{spec.time_partition.key}={time:{'%Y-%m-%d' if whole_days else '%Y-%m-%dT%H:%M'}}")
+    return ", ".join(values)
+
+
+def to_builtins(action: TaskAction) -> dict[str, Any]:
+    result: dict[str, Any] = msgspec.to_builtins(action)
+    return result
+
+
+def can_run() -> bool:
+    return not unmet(NEEDS)
