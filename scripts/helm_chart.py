@@ -21,7 +21,7 @@ CHART = {
     "apiVersion": "v2",
     "name": "wingbeat",
     "description": "A back end for the Flyte 2 SDK, or a replacement for Flyte's executor",
-    "version": __version__,
+    "version": __version__.replace(".dev0", "-dev"),  # Helm requires SemVer
     "appVersion": __version__,
 }
 NOTES = """\

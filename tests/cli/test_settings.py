@@ -165,7 +165,7 @@ def test_every_setting_is_an_option_of_its_commands(cli: Cli, command: str) -> N
 
 def test_version_names_what_it_speaks(cli: Cli) -> None:
     facts = json.loads(cli("version", "--output", "json").out)
-    assert set(facts) == {"wingbeat", "python", "flyte", "flyteidl2", "connectrpc"}
+    assert set(facts) - {"commit"} == {"wingbeat", "python", "flyte", "flyteidl2", "connectrpc"}
     assert all(facts.values())
 
 

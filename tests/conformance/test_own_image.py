@@ -30,10 +30,12 @@ def test_the_image_has_the_programs_of_a_cluster(tmp_path):
     try:
         base = make("podman", tmp_path, env)
         build = ["podman", "build", "--network=host", f"--build-arg=BASE={base}", *pip_as_here(tmp_path)]
+        build.append("--build-arg=COMMIT=0123abc")
         subprocess.run([*build, "-f", "deploy/Containerfile", "-t", "wingbeat", "."], cwd=ROOT, env=env, check=True)
         run = ["podman", "run", "--rm", "--network=host", "wingbeat"]
         said = subprocess.run(run, env=env, capture_output=True, text=True)
         assert said.stdout.startswith("wingbeat "), said.stderr
+        assert said.stdout.split()[-2:] == ["commit", "0123abc"]
         said = subprocess.run([*run, "wingbeat", "controller"], env=env, capture_output=True, text=True)
         assert "--storage" in said.stderr, "it has its options, and the packages for Kubernetes"
     finally:

@@ -72,6 +72,7 @@ def test_a_plain_install_runs_tasks_serves_an_app_and_stops(user, python, method
         installed = pip_install(user, python, wheel if method == "wheel" else f"git+{source.as_uri()}")
     endpoint = start(user)
     user.run(installed, "open_console.py", endpoint)
+    assert user.run("git", "-C", source, "rev-parse", "HEAD").stdout in user.run("wingbeat", "version").stdout
     findings = doctor(user)
     assert [findings[check]["level"] for check in ("RPC", "project")] == ["OK", "OK"]
     assert findings["app proxy"]["detail"].startswith("Envoy 1.")

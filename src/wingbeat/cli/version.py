@@ -8,15 +8,18 @@ import platform
 import rich_click as click
 
 from wingbeat import __version__
+from wingbeat._commit import find_commit
 from wingbeat.cli.interpreter import package_version
 
 
 @click.command()
 @click.option("--output", "-o", type=click.Choice(["text", "json"]), default="text", help="Output format.")
 def version(output: str) -> None:
-    """Show the versions of Wingbeat and the Flyte packages it uses."""
+    """Show the versions of Wingbeat and the Flyte packages it uses, and Wingbeat's commit if it is known."""
     facts = {"wingbeat": __version__, "python": platform.python_version()}
     facts |= {name: package_version(name) or "not installed" for name in ("flyte", "flyteidl2", "connectrpc")}
+    if commit := find_commit():
+        facts["commit"] = commit
     if output == "json":
         click.echo(json.dumps(facts, indent=2))
     else:
