@@ -8,10 +8,12 @@ from typing import Any
 
 from flyteidl2.app.app_definition_pb2 import Spec, Status
 from flyteidl2.app.app_payload_pb2 import (
+    CreateRequest,
     CreateResponse,
     DeleteResponse,
     GetResponse,
     ListResponse,
+    UpdateRequest,
     UpdateResponse,
 )
 from flyteidl2.app.app_service_connect import AppService
@@ -79,7 +81,7 @@ class AppApi(AppService):  # type: ignore[misc]
         )
         return CreateResponse(app=self.render(record))
 
-    async def _admit(self, id: AppId, request: Any) -> None:
+    async def _admit(self, id: AppId, request: CreateRequest | UpdateRequest) -> None:
         """Raises InvalidRequest. The reconciler adds the warnings to the app's condition, from what is stored."""
         old = await self._db.read(lambda c: records.find(c, id))
         admit(request, self._settings.mode, *([specs.parse(old.spec)] if old else []))

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 import msgspec
-from flyteidl2.core.tasks_pb2 import RuntimeMetadata
+from flyteidl2.core.tasks_pb2 import RuntimeMetadata, TaskTemplate
 from packaging.version import InvalidVersion, Version
 
 from wingbeat.images.containers import Containers
@@ -274,7 +274,7 @@ def place_of(environment: Environment, image: str) -> Place:
     )
 
 
-def _sdk_of(template: Any) -> str:
+def _sdk_of(template: TaskTemplate) -> str:
     """The version of the SDK that created a task; empty if it is unknown."""
     runtime = template.metadata.runtime
     python = runtime.type == RuntimeMetadata.FLYTE_SDK and runtime.flavor == "python"
@@ -289,7 +289,7 @@ def _normalized(version: str) -> str:
         return ""
 
 
-def _outdated(template: Any, rule: Rule, here: Here) -> str:
+def _outdated(template: TaskTemplate, rule: Rule, here: Here) -> str:
     version = _sdk_of(template)
     installs = isinstance(rule, Base | Named) or (isinstance(rule, Own) and not same_minor(version, here.sdk))
     if not version or not sdk_too_old(version, preinstalled=not installs):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from google.protobuf.message import Message
 
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.execution.fields import Mode, review
 
 
-def admit(request: Any, mode: Mode, *stored: Any) -> list[str]:
+def admit(request: Message, mode: Mode, *stored: Message) -> list[str]:
     """The warnings for `request` and for the `stored` messages that it uses. Raises InvalidRequest, but never for what
     is stored: an earlier release accepted that, and it must keep running."""
     accepted = [finding for message in stored for finding in review(message, mode)]

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from flyteidl2.task.common_pb2 import Inputs
 from flyteidl2.task.task_definition_pb2 import TaskSpec
+from google.protobuf.message import Message
 
 from wingbeat.auth import caller_name
 from wingbeat.control.data import blobs, images
@@ -59,7 +60,7 @@ class Wanted(msgspec.Struct):
     offloaded: Any = None
     trigger_name: str = ""
     trigger_revision: int = 0
-    stored: tuple[Any, ...] = ()
+    stored: tuple[Message, ...] = ()
     """The deployed messages that it was resolved from."""
 
 

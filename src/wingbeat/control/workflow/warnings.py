@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
-from typing import Any
 
+from flyteidl2.actions.actions_service_pb2 import Action
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.deployments.tasks import find_spec
@@ -39,8 +39,8 @@ class ChildWarnings:
         self._recorded: set[tuple[str, tuple[str, ...]]] = set()
         """By the parent's uid. It only saves writes."""
 
-    async def admit(self, parent: TaskAction, request: Any, task: TaskId | None) -> None:
-        """`request` is an `actions.Action`. Raises InvalidRequest."""
+    async def admit(self, parent: TaskAction, request: Action, task: TaskId | None) -> None:
+        """Raises InvalidRequest."""
         mode = self._settings.mode
         try:
             warnings = admit(request, mode)

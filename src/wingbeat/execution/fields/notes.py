@@ -39,14 +39,14 @@ class _Note(msgspec.Struct, array_like=True):
     binary: bool = False
 
 
-def new_fields(message: Any) -> Iterator[NewField]:
+def new_fields(message: Message) -> Iterator[NewField]:
     """Those set directly in `message`. The result is the same whether or not the installed flyteidl2 has them: text
     and messages are bytes."""
     name = message.DESCRIPTOR.full_name
     for field, value in message.ListFields():
         if field.number not in BASELINE[name] and (raw := _raw(value)):
             yield NewField(name, field.number, raw)
-    for unknown in UnknownFieldSet(message):
+    for unknown in UnknownFieldSet(message):  # type: ignore[attr-defined]  # iterates by __getitem__
         if unknown.field_number != _NOTE_NUMBER:
             if raw := _raw(unknown.data):
                 yield NewField(name, unknown.field_number, raw)
@@ -66,26 +66,26 @@ def _raw(value: Any) -> bytes | int | float:
     return value if isinstance(value, bytes | int | float) else len(value)
 
 
-def _add(target: Any, new: NewField) -> None:
+def _add(target: Message, new: NewField) -> None:
     note = msgspec.json.encode(_Note(new.message, new.field, new.value, isinstance(new.value, bytes)))
     # A BytesValue is one byte of tag, then the length and the data.
     target.MergeFromString(_NOTE_TAG + BytesValue(value=note).SerializeToString()[1:])
 
 
-def carry_over(source: Any, target: Any) -> None:
+def carry_over(source: Message, target: Message) -> None:
     """Note the new fields set directly in `source` in `target`, which is stored in its place."""
     if source.DESCRIPTOR.full_name in BASELINE:
         for new in list(new_fields(source)):
             _add(target, new)
 
 
-def note_json(document: bytes, message: Any) -> None:
+def note_json(document: bytes, message: Message) -> None:
     """Note what the JSON parser skipped when it read `document` into `message`."""
     if message.DESCRIPTOR.full_name in BASELINE:
         _compare(json.loads(document), message)
 
 
-def _compare(given: Any, message: Any) -> None:
+def _compare(given: Any, message: Message) -> None:
     descriptor = message.DESCRIPTOR
     if not isinstance(given, dict) or descriptor.full_name not in BASELINE:
         return

@@ -38,7 +38,7 @@ class Finding(msgspec.Struct, frozen=True):
         return f"{self.what} is not supported: {self.why}"
 
 
-def review(message: Any, mode: Mode) -> tuple[Finding, ...]:
+def review(message: Message, mode: Mode) -> tuple[Finding, ...]:
     """The findings in `message` and the messages in it, without duplicates, refusals first."""
     return _limited(_walk(message, mode))
 
@@ -54,7 +54,7 @@ def review_template(template: bytes, mode: Mode) -> tuple[Finding, ...]:
     return _limited(_of_task(TaskTemplate, template, mode))
 
 
-def newer_text(message: Any, name: str) -> str:
+def newer_text(message: Message, name: str) -> str:
     """A string field that has a rule but is outside the baseline, whichever flyteidl2 and codec parsed `message`."""
     for new in new_fields(message):
         if any(rule.field.endswith(f".{name}") for rule in rules_for(new.message, new.field)):
@@ -63,21 +63,21 @@ def newer_text(message: Any, name: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def _of_task(kind: Any, data: bytes, mode: Mode) -> tuple[Finding, ...]:
+def _of_task(kind: type[TaskSpec | TaskTemplate], data: bytes, mode: Mode) -> tuple[Finding, ...]:
     """Cached, because a fan-out sends the same task thousands of times."""
     task = kind.FromString(data)
-    name = (task.task_template if kind is TaskSpec else task).id.name[:_MAX_TEXT]
+    name = (task.task_template if isinstance(task, TaskSpec) else task).id.name[:_MAX_TEXT]
     found = dict.fromkeys(_fields(task, mode))
     return tuple(msgspec.structs.replace(finding, what=f"task {name}: {finding.what}") for finding in found)
 
 
-def _walk(message: Any, mode: Mode) -> Iterator[Finding]:
+def _walk(message: Message, mode: Mode) -> Iterator[Finding]:
     if isinstance(message, TaskSpec):
         return iter(_of_task(TaskSpec, message.SerializeToString(deterministic=True), mode))
     return _fields(message, mode)
 
 
-def _fields(message: Any, mode: Mode) -> Iterator[Finding]:
+def _fields(message: Message, mode: Mode) -> Iterator[Finding]:
     name = message.DESCRIPTOR.full_name
     known = BASELINE[name]
     for field, value in message.ListFields():
