@@ -1,6 +1,9 @@
 """The public surface of the importable `wingbeat`. To snapshot a release, start its server and run:
 
 PYTHONPATH=RELEASE/src python tests/compatibility/surface.py http://localhost:8090 > tests/compatibility/COMMIT.json
+
+Only fb73b67 and 722d37e have all their modules recorded. For a later release, delete `modules` from the result:
+`public.py` covers the Python names that are public since then.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ SOURCE = Path(wingbeat.__file__).parent
 PROJECT = "/v2/domain/development/project/default"
 PAGES = "runs tracked-runs runs/x tracked-runs/x tasks/x triggers triggers/x/y apps apps/x artifacts artifacts/x"
 RUN_PARTS = "panel branch live logs logs.txt report"
+CONSOLE_RESOURCES = "actions why values log files file triggers app app-log capacity"
 APP_VERBS = "list show stop start rollback traffic keys add-key remove-key"
 ROUTES = [
     *(f"GET /{path}" for path in ("", "v2", "favicon.ico", "healthz", "readyz", "metrics", "signal/x")),
@@ -35,6 +39,9 @@ ROUTES = [
     *(f"POST /wingbeat/apps/{verb}" for verb in APP_VERBS.split()),
     "POST /wingbeat/prune",
     "POST /signal/x",
+    *(f"GET {PROJECT}/{page}" for page in ("tasks", "secrets", "capacity")),
+    *(f"GET /wingbeat/v1/{resource}" for resource in ("session", "runs")),
+    *(f"GET /wingbeat/v1/default/development/{resource}" for resource in CONSOLE_RESOURCES.split()),
 ]
 """Listed here because the server dispatches in code and has no routing table."""
 DATA_ROUTES = ["GET /healthz", "PUT /upload/x", "GET /download/x"]
@@ -63,7 +70,7 @@ def names(owner: Any, body: list[ast.stmt], prefix: str = "") -> Iterator[str]:
                     yield prefix + each.id
         elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef) and node.name[0] != "_":
             value, signature = getattr(owner, node.name), ""
-            with contextlib.suppress(TypeError, ValueError):
+            with contextlib.suppress(TypeError, ValueError, NameError):  # NameError: a struct with TYPE_CHECKING hints
                 if hasattr(value, "model_fields"):
                     signature = f"(*,{'=,'.join(value.model_fields)}=)"
                 elif not hasattr(value, "__members__") and parameters(value) != ["*args", "**"]:
@@ -143,6 +150,12 @@ def routes(endpoint: str, requests: Iterable[str]) -> dict[str, int]:
     return {request: answer.status_code for request, answer in answers.items() if not unrouted.search(answer.text)}
 
 
+def guarded_routes() -> list[str]:
+    """The routes and RPCs that have an access rule. This includes those that only a server with `--auth` mounts."""
+    rules = import_module("wingbeat.server.access.routes")
+    return [*rules.ROUTE_RULES, *(path for path in rules.RPC_RULES if path.startswith("/wingbeat."))]
+
+
 def data_endpoint(endpoint: str) -> str:
     request = {"project": "default", "domain": "development", "filename": "x", "filenameRoot": "x"}
     answer = httpx.post(f"{endpoint}/flyteidl2.dataproxy.DataProxyService/CreateUploadLocation", json=request)
@@ -155,6 +168,7 @@ def snapshot(endpoint: str) -> dict[str, Any]:
         "variables": " ".join(sorted(variables())),
         "rpcs": rpcs(endpoint),
         "routes": routes(endpoint, ROUTES),
+        "guarded routes": guarded_routes(),
         "data routes": routes(data_endpoint(endpoint), DATA_ROUTES),
         "modules": dict(modules()),
     }

@@ -10,7 +10,8 @@ import pytest
 from tests.cli.conftest import Cli
 from tests.compatibility import surface
 
-RELEASED = json.loads(Path(__file__).with_name("fb73b67.json").read_text())
+RELEASES = {name: json.loads(Path(__file__).with_name(f"{name}.json").read_text()) for name in ("fb73b67", "722d37e")}
+each_release = pytest.mark.parametrize("released", RELEASES.values(), ids=RELEASES)
 ABSENT = object()
 REPLACED_BY_THE_CONSOLE = {
     f"wingbeat.server.pages.{module}": names.split()
@@ -60,10 +61,11 @@ def test_signature_comparison(new, accepted):
     assert accepts_old_calls(["a", "b=", "*", "c"], new.split()) is accepted
 
 
-def test_modules_names_and_signatures():
+@each_release
+def test_modules_names_and_signatures(released):
     broken = []
-    for path, entries in RELEASED["modules"].items():
-        replaced = REPLACED_BY_THE_CONSOLE.get(path, [])
+    for path, entries in released.get("modules", {}).items():
+        replaced = REPLACED_BY_THE_CONSOLE.get(path, []) if released is RELEASES["fb73b67"] else []
         if replaced == ["*"]:
             continue
         if find_spec(path) is None:
@@ -85,12 +87,18 @@ def test_modules_names_and_signatures():
     assert not broken, "\n".join(broken)
 
 
-def test_commands_and_flags():
-    assert removed(RELEASED["commands"], dict(surface.commands())) == []
+@each_release
+def test_commands_and_flags(released):
+    assert removed(released["commands"], dict(surface.commands())) == []
 
 
-def test_environment_variables():
-    assert set(RELEASED["variables"].split()) - surface.variables() == set()
+@each_release
+def test_environment_variables(released):
+    assert set(released["variables"].split()) - surface.variables() == set()
+
+
+def test_routes_with_an_access_rule():
+    assert set(RELEASES["722d37e"]["guarded routes"]) - set(surface.guarded_routes()) == set()
 
 
 def test_rpcs_and_http_routes(tmp_path, unused_tcp_port):
@@ -98,9 +106,11 @@ def test_rpcs_and_http_routes(tmp_path, unused_tcp_port):
     try:
         started = cli("up", "--detach", "--port", str(unused_tcp_port))
         assert started.code == 0, started.err
-        assert surface.routes(endpoint, RELEASED["routes"]) == RELEASED["routes"]
-        assert surface.routes(surface.data_endpoint(endpoint), RELEASED["data routes"]) == RELEASED["data routes"]
-        assert removed(RELEASED["rpcs"], surface.rpcs(endpoint)) == []
+        rpcs, data_endpoint = surface.rpcs(endpoint), surface.data_endpoint(endpoint)
+        for released in RELEASES.values():
+            assert surface.routes(endpoint, released["routes"]) == released["routes"]
+            assert surface.routes(data_endpoint, released["data routes"]) == released["data routes"]
+            assert removed(released["rpcs"], rpcs) == []
         assert surface.routes(endpoint, ["GET /x", f"GET {surface.PROJECT}/runs/x/y", "POST /wingbeat/apps/x"]) == {}
     finally:
         cli("stop")
