@@ -7,8 +7,8 @@ from itertools import takewhile
 from pathlib import Path
 
 import pytest
-from tests.cli.conftest import Cli
 from tests.compatibility import surface
+from tests.support.cli import Cli
 
 RELEASES = {name: json.loads(Path(__file__).with_name(f"{name}.json").read_text()) for name in ("fb73b67", "722d37e")}
 each_release = pytest.mark.parametrize("released", RELEASES.values(), ids=RELEASES)

@@ -1,0 +1,61 @@
+"""The names on the Python API page. After listing a name or a member there, add it to the snapshot:
+
+python -m tests.compatibility.public
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from tests.compatibility.surface import parameters
+
+ROOT = Path(__file__).parents[2]
+PAGE = ROOT / "docs/reference/python-api.md"
+SNAPSHOT = Path(__file__).with_name("public.json")
+
+
+def listed() -> dict[str, list[str]]:
+    """Each name with its members. A name ends in `()` if users call it."""
+    rows = re.findall(r"^\| `(wingbeat\.[\w.()]+)` \|([^|]*)\|", PAGE.read_text(), re.MULTILINE)
+    return {name: re.findall(r"`(\w+)`", members) for name, members in rows}
+
+
+def shape(value: Any, words: list[str] | None = None) -> str:
+    """For example `async uri * limit=`."""
+    return " ".join(["async" if inspect.iscoroutinefunction(value) else "def", *(words or parameters(value))])
+
+
+def member_shape(owner: type, name: str) -> str:
+    """Raises AttributeError."""
+    if inspect.isfunction(value := getattr(owner, name, None)):
+        return shape(value)
+    assigned = inspect.isfunction(owner.__init__) and f"self.{name} =" in inspect.getsource(owner.__init__)
+    if hasattr(owner, name) or name in getattr(owner, "__annotations__", ()) or assigned:
+        return "attribute"
+    raise AttributeError(f"{owner.__name__} has no member {name}")
+
+
+def shapes() -> Iterator[tuple[str, str]]:
+    """Each listed name and member as it is now. Raises ImportError or AttributeError if one is gone."""
+    for entry, members in listed().items():
+        name = entry.removesuffix("()")
+        module, _, attribute = name.rpartition(".")
+        value = getattr(import_module(module), attribute)
+        if entry == name:
+            yield name, "attribute"
+        else:
+            internal = {f"{field}=" for field in getattr(value, "__struct_fields__", ()) if field not in members}
+            yield name, shape(value, [word for word in parameters(value) if word not in internal])
+        for member in members:
+            yield f"{name}.{member}", member_shape(value, member)
+
+
+if __name__ == "__main__":
+    recorded = json.loads(SNAPSHOT.read_text()) if SNAPSHOT.exists() else {}
+    SNAPSHOT.write_text(json.dumps(dict(shapes()) | recorded, indent=1) + "\n")  # never changes an entry
