@@ -1,14 +1,16 @@
-"""Makes fixtures/data-<version>.tar.gz: a data folder with something of everything, and an action that is not finished.
+"""Makes fixtures/data-schema-N.tar.gz, a data folder with something of everything and an action that is not finished,
+and fixtures/backup-schema-N.tar.gz, a backup of the same server.
 
     python -m tests.faults.make_fixture
 
-Run it once for each released version, and never again for the same one: the point of a fixture is that it is old.
+Run it once for each released schema, with that release installed, and never again: a fixture has to be old.
 What is in it is what test_old_data_folders.py expects: a finished run, a failed one, a deployed task, a secret, and a
 run whose child waits for a file.
 """
 
 from __future__ import annotations
 
+import gzip
 import pathlib
 import shutil
 import sys
@@ -19,7 +21,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
 from faults_support import Server, stamps, until
 
-import wingbeat
+from wingbeat.database.migrate import load
 
 FIXTURES = pathlib.Path(__file__).parent / "fixtures"
 PLACE = pathlib.Path("/tmp/wingbeat-fixture")
@@ -27,7 +29,11 @@ PLACE = pathlib.Path("/tmp/wingbeat-fixture")
 LEFT_OUT = ("venv", "__pycache__", "server.log", "lock", "server.json", "stop.json")
 
 
-def make() -> pathlib.Path:
+def make() -> list[pathlib.Path]:
+    schema = max(migration.number for migration in load())
+    target, backup = (FIXTURES / f"{kind}-schema-{schema}.tar.gz" for kind in ("data", "backup"))
+    if target.exists():
+        sys.exit(f"{target} exists; a fixture is never made again")
     shutil.rmtree(PLACE, ignore_errors=True)
     (PLACE / "stamps").mkdir(parents=True)
     # The Python of the tasks by a name that says nothing of this computer.
@@ -36,16 +42,16 @@ def make() -> pathlib.Path:
         server = Server(PLACE / "data", pathlib.Path(home))
         server.up("--cpus", "4", "--python", str(PLACE / "venv" / "bin" / "python"))
         fill(server)
+        server.wingbeat("backup", str(backup))
         server.stop("--keep-tasks")
         # As if the computer had gone: nobody tells how the live processes ended.
         server.kill_all()
     check_says_nothing_of_this_computer()
-    FIXTURES.mkdir(exist_ok=True)
-    target = FIXTURES / f"data-{wingbeat.__version__}.tar.gz"
+    assert sys.prefix.encode() not in gzip.decompress(backup.read_bytes())
     with tarfile.open(target, "w:gz", compresslevel=9) as archive:
         archive.add(PLACE, arcname=".", filter=lambda entry: None if _left_out(entry.name) else _plain(entry))
     shutil.rmtree(PLACE)
-    return target
+    return [target, backup]
 
 
 def check_says_nothing_of_this_computer() -> None:
@@ -82,5 +88,5 @@ def _plain(entry: tarfile.TarInfo) -> tarfile.TarInfo:
 
 
 if __name__ == "__main__":
-    made = make()
-    print(f"{made}: {made.stat().st_size} bytes")
+    for made in make():
+        print(f"{made}: {made.stat().st_size} bytes")

@@ -1,7 +1,7 @@
 """A data folder that an earlier version made opens in this one, with everything in it, and its live actions go on.
 
 The folders are made by make_fixture.py, once for each format: data-0.1.0 has schema 3, and the others were made by
-the code at 9137d5f (schema 9) and fb73b67 (schema 14).
+the code at 9137d5f (schema 9), fb73b67 (schema 14) and 722d37e (schema 16). The backup is in format 1, from 722d37e.
 """
 
 from __future__ import annotations
@@ -14,19 +14,28 @@ from faults_support import check_nothing_left, stamps, starts, until
 from make_fixture import FIXTURES, PLACE
 
 FOLDERS = sorted(path.name for path in FIXTURES.glob("data-*.tar.gz"))
+BACKUPS = sorted(path.name for path in FIXTURES.glob("backup-*.tar.gz"))
 
 
-@pytest.fixture(params=FOLDERS)
+@pytest.fixture(params=FOLDERS + BACKUPS)
 def old(request, make_server):
     shutil.rmtree(PLACE, ignore_errors=True)
     PLACE.mkdir()
-    subprocess.run(["tar", "-xf", FIXTURES / request.param, "-C", PLACE], check=True)
-    yield make_server(PLACE / "data")
+    server = make_server(PLACE / "data")
+    if request.param in BACKUPS:
+        # The tasks' own files are outside the data folder, and so in no backup.
+        folder = FIXTURES / request.param.replace("backup", "data")
+        subprocess.run(["tar", "-xf", folder, "-C", PLACE, "./stamps"], check=True)
+        server.wingbeat("restore", str(FIXTURES / request.param))
+    else:
+        subprocess.run(["tar", "-xf", FIXTURES / request.param, "-C", PLACE], check=True)
+    yield server
     shutil.rmtree(PLACE)
 
 
 def test_the_folders_of_released_versions_are_kept():
     assert {"data-0.1.0.tar.gz", "data-schema-9.tar.gz", "data-schema-14.tar.gz"} <= set(FOLDERS)
+    assert {"data-schema-16.tar.gz", "backup-schema-16.tar.gz"} <= {*FOLDERS, *BACKUPS}
 
 
 @pytest.mark.faults
