@@ -5,6 +5,7 @@ SDK is wrong with a bucket; docs/tasks/data.md lists them. There, only the folde
 """
 
 import asyncio
+import contextlib
 import hashlib
 import inspect
 import itertools
@@ -203,6 +204,8 @@ class Parity(RuleBasedStateMachine):
     @rule(key=keys.filter(lambda key: not fragment_fault(key)))
     def delete(self, key):
         self.both(lambda base: storage.get_underlying_filesystem(path=base)._rm_file(f"{base}/{key}"))
+        with contextlib.suppress(OSError):  # A documented difference: the emptied folder stays.
+            os.removedirs(Path(self.bases[0], "objects", key).parent)
 
     @rule(folder=folders, tree=trees, how=st.sampled_from(["from_local", "from_local_sync", "put"]))
     def upload_folder(self, folder, tree, how):

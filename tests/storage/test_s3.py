@@ -305,7 +305,7 @@ async def test_an_old_object_can_be_uploaded_again_and_then_counts_as_new(
 
 def test_the_folder_behaves_like_the_bucket(s3: S3, storage: Storage, tmp_path: pathlib.Path) -> None:
     folder = open_storage(str(tmp_path / "storage")).base_uri
-    variables = task_variables(s3.variables, {}) | {"TMPDIR": str(tmp_path), "AWS_ALLOW_HTTP": "true"}
+    variables = task_variables(s3.variables, {}) | {"TMPDIR": str(tmp_path)}
     command = [sys.executable, HERE / "bucket_parity.py", folder, storage.base_uri, "60"]
     done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables, cwd=tmp_path)
     assert (done.returncode, done.stdout) == (0, "no difference\n"), done.stderr

@@ -113,6 +113,21 @@ def test_copies_stay_executable_and_old_links_in_the_storage_are_followed(root, 
     assert modes == {"copy/link/run.sh": 0o700, "copy/real/run.sh": 0o700}
 
 
+def test_a_download_has_the_empty_folders_that_an_earlier_release_stored(root, fs, tmp_path):
+    (root / "old/.git/refs/tags").mkdir(parents=True)
+    (root / "old/.git/HEAD").write_text("ref")
+    fs.get(f"{root}/old", tmp_path / "copy", recursive=True)
+    found = sorted(str(path.relative_to(tmp_path / "copy")) for path in (tmp_path / "copy").rglob("*"))
+    assert found == [".git", ".git/HEAD", ".git/refs", ".git/refs/tags"]
+
+
+def test_an_unfinished_write_leaves_no_folder(root, fs):
+    with pytest.raises(KeyboardInterrupt), fs.open(f"{root}/new/part/file", "wb") as file:
+        file.write(b"half")
+        raise KeyboardInterrupt
+    assert not (root / "new").exists()
+
+
 def test_a_child_interpreter_keeps_its_own_sitecustomize_and_imports_no_sdk(tmp_path):
     (tmp_path / "sitecustomize.py").write_text("print('own')")
     env = {"PYTHONPATH": str(tmp_path)}

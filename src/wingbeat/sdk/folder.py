@@ -176,10 +176,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
                 target = os.path.join(target, os.path.basename(source))
             self.get_file(source, target)
         elif recursive:
-            names = trees.files_below(source)
-            os.makedirs(target, exist_ok=True)
-            for name in trees.with_parents(names, target):
-                trees.replace_with_copy(f"{source}/{name}", f"{target}/{name}")
+            trees.copy_folder(source, target)
         else:
             raise _missing(source)
         return target

@@ -55,15 +55,13 @@ def new_folder(root: str) -> Iterator[str]:
 
 
 def prepare(target: str) -> None:
-    """Create the parent of `target`. Raises OSError if no object can be published there."""
+    """Raises OSError if no object can be published at `target`."""
     parent = os.path.dirname(target)
     if not os.access(parent + "/", os.W_OK):
-        try:
-            os.makedirs(parent, exist_ok=True)
-        except (FileExistsError, NotADirectoryError):
-            raise NotADirectoryError(
-                errno.ENOTDIR, "part of the path is a stored file; choose another name", target
-            ) from None
+        while parent and not os.path.lexists(parent):
+            parent = os.path.dirname(parent)
+        if not os.path.isdir(parent):
+            raise NotADirectoryError(errno.ENOTDIR, "part of the path is a stored file; choose another name", target)
         if not os.access(parent, os.W_OK):
             raise PermissionError(errno.EACCES, "stored data is read-only; write to File.new_remote() instead", target)
     if os.path.isdir(target):
@@ -74,7 +72,10 @@ def prepare(target: str) -> None:
 
 
 def publish(staged: str, target: str) -> None:
-    """Make a staged file the object `target`, which `prepare` has accepted."""
+    """Make a staged file the object `target`, which `prepare` has accepted. Its folder is created only now, so that
+    an unfinished write leaves none."""
+    if not os.access(parent := os.path.dirname(target), os.F_OK):
+        os.makedirs(parent, exist_ok=True)
     try:
         os.replace(staged, target)
     except OSError as error:

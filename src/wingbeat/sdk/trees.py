@@ -117,6 +117,16 @@ def replace_with_copy(source: str, target: str) -> None:
         raise
 
 
+def copy_folder(source: str, target: str) -> None:
+    """Merge `source` into `target`, with its empty folders: those in a Dir stored by release 0.1 belong to it."""
+    files, folders = children(source)
+    os.makedirs(target, exist_ok=True)
+    for entry in files:
+        replace_with_copy(entry.path, f"{target}/{entry.name}")
+    for entry in folders:
+        copy_folder(entry.path, f"{target}/{entry.name}")
+
+
 def with_parents(names: Iterator[str], folder: str) -> Iterator[str]:
     """Yield the relative `names`, after creating each one's parent below `folder`."""
     last = None
