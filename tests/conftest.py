@@ -7,6 +7,7 @@ import gc
 import itertools
 import os
 import subprocess
+import uuid
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -48,6 +49,13 @@ structlog.configure(
 
 
 @pytest.hookimpl(tryfirst=True)
+def pytest_configure(config):
+    # `.ci/run` reads durations and skips from these files. Tests that run pytest themselves must not add to them.
+    if folder := os.environ.pop("WINGBEAT_JUNIT_FOLDER", None):
+        config.option.xmlpath = f"{folder}/{uuid.uuid4().hex}.xml"
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     for item in items:
         if "knative_resources" in item.fixturenames:
@@ -65,6 +73,23 @@ def pytest_collection_finish():
     # Otherwise every full garbage collection walks all imported modules and collected tests.
     gc.freeze()
     gc.set_threshold(20_000, 20, 20)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _default_certificates_are_loaded_once():
+    """Otherwise each of a thousand httpx clients spends longer on them than on its requests."""
+    from httpx._transports import default as transport
+
+    create, bundle = transport.create_ssl_context, os.environ.get("SSL_CERT_FILE")
+    shared = functools.cache(create)
+
+    def create_ssl_context(**options):
+        usual = options["verify"] is True and not options["cert"] and os.environ.get("SSL_CERT_FILE") == bundle
+        return (shared if usual else create)(**options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(transport, "create_ssl_context", create_ssl_context)
+        yield
 
 
 @pytest.fixture(scope="session")
@@ -111,8 +136,7 @@ def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
 
     programs = built()
     if programs is None:
-        tell = pytest.fail if os.environ.get("WINGBEAT_NEEDS_KUBERNETES") else pytest.skip
-        tell("no Kubernetes API server is built here: python scripts/kubernetes_server.py build")
+        pytest.skip("no Kubernetes API server is built here: python scripts/kubernetes_server.py build")
     with ApiServer(tmp_path_factory.mktemp("kubernetes"), programs) as server:
         server.define(definition())
         yield server

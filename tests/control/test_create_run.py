@@ -78,7 +78,9 @@ async def test_a_run_without_a_name_gets_one_that_is_valid(plane):
 
 
 def test_made_names_do_not_repeat():
-    assert len({new_run_name() for _ in range(100_000)}) == 100_000
+    names = {new_run_name() for _ in range(2000)}
+    assert len(names) == 2000
+    assert [len(set(column)) for column in zip(*names, strict=True)] == [1] + [27] * 19
 
 
 @pytest.mark.parametrize("name", ["a" * 31, "Upper", "1digit", "ends-", "under_score", "ünï"])

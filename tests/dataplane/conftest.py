@@ -15,11 +15,15 @@ from dataplane_support import Planes
 from wingbeat.apps.local.envoy import EnvoyDataPlane
 from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 
-KINDS = [
-    pytest.param(EnvoyDataPlane, id="envoy"),
-    # The same promises, once more: a stage of its own in .ci/run.
-    pytest.param(ProxyDataPlane, id="proxy", marks=pytest.mark.slow),
-]
+KINDS = [pytest.param(EnvoyDataPlane, id="envoy"), pytest.param(ProxyDataPlane, id="proxy")]
+PROXY_IN_GATE = ("test_access", "test_hostile")
+"""For the other files, the fallback proxy is tested by the stage `proxy`."""
+
+
+def pytest_itemcollected(item):
+    plane = item.callspec.params.get("planes") if hasattr(item, "callspec") else None
+    if plane is ProxyDataPlane and item.path.stem not in PROXY_IN_GATE:
+        item.add_marker(pytest.mark.slow)
 
 
 @pytest.fixture(params=KINDS)

@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[2]
 SERVER, TASK = "wingbeat.test/server:1", "wingbeat.test/task:1"
 
 
-def _dependencies():
+def dependency_layer():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     packages = [each for each in project["dependencies"] if not each.startswith("envoy")]
@@ -49,7 +49,7 @@ def image_archive(folder):
         _add(source, f"{venv}/bin/wingbeat", '#!/bin/sh\nexec python -m wingbeat.cli "$@"\n')
     digests, manifest = [], []
     with tarfile.open(folder / "images.tar", "w") as archive:
-        for layer in (_dependencies(), folder / "source.tar"):
+        for layer in (dependency_layer(), folder / "source.tar"):
             with layer.open("rb") as file:
                 digests.append(hashlib.file_digest(file, "sha256").hexdigest())
             archive.add(layer, digests[-1])

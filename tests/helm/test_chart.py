@@ -12,7 +12,7 @@ from wingbeat.server.kubernetes.chart.monitoring import ALERTS
 
 from .tools import helm, promtool, run
 
-pytestmark = pytest.mark.helm
+pytestmark = pytest.mark.kubernetes
 
 BASE = {"image": "wingbeat:1", "storage": "s3://b/p"}
 AWKWARD = 'a: "b"\n---\n{{ .x }} <&> é %s'

@@ -23,13 +23,13 @@ def promtool():
     folder = cached("promtool")
     with alone_in(folder):
         if not (folder / "usr/bin/promtool").exists():
-            run(
-                "sh",
-                "-c",
-                "(apt-get download promtool || apt-get download prometheus) && dpkg -x prom*.deb .",
-                cwd=folder,
-            )
+            download = "(apt-get download promtool || apt-get download prometheus)"
+            run("sh", "-c", f"({download} || (apt-get update && {download})) && dpkg -x prom*.deb .", cwd=folder)
     return folder / "usr/bin/promtool"
+
+
+def install():
+    return [*map(program, PACKAGES), promtool()]
 
 
 def run(*command, **options):

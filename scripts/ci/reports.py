@@ -1,0 +1,37 @@
+"""Reads the JUnit files of a stage. tests/conftest.py has every pytest run write one."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from xml.etree import ElementTree
+
+
+@dataclass(frozen=True)
+class Case:
+    file: str
+    name: str
+    seconds: float
+    skipped: str | None
+    """The reason."""
+
+    @property
+    def id(self) -> str:
+        return f"{self.file}::{self.name}"
+
+
+def read(folder: Path) -> Iterator[Case]:
+    for path in sorted(folder.glob("*.xml")):
+        for case in ElementTree.parse(path).iter("testcase"):
+            skip = case.find("skipped")
+            reason = None if skip is None else skip.get("message", "")
+            yield Case(case.get("file", ""), case.get("name", ""), float(case.get("time", 0)), reason)
+
+
+def slowest_files(cases: Iterable[Case], count: int = 5) -> list[tuple[str, float]]:
+    seconds: Counter[str] = Counter()
+    for case in cases:
+        seconds[case.file] += case.seconds  # type: ignore[assignment]
+    return list(seconds.most_common(count))
