@@ -11,6 +11,8 @@ from pathlib import Path
 
 from tool_cache import CannotBuild, conda_program
 
+from wingbeat._commit import find_commit
+
 ROOT = Path(__file__).parents[1]
 VERSION: str = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 
@@ -33,7 +35,8 @@ def image(folder: Path) -> None:
         raise CannotBuild("the image needs Podman: apt-get install podman")
     archive = folder / f"wingbeat-{VERSION}-image.tar"
     archive.unlink(missing_ok=True)
-    run("podman", "build", "--file", "deploy/Containerfile", "--tag", f"wingbeat:{VERSION}", ".")
+    options = ["--build-arg", f"COMMIT={find_commit()}", "--file", "deploy/Containerfile"]
+    run("podman", "build", *options, "--tag", f"wingbeat:{VERSION}", ".")
     run("podman", "save", "--output", archive, f"wingbeat:{VERSION}")
 
 
