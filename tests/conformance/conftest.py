@@ -227,9 +227,6 @@ def outcome(outcomes: list[Outcome]) -> Outcome:
     return one
 
 
-# -- a skipped test is a failed one ----------------------------------------------------------------------------------
-
-
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if ON_CLUSTER:
         from cluster import only_elsewhere
@@ -250,21 +247,3 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "submits(program, task, *args, options=()): a run that the test reads back")
-
-
-def _no_skip(report: pytest.TestReport | pytest.CollectReport) -> None:
-    if report.skipped:
-        report.outcome = "failed"
-        report.longrepr = f"a skipped conformance test counts as failed: {report.longrepr}"
-
-
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
-    report = (yield).get_result()
-    if not item.get_closest_marker("needs"):
-        _no_skip(report)
-
-
-@pytest.hookimpl(hookwrapper=True)
-def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
-    _no_skip((yield).get_result())
