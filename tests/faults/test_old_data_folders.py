@@ -6,6 +6,7 @@ the code at 9137d5f (schema 9), fb73b67 (schema 14) and 722d37e (schema 16). The
 
 from __future__ import annotations
 
+import fcntl
 import shutil
 import subprocess
 
@@ -17,8 +18,16 @@ FOLDERS = sorted(path.name for path in FIXTURES.glob("data-*.tar.gz"))
 BACKUPS = sorted(path.name for path in FIXTURES.glob("backup-*.tar.gz"))
 
 
+@pytest.fixture(scope="module")
+def place_is_ours():
+    """The fixtures hold absolute paths, so all test runs on this host must use the same folder."""
+    with PLACE.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 @pytest.fixture(params=FOLDERS + BACKUPS)
-def old(request, make_server):
+def old(request, make_server, place_is_ours):
     shutil.rmtree(PLACE, ignore_errors=True)
     PLACE.mkdir()
     server = make_server(PLACE / "data")
