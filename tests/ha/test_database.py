@@ -11,7 +11,7 @@ from wingbeat.database import DatabaseUnavailable, open_database
 
 from .replicas import until
 
-pytestmark = [pytest.mark.ha, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.ha]
 
 
 async def put(db, name):

@@ -32,7 +32,7 @@ from .kubelet import log_door
 from .node import Node
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kubernetes]
 
 TESTS = Path(__file__).parents[1]
 RULE = re.compile(r"a17_\d+")

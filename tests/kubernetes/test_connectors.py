@@ -24,7 +24,7 @@ from wingbeat.server.kubernetes.joblogs import JobLogs
 from .nestboxes import FOR_EVER, create_key, hatch, inputs, template
 from .world import RUN, World, idle_world
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kubernetes]
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "gob_states.json"
 

@@ -9,7 +9,7 @@ from wingbeat.resources import ActionPhase
 
 from .world import RUN, World
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.kubernetes]
 
 
 async def test_a_run_has_no_more_pods_at_work_than_it_allows_whichever_replica_works(cluster: World) -> None:

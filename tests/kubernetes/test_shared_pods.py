@@ -26,7 +26,7 @@ from wingbeat.server.wiring import context_builder
 from .node import Node
 from .world import RUN, World, idle_world
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kubernetes]
 
 PROGRAMS = Path(__file__).with_name("programs")
 

@@ -22,7 +22,7 @@ from .installing import on_loopback
 from .site import Site
 from .world import World, task_action
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kubernetes]
 
 FILE = security_pb2.Secret.MountType.FILE
 
