@@ -42,8 +42,7 @@ class Runner:
         results = {}
         with ThreadPoolExecutor(jobs) as pool:
             while waiting or running:
-                held = {need for stage in running.values() for need in stage.needs if need.exclusive}
-                ready = next((stage for stage in waiting if held.isdisjoint(stage.needs)), None)
+                ready = next((stage for stage in waiting if all(map(stage.can_run_beside, running.values()))), None)
                 if ready and len(running) < jobs:
                     waiting.remove(ready)
                     print(f"=== {ready.name}: started, log in {self._results / ready.name / 'log'}", flush=True)

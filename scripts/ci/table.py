@@ -41,8 +41,12 @@ class Stage:
     seconds: int
     run: str
     gate: bool = False
+    alone: bool = False
     part_of: str = ""
     """The stage that includes this one."""
+
+    def can_run_beside(self, other: Stage) -> bool:
+        return not (self.alone or other.alone or any(need.exclusive and need in other.needs for need in self.needs))
 
     def is_touched_by(self, path: str) -> bool:
         return any(matches(path, guard) for guard in self.guards)

@@ -83,13 +83,13 @@ def test_only_a_listed_skip_on_a_host_without_its_need_passes(project):
     assert "unlisted skip: tests/test_unlisted.py::test_a: why" in (project.root / ".ci/results/all/log").read_text()
 
 
-def test_stages_run_side_by_side_unless_they_share_an_exclusive_need(project):
+def test_stages_run_side_by_side_unless_they_share_an_exclusive_need_or_run_alone(project):
     meet = "touch {}; timeout 60 sh -c 'until [ -e {} ]; do sleep 0.05; done'"
     hold = "mkdir held; sleep 0.3; rmdir held"
     pair = stage("a", meet.format("a", "b")), stage("b", meet.format("b", "a"))
-    project.define(*pair, stage("c", hold, ["only"]), stage("d", hold, ["only"]))
+    project.define(*pair, stage("c", hold, ["only"]), stage("d", hold, ["only"]), stage("e", hold, more="alone = true"))
     assert project.table("a", "b") == (0, ["a ok 0 0", "b ok 0 0"])
-    assert project.table("c", "d") == (0, ["c ok 0 0", "d ok 0 0"])
+    assert project.table("c", "d", "e") == (0, ["c ok 0 0", "d ok 0 0", "e ok 0 0"])
 
 
 def test_affected_sees_commits_edits_new_files_and_the_old_name_of_a_moved_file(project):
