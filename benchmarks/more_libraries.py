@@ -14,7 +14,7 @@ INSTALL = Path(__file__).parents[1] / "scripts/libraries_environment.py"
 
 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
-    installed = subprocess.run([sys.executable, INSTALL], capture_output=True, text=True)
+    installed = subprocess.run([sys.executable, INSTALL, "polars"], capture_output=True, text=True)
     if installed.returncode:
         return [], [f"NOT RUN: {installed.stderr}"]
     python = Path(installed.stdout.strip())

@@ -1,4 +1,8 @@
-"""Installs every library that may be preloaded into a cached virtual environment, and prints its interpreter."""
+"""Installs every library that may be preloaded into a cached virtual environment, and prints its interpreter.
+
+Arguments are further packages. Polars is not among the defaults: XGBoost and statsmodels import it if it is installed,
+and are then not preloaded.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +17,15 @@ from wingbeat.machine.forkserver.libraries import FORK_SAFE
 DISTRIBUTIONS = {"sklearn": "scikit-learn", "PIL": "pillow"}
 
 
-def interpreter() -> Path:
+def interpreter(*more: str) -> Path:
     """Raises CannotBuild."""
     packages = [f"flyte=={version('flyte')}", *sorted(DISTRIBUTIONS.get(name, name) for name in FORK_SAFE)]
-    packages.append("polars")  # Not preloaded; the benchmarks compare it with those that are.
-    return virtual_environment("libraries", packages) / "bin/python"
+    return virtual_environment("libraries", [*packages, *more]) / "bin/python"
 
 
 if __name__ == "__main__":
     try:
-        print(interpreter())
+        print(interpreter(*sys.argv[1:]))
     except CannotBuild as error:
         print(error, file=sys.stderr)
         sys.exit(NOT_RUN)

@@ -168,6 +168,14 @@ async def test_an_unknown_package_is_imported_per_attempt_and_its_known_dependen
     assert lab.note == "preloaded networkx; imported by each attempt: exotic (not known to be fork-safe)"
 
 
+async def test_variables_set_by_a_library_that_is_not_preloaded_leave_the_earlier_ones_preloaded(lab, machine):
+    lab.install("duckdb", "import os\nos.environ['ALLOCATOR'] = 'tuned'")
+    lab.install("xgboost", "import duckdb")
+    top = "import networkx, xgboost\nassert os.environ['ALLOCATOR'] == 'tuned'"
+    assert await lab.run(machine, 2, top) == ["None cold", "None warm"]
+    assert lab.note.startswith("preloaded networkx; imported by each attempt: xgboost (it imports duckdb")
+
+
 async def test_a_module_of_the_task_shadows_a_library_or_its_dependency(lab, machine):
     lab.install("networkx", LIBRARY + "from helper import MODE")
     lab.install("helper", "MODE = 'installed'")

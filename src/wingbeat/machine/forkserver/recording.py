@@ -29,8 +29,8 @@ class Recorder(LoadWatcher):
         self._before = set(sys.modules)
         self._steps: list[Step] = []
         self._skipped: dict[str, str] = {}
-        self._inside: set[int] = set()
-        """Threads that are importing a library."""
+        self._inside: dict[int, list[Step]] = {}
+        """Threads that are importing a library, with what it has written to the environment."""
         self._stopped = ""
         self._importing = ""
         self._state = _import_state()
@@ -59,15 +59,16 @@ class Recorder(LoadWatcher):
             (why for why, now in _import_state().items() if now != self._state[why]), ""
         )
         before = set(sys.modules)
-        self._inside.add(thread)
+        self._inside[thread] = []
         try:
             module = original(name, *args, **kwargs)
         finally:
-            self._inside.remove(thread)
+            writes = self._inside.pop(thread)
         self._state = _import_state()
         self._stopped = self._stopped or self._obstacle({package, *(sys.modules.keys() - before)})
         if self._stopped:
             self._skipped[package] = self._stopped
+            self._steps += writes  # Each attempt imports this library, so its writes are the task's.
         else:
             self._steps.append(Step(self._origin(_importer()), name))
         return module
@@ -105,9 +106,8 @@ class Recorder(LoadWatcher):
         }
 
     def wrote(self, name: str, value: str | None) -> None:
-        # Once recording has stopped, libraries are imported by each attempt, and so their writes are the task's.
-        if threading.get_ident() not in self._inside or self._stopped:
-            self._steps.append(Step(self._origin(self._importing), variable=name, value=value))
+        steps = self._inside.get(threading.get_ident(), self._steps)
+        steps.append(Step(self._origin(self._importing), variable=name, value=value))
 
     def loaded(self) -> None:
         end = max((at + 1 for at, step in enumerate(self._steps) if step.module), default=0)
