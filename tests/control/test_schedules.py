@@ -91,6 +91,27 @@ def test_a_rate_keeps_step_with_its_start_whenever_it_is_asked():
 EVERY_MINUTE = parse_cron("* * * * *", "", at("2020-01-01T00:00"))
 
 
+@pytest.mark.parametrize(
+    "schedule",
+    [
+        {"rate": {"value": 1, "unit": "FIXED_RATE_UNIT_DAY", "start_time": {"seconds": 2**63 - 1}}},
+        {"rate": {"value": 1, "unit": "FIXED_RATE_UNIT_DAY", "start_time": {"nanos": -1}}},
+        {"rate": {"value": 2**32 - 1, "unit": "FIXED_RATE_UNIT_DAY"}},
+        {"cron_expression": "@every 99999999999h"},
+        {"cron": {"expression": f"@every {'9' * 400}h"}},
+    ],
+)
+def test_a_schedule_outside_the_calendar_is_refused(schedule):
+    with pytest.raises(BadSchedule, match="years 1 to 9999"):
+        schedule_of(TriggerAutomationSpec(schedule=schedule), at("2026-01-01T00:00:00Z"))
+
+
+def test_a_rate_whose_next_time_is_after_the_year_9999_is_never_due_again():
+    rate = {"value": 2**32 - 1, "unit": "FIXED_RATE_UNIT_DAY", "start_time": {"seconds": 1}}
+    now = at("2026-01-01T00:00:00Z")
+    assert schedule_of(TriggerAutomationSpec(schedule={"rate": rate}), now).after(now) is None
+
+
 def test_what_is_due_now_is_started_once():
     assert due_times(EVERY_MINUTE, at("2026-01-01T10:00"), at("2026-01-01T10:00:59"), 1) == []
     assert due_times(EVERY_MINUTE, at("2026-01-01T10:00"), at("2026-01-01T10:01"), 1) == [at("2026-01-01T10:01")]

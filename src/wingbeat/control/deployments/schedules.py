@@ -6,9 +6,11 @@ time that is skipped is made up for right after the gap, one that comes twice co
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import re
 import zoneinfo
+from collections.abc import Iterator
 from typing import Any, Protocol
 
 import msgspec
@@ -72,7 +74,20 @@ class Every(msgspec.Struct, frozen=True):
         if moment < self.start:
             return self.start
         steps = int((moment - self.start).total_seconds() // self.seconds) + 1
-        return self.start + dt.timedelta(seconds=steps * self.seconds)
+        try:
+            return self.start + dt.timedelta(seconds=steps * self.seconds)
+        except OverflowError:
+            return None
+
+
+@contextlib.contextmanager
+def _within_calendar() -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, OverflowError):
+        raise BadSchedule(
+            "its first time is not within the years 1 to 9999; check the start and the interval"
+        ) from None
 
 
 def schedule_of(automation: Any, since: dt.datetime) -> Schedule:
@@ -86,9 +101,10 @@ def schedule_of(automation: Any, since: dt.datetime) -> Schedule:
             raise BadSchedule("the rate has no unit; use minutes, hours or days")
         if not rate.value:
             raise BadSchedule("the rate must be 1 or more, not 0")
-        start = rate.start_time.ToDatetime(dt.UTC) if rate.HasField("start_time") else None
-        seconds = rate.value * _UNITS[rate.unit]
-        return Every(seconds, start or since + dt.timedelta(seconds=seconds))
+        with _within_calendar():
+            start = rate.start_time.ToDatetime(dt.UTC) if rate.HasField("start_time") else None
+            seconds = rate.value * _UNITS[rate.unit]
+            return Every(seconds, start or since + dt.timedelta(seconds=seconds))
     if kind == "cron":
         return parse_cron(schedule.cron.expression, schedule.cron.timezone, since)
     if kind == "cron_expression":
@@ -106,8 +122,9 @@ def parse_cron(expression: str, timezone: str, since: dt.datetime) -> Schedule:
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         raise BadSchedule(f"unknown time zone {timezone!r}; use a name such as Europe/Berlin") from None
     if text.startswith("@every "):
-        seconds = _duration(text.removeprefix("@every ").strip())
-        return Every(seconds, since.replace(microsecond=0) + dt.timedelta(seconds=seconds))
+        with _within_calendar():
+            seconds = _duration(text.removeprefix("@every ").strip())
+            return Every(seconds, since.replace(microsecond=0) + dt.timedelta(seconds=seconds))
     text = _DESCRIPTORS.get(text.lower(), text).replace("?", "*")
     fields = text.split()
     if len(fields) == 5:
