@@ -31,7 +31,7 @@ cached. Other stages ran at the same time, so a stage alone is faster.
 
 def _table(stages: list[Stage]) -> str:
     rows = [
-        f"| `{each.name}` | {each.seconds} | {each.about} | {', '.join(n.name for n in each.needs)} |"
+        f"| `{each.name}` | {each.seconds or 'not measured'} | {each.about} | {', '.join(n.name for n in each.needs)} |"
         for each in stages
     ]
     return "\n".join(["| Stage | Seconds | What it checks | Needs |", "|---|---|---|---|", *rows])
