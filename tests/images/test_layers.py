@@ -49,6 +49,16 @@ def test_of_pip_packages__versions_that_exclude_each_other_live_side_by_side(bui
     assert (run(old, FLYTE), old.sdk_version) == (SDK, SDK)
 
 
+def test_of_pip_packages__a_replaced_module_does_not_run_the_earlier_bytecode(builds, tmp_path):
+    """Bytecode counts as current if the source has the same size and second. Unchecked bytecode always does."""
+    for number in ("1.0", "2.0"):
+        wheel(tmp_path, "finch", number)
+    first, second = pip(tmp_path, "finch==1.0"), pip(tmp_path, "finch==2.0")
+    unchecked = "invalidation_mode=c.PycInvalidationMode.UNCHECKED_HASH"
+    run(builds.build(spec(first)), f"import finch, py_compile as c; c.compile(finch.__file__, {unchecked})")
+    assert run(builds.build(spec(first, second)), "import finch; print(finch.VERSION)") == "2.0"
+
+
 def test_of_pip_packages__a_later_layer_changes_a_version_in_its_own_image_only(builds, wheels):
     before = builds.build(spec(pip(wheels, "wren==1.0")))
     after = builds.build(spec(pip(wheels, "wren==1.0"), pip(wheels, "wren==2.0")))

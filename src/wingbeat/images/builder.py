@@ -227,11 +227,17 @@ def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
             shutil.copy2(src, dst)
         return dst
 
+    def left_out(folder: str, names: list[str]) -> list[str]:
+        # uv keeps the bytecode of a top-level module that it replaces, and Python may take that for current.
+        if Path(folder).name == "site-packages":
+            return ["__pycache__"]
+        return [READY, SETTLED] if Path(folder) == source else []
+
     shutil.copytree(
         source,
         target,
         symlinks=True,
         dirs_exist_ok=True,
         copy_function=shutil.copy2 if copy else link,
-        ignore=lambda folder, names: [READY, SETTLED] if Path(folder) == source else [],
+        ignore=left_out,
     )
