@@ -2,7 +2,6 @@
 
 Most tests name the run they need with `@pytest.mark.submits(program, task, *args)` and read it through `outcome`.
 All such runs are submitted when the first of them is needed, each by its own `flyte run`, and go on side by side.
-A pytest-xdist worker does not know which files it will get, so it submits the runs of one file at a time.
 """
 
 from __future__ import annotations
@@ -185,11 +184,9 @@ def _runs_of(request: pytest.FixtureRequest, submitted: Submitted) -> list[Any]:
     """This test's runs, after submitting those of the other selected tests too. On a cluster, where a task costs many
     times more, each run begins with its test: dozens of pods at once would only keep each other waiting."""
     if not ON_CLUSTER:
-        is_worker = hasattr(request.config, "workerinput")
         for item in request.session.items:
-            if item.path == request.path or not is_worker:
-                for submission in _submissions(item):
-                    submitted[submission]
+            for submission in _submissions(item):
+                submitted[submission]
     return [submitted[submission] for submission in _submissions(request.node)]
 
 
