@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -31,7 +31,7 @@ def read(folder: Path) -> Iterator[Case]:
 
 
 def slowest_files(cases: Iterable[Case], count: int = 5) -> list[tuple[str, float]]:
-    seconds: Counter[str] = Counter()
+    seconds: dict[str, float] = defaultdict(float)
     for case in cases:
-        seconds[case.file] += case.seconds  # type: ignore[assignment]
-    return list(seconds.most_common(count))
+        seconds[case.file] += case.seconds
+    return sorted(seconds.items(), key=lambda each: -each[1])[:count]
