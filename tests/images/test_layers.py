@@ -230,6 +230,21 @@ def test_of_copy_config__files_and_folders_to_relative_and_absolute_places(build
     assert found == ["data/eggs.csv", "root/eggs.csv", "srv/app/in/eggs.csv"]
 
 
+@pytest.mark.parametrize(
+    ("source", "target"), [("new/a.txt", "/data/a.txt"), ("new/a.txt", "/data/"), ("new", "/data")]
+)
+def test_of_copy_config__replacing_a_file_leaves_the_parent_image_alone(builds, wheels, tmp_path, source, target):
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "a.txt").write_text(name)
+        (tmp_path / name / "link").symlink_to("a.txt")
+    shared = [layer(copy_config=CopyConfig(src="old", dst="/data")), pip(wheels, "wren==1.0")]
+    parent = builds.build(spec(*shared), tmp_path)
+    child = builds.build(spec(*shared, layer(copy_config=CopyConfig(src=source, dst=target))), tmp_path)
+    texts = [(builds.store.directory(each.digest) / "tree/data/link").read_text() for each in (parent, child)]
+    assert texts == ["old", "new"]
+
+
 def test_of_env__later_values_win(builds):
     made = builds.build(
         spec(layer(env=Env(env_variables={"A": "1", "B": "x"})), layer(env=Env(env_variables={"A": "2"})))

@@ -196,7 +196,7 @@ class Steps:
         if layer.target.endswith("/") or layer.target in ("", ".") or destination.is_dir():
             destination = destination / source.name
         destination.parent.mkdir(parents=True, exist_ok=True)
-        self._writing(lambda: shutil.copy2(source, destination), layer)
+        self._writing(lambda: _replace_file(source.resolve(), destination), layer)
 
     def _writing(self, write: Callable[[], object], layer: Layer) -> None:
         try:
@@ -257,7 +257,16 @@ def poetry_arguments(words: Sequence[str]) -> tuple[list[str], bool]:
 
 def _copy_tree(source: Path, destination: Path) -> None:
     destination.mkdir(parents=True, exist_ok=True)
-    shutil.copytree(source, destination, symlinks=True, dirs_exist_ok=True)
+    for entry in source.iterdir():
+        copy = _copy_tree if entry.is_dir() and not entry.is_symlink() else _replace_file
+        copy(entry, destination / entry.name)
+    shutil.copystat(source, destination)
+
+
+def _replace_file(source: Path, destination: Path) -> None:
+    """Never writes in place: an existing file is a hard link into the environments of earlier layers."""
+    destination.unlink(missing_ok=True)
+    shutil.copy2(source, destination, follow_symlinks=False)
 
 
 def _needed(context: Context | None, layer: Layer) -> Context:
