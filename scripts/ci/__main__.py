@@ -16,6 +16,7 @@ import os
 import subprocess
 import sys
 import time
+import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -41,6 +42,15 @@ def _changed_since(base: str) -> list[str]:
     return (tracked + _git("ls-files", "-z", "--others", "--exclude-standard")).split("\0")[:-1]
 
 
+def _commands_at(base: str) -> dict[str, str]:
+    try:
+        text = _git("show", f"{_git('merge-base', base, 'HEAD').strip()}:.ci/stages.toml")
+        stages = tomllib.loads(text.removeprefix("\ufeff"))["stages"]
+    except (ValueError, KeyError):  # It had no table, so every stage is new.
+        return {}
+    return {name: fields.get("run", "") for name, fields in stages.items()}
+
+
 def _commit() -> str:
     try:
         return _git("rev-parse", "--short", "HEAD").strip() + (" with changes" if _git("status", "-s") else "")
@@ -58,7 +68,7 @@ def _select(table: Table, words: Sequence[str]) -> list[Stage]:
         case ["slow"]:
             return [stage for stage in table.stages.values() if not stage.gate]
         case ["affected", base]:
-            return table.affected(_changed_since(base))
+            return table.affected(_changed_since(base), _commands_at(base))
         case ["affected", *_]:
             raise ValueError("`affected` takes one commit, such as: .ci/run affected origin/main")
     for word in words:

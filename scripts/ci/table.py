@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import tomllib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
+from typing import Any
 
 
 @dataclass(frozen=True)
@@ -18,6 +19,8 @@ class Need:
     """Debian packages to install if the check fails."""
     exclusive: bool = False
     """Only one stage at a time can use it."""
+    guards: tuple[str, ...] = ()
+    """The files that provide it. Every stage with this need guards them."""
 
 
 @dataclass(frozen=True)
@@ -49,7 +52,8 @@ class Stage:
         return not (self.alone or other.alone or any(need.exclusive and need in other.needs for need in self.needs))
 
     def is_touched_by(self, path: str) -> bool:
-        return any(matches(path, guard) for guard in self.guards)
+        guards = (*self.guards, *(guard for need in self.needs for guard in need.guards))
+        return any(matches(path, guard) for guard in guards)
 
 
 @dataclass(frozen=True)
@@ -60,9 +64,15 @@ class Table:
     def gate(self) -> list[Stage]:
         return [stage for stage in self.stages.values() if stage.gate]
 
-    def affected(self, paths: Iterable[str]) -> list[Stage]:
+    def affected(self, paths: Iterable[str], commands: Mapping[str, str] | None = None) -> list[Stage]:
+        """`commands` are the stages' commands before the change; a stage whose commands differ is affected too."""
         changed = list(paths)
-        return without_parts([stage for stage in self.stages.values() if any(map(stage.is_touched_by, changed))])
+
+        def is_affected(stage: Stage) -> bool:
+            edited = commands is not None and commands.get(stage.name) != stage.run
+            return edited or any(map(stage.is_touched_by, changed))
+
+        return without_parts(list(filter(is_affected, self.stages.values())))
 
 
 def matches(path: str, guard: str) -> bool:
@@ -77,17 +87,28 @@ def without_parts(stages: list[Stage]) -> list[Stage]:
 
 
 def load(path: Path) -> Table:
-    content = tomllib.loads(path.read_text(encoding="utf-8-sig"))
-    needs = {name: Need(name, **fields) for name, fields in content.get("needs", {}).items()}
-    groups = content.get("paths", {})
+    """Raises ValueError."""
+    try:
+        return _parse(tomllib.loads(path.read_text(encoding="utf-8-sig")))
+    except KeyError as error:
+        raise ValueError(f"{path} lacks {error}; the keys of a stage are described at its top") from None
+    except (TypeError, ValueError) as error:
+        raise ValueError(f"{path}: {error}") from None
+
+
+def _parse(content: dict[str, Any]) -> Table:
+    def expand(guards: Iterable[str]) -> tuple[str, ...]:
+        return tuple(each for guard in guards for each in (expand(group(guard[1:])) if guard[0] == "@" else [guard]))
+
+    def group(name: str) -> list[str]:
+        if name not in content.get("paths", {}):
+            raise ValueError(f"it uses the paths '@{name}'; define them under [paths]")
+        return list(content["paths"][name])
 
     def need(name: str) -> Need:
-        if name not in needs:
-            raise ValueError(f"{path} uses the need '{name}'; define it under [needs]")
-        return needs[name]
-
-    def expand(guards: Iterable[str]) -> tuple[str, ...]:
-        return tuple(each for guard in guards for each in (expand(groups[guard[1:]]) if guard[0] == "@" else [guard]))
+        if (fields := content.get("needs", {}).get(name)) is None:
+            raise ValueError(f"it uses the need '{name}'; define it under [needs]")
+        return Need(name, **fields | {"guards": expand(fields.get("guards", ()))})
 
     stages = {
         name: Stage(name, **fields | {"needs": tuple(map(need, fields["needs"])), "guards": expand(fields["guards"])})

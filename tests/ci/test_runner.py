@@ -118,3 +118,25 @@ def test_a_wrong_selection_is_refused(project, arguments, words):
     project.define(stage("one"))
     done = project.run(*arguments)
     assert done.returncode == 2 and words in done.stderr
+
+
+def test_a_new_stage_and_one_with_other_commands_are_affected(project):
+    project.define(stage("same"), stage("edited"))
+    for step in (["init"], ["add", "."], ["commit", "-m", "base"]):
+        project.git(*step)
+    project.define(stage("same"), stage("edited", run="false"), stage("new"))
+    assert project.run("affected", "HEAD", "--list").stdout.split() == ["edited", "new"]
+
+
+@pytest.mark.parametrize(
+    ("table", "words"),
+    [
+        (stage("one").replace("needs = []", ""), "lacks 'needs'"),
+        (stage("one", guards=["@nope"]), "'@nope'; define them under [paths]"),
+        (stage("one", more="gates = true"), "gates"),
+    ],
+)
+def test_a_wrong_table_is_explained(project, table, words):
+    project.define(table)
+    done = project.run("--list")
+    assert done.returncode == 2 and words in done.stderr

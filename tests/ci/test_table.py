@@ -15,7 +15,7 @@ TABLE = load(ROOT / ".ci" / "stages.toml")
 def test_every_guard_matches_a_file():
     listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
     files = subprocess.run(listing, cwd=ROOT, capture_output=True, text=True, check=True).stdout.splitlines()
-    guards = {guard for stage in TABLE.stages.values() for guard in stage.guards}
+    guards = {guard for stage in TABLE.stages.values() for each in (stage, *stage.needs) for guard in each.guards}
     assert [guard for guard in guards if not any(matches(file, guard) for file in files)] == []
 
 
@@ -36,6 +36,9 @@ def test_every_listed_skip_names_a_test():
         ("docs/tasks/data.md", {"default"}, {"kubernetes", "s3"}),
         ("src/wingbeat/apps/knative/backend.py", {"knative", "node"}, {"fuzz", "libraries"}),
         ("src/wingbeat/engine/decide.py", {"simulation", "faults", "ha"}, {"simulation-short", "oidc"}),
+        ("tests/pages/browser.py", {"browser", "oidc", "clients"}, {"s3"}),
+        ("tests/storage/s3_server.py", {"s3", "helm", "node"}, {"browser"}),
+        ("scripts/tool_cache.py", {"kubernetes", "helm", "s3", "install", "frameworks"}, {"fuzz"}),
         ("requirements.lock", {"lowest", "newest", "install"}, {"wheel"}),
     ],
 )
