@@ -5,7 +5,7 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.plugins import Transition
 from wingbeat.plugins.state import Current
-from wingbeat.plugins.testing import make_context
+from wingbeat.plugins.testing import drive, make_context
 from wingbeat.resources import PluginPhase
 from wingbeat.storage import FolderStorage
 
@@ -37,6 +37,7 @@ async def test_a_plugin_sees_states_of_its_own_version_only_r21_14(tmp_path, kep
     context = await make_context(FolderStorage(tmp_path), TaskTemplate(type="renamed"))
     context.state = kept
     assert (await Current(Renamed()).handle(context)).state == seen
+    assert [each.state for each in await drive(Renamed(), context, most=1)] == [seen]
 
 
 async def test_an_attempt_waits_for_the_version_of_the_plugin_that_wrote_its_state(tmp_path):

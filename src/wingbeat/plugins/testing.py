@@ -12,6 +12,7 @@ from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.plugins.protocol import Plugin, Transition
+from wingbeat.plugins.state import Current
 from wingbeat.plugins.validation import validated
 from wingbeat.resources import PluginPhase, TaskAction
 from wingbeat.resources.taskaction import ObjectMeta, TaskActionSpec
@@ -66,15 +67,15 @@ async def make_context(
 async def drive(plugin: Plugin, context: TaskExecutionContext, *, most: int = 100) -> list[Transition]:
     """Call `handle` as the engine does, until the attempt has ended or `most` times; all that the plugin said. The
     clock moves on by what the plugin asks to wait. The context has the last state afterwards."""
-    said = []
+    said, current = [], Current(plugin)
     for _ in range(most):
-        transition = validated(plugin.id, await plugin.handle(context))
+        transition = validated(plugin.id, await current.handle(context))
         said.append(transition)
         if transition.state is not None:
             # Through JSON, as it would be kept.
             context.state = msgspec.json.decode(msgspec.json.encode(transition.state))
         if transition.phase in _ENDS:
-            await plugin.finalize(context)
+            await current.finalize(context)
             break
         if not transition.again:
             context.now += dt.timedelta(seconds=transition.check_after or 0.0)
