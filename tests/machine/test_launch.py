@@ -117,6 +117,7 @@ async def test_every_change_of_state_is_told_r21_29(folders: Folders) -> None:
             "InvalidCommand",
             "its environment variable KEY contains a NUL character",
         ),
+        ({"log_path": Path("out.log")}, "InvalidLaunch", "give paths as str"),
     ],
 )
 async def test_a_launch_that_can_never_work_is_refused_in_words_r6_18(

@@ -288,6 +288,10 @@ class LocalMachine:
     async def launch(self, spec: LaunchSpec) -> None:
         if not TOKEN.fullmatch(spec.token):
             raise LaunchError("InvalidToken", f"{spec.token!r} is not a valid launch name.")
+        try:
+            msgspec.to_builtins(spec)  # It is written to disk later, where no caller would see the error.
+        except TypeError as error:
+            raise LaunchError("InvalidLaunch", f"It cannot be started: {error}; give paths as str.") from None
         if why := impossible(spec.argv, {**spec.env, **spec.secret_env}):
             raise LaunchError("InvalidCommand", f"It cannot be started: {why}.")
         if (free := self._free()) < ROOM_BYTES:
