@@ -121,6 +121,7 @@ class Server(harness.Server):
             (rf"flyte=={re.escape(sdk_version())}", "flyte==<sdk>"),
             (rf"(flyte |-v){re.escape(sdk_version())}", r"\1<sdk>"),
             (rf"Python {sys.version_info[0]}\.{sys.version_info[1]}\b", "Python <python>"),
+            (rf"flyte:py{sys.version_info[0]}\.{sys.version_info[1]}-", "flyte:py<python>-"),
             (r"flyte:[0-9a-f]{20,}", "flyte:<hash>"),
             (r"(in JSON|in protobuf|not gzip|not a tar archive) \((?:[^()]|\([^()]*\))*\)", r"\1 (<detail>)"),
             (r" +", " "),

@@ -160,7 +160,8 @@ def test_of_commands__they_write_the_environment_and_files_of_the_image(builds, 
     )
     tree = builds.store.directory(made.digest) / "tree"
     assert (tree / "app/here").read_text() == "a seedwren\n"
-    assert sorted(path.name for path in tree.iterdir()) == ["app", "opt"]
+    assert {path.name for path in tree.iterdir()} - {"root"} == {"app", "opt"}
+    assert not list(tree.glob("root/*"))
     assert run(made, "import flyte.f; print(flyte.f.FOUND)") == "1"
     base = builds.build(spec())
     assert not list(builds.store.directory(base.digest).rglob("flyte/f.py")), "the layers below stay as they were"

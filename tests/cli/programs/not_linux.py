@@ -33,4 +33,5 @@ selectors.DefaultSelector = selectors.PollSelector
 for module, names in MISSING.items():
     for name in names.split():
         vars(module).pop(name, None)
+os.process_cpu_count = os.cpu_count  # Python 3.13 defines it with sched_getaffinity where that exists.
 sys.addaudithook(hide)
