@@ -33,6 +33,7 @@ from wingbeat.images.recipe import (
 )
 from wingbeat.images.site import Site, inside_tree
 from wingbeat.images.tools import Tools
+from wingbeat.machine.copying import copy_file, copy_tree
 from wingbeat.text import read_text
 
 _INCLUDE = re.compile(r"\s*(-r|-c|-e|--requirement|--constraint|--editable)(?:[ =]+|(?=[^-\s]))(?P<path>\S+)")
@@ -191,12 +192,12 @@ class Steps:
         target = site.place(layer.target)
         destination = inside_tree(site.tree, target)
         if source.is_dir():
-            self._writing(lambda: _copy_tree(source, destination), layer)
+            self._writing(lambda: copy_tree(source, destination), layer)
             return
         if layer.target.endswith("/") or layer.target in ("", ".") or destination.is_dir():
             destination = destination / source.name
         destination.parent.mkdir(parents=True, exist_ok=True)
-        self._writing(lambda: _replace_file(source.resolve(), destination), layer)
+        self._writing(lambda: copy_file(source.resolve(), destination), layer)
 
     def _writing(self, write: Callable[[], object], layer: Layer) -> None:
         try:
@@ -213,7 +214,7 @@ class Steps:
         folder = Path(tempfile.mkdtemp(prefix="project-", dir=self._scratch))
         try:
             if source.is_dir():
-                _copy_tree(source, folder)
+                copy_tree(source, folder)
             else:
                 shutil.copyfile(source, folder / source.name)
             yield folder
@@ -253,20 +254,6 @@ def poetry_arguments(words: Sequence[str]) -> tuple[list[str], bool]:
         elif name not in _POETRY_NOTHING:
             raise BadSpec(f"the option {name} in its extra_args is not supported; leave it out")
     return chosen, root_too
-
-
-def _copy_tree(source: Path, destination: Path) -> None:
-    destination.mkdir(parents=True, exist_ok=True)
-    for entry in source.iterdir():
-        copy = _copy_tree if entry.is_dir() and not entry.is_symlink() else _replace_file
-        copy(entry, destination / entry.name)
-    shutil.copystat(source, destination)
-
-
-def _replace_file(source: Path, destination: Path) -> None:
-    """Never writes in place: an existing file is a hard link into the environments of earlier layers."""
-    destination.unlink(missing_ok=True)
-    shutil.copy2(source, destination, follow_symlinks=False)
 
 
 def _needed(context: Context | None, layer: Layer) -> Context:

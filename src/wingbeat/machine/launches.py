@@ -7,7 +7,6 @@ import contextlib
 import datetime as dt
 import os
 import pwd
-import shutil
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
@@ -16,6 +15,7 @@ import msgspec
 
 from wingbeat.machine import variables
 from wingbeat.machine.budget import Claim, size
+from wingbeat.machine.copying import copy_tree
 from wingbeat.machine.facts import Exit, Facts
 from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.machine.protocol import LaunchSpec, ProcessState, ProcessStatus
@@ -105,7 +105,7 @@ def lay_files(work: Path, files: tuple[tuple[str, str], ...]) -> None:
     """Copy what an image brings into the working folder. A second time, after a crash amid the first, does no harm."""
     work.mkdir(mode=0o700, exist_ok=True)
     for source, below in files:
-        shutil.copytree(source, work / below, symlinks=True, dirs_exist_ok=True)
+        copy_tree(Path(source), work / below)
 
 
 def out_of_memory(spec: LaunchSpec) -> str:
