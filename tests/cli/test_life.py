@@ -291,3 +291,11 @@ def test_reset_removes_nothing_of_a_folder_that_is_not_ours(cli: Cli) -> None:
 
 def test_reset_without_a_folder_is_fine(cli: Cli) -> None:
     assert cli("reset", "--yes") == Result(0, f"The data folder {cli.data} does not exist: nothing to remove.\n", "")
+
+
+def test_a_large_log_is_rotated_at_the_next_start(cli: Cli) -> None:
+    DataFolder(cli.data).prepare()
+    (cli.data / "server.log").write_bytes(old := b"old line\n" * (2 << 20))
+    assert cli("up", "--detach").code == 0
+    assert (cli.data / "server.log.1").read_bytes() == old
+    assert "old line" not in (cli.data / "server.log").read_text()

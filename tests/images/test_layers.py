@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -22,6 +24,7 @@ from flyteidl2.imagebuilder.definition_pb2 import (
     WorkDir,
 )
 from images_support import SDK, layer, run, spec, wheel
+from uv import find_uv_bin
 
 from wingbeat.images import sandbox, steps
 from wingbeat.images.failures import BadSpec, BuildFailed
@@ -128,6 +131,16 @@ def test_of_uv_project__with_the_project_itself_and_without(builds, tmp_path):
     look = "from importlib.util import find_spec as f; print(bool(f('nestlings')), bool(f('tabulate')))"
     assert run(parts, look) == "False True"
     assert run(parts, FLYTE) == SDK
+
+
+def test_of_uv_project__the_named_lock_file_replaces_the_projects_own(builds, tmp_path):
+    shutil.copytree(PROJECTS / "uv", tmp_path, dirs_exist_ok=True)
+    subprocess.run([find_uv_bin(), "lock", "--quiet", "--python", sys.executable], cwd=tmp_path, check=True)
+    (tmp_path / "uv.lock").rename(tmp_path / "release.lock")
+    (tmp_path / "uv.lock").write_text("outdated")
+    made = builds.build(spec(layer(uv_project=UVProject(pyproject=".", uvlock="release.lock"))), tmp_path)
+    assert run(made, "import tabulate; print(tabulate.__version__)") == "0.8.9"
+    assert (tmp_path / "uv.lock").read_text() == "outdated"
 
 
 @pytest.mark.slow

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime as dt
+import errno
+import os
 import shutil
 import sys
 import threading
@@ -11,6 +13,7 @@ import time
 import pytest
 
 from wingbeat.images import store as store_module
+from wingbeat.images.builder import clone_tree
 from wingbeat.images.store import READY, Environment, EnvironmentMissing, EnvironmentStore
 
 A, B, C = (letter * 24 for letter in "abc")
@@ -162,3 +165,38 @@ def test_the_time_of_the_last_use_is_known(store):
     store.acquire(A, "launch")
     (info,) = store.list()
     assert time.time() - info.last_used.timestamp() < 60 and info.leases == ("launch",)
+
+
+def test_a_recipe_keeps_its_context_and_survives_a_failed_write(store, tmp_path, monkeypatch):
+    (context := tmp_path / "context").write_bytes(b"files")
+    store.save_recipe(A, b"first", context)
+    context.unlink()
+
+    def full(descriptor):
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr(os, "fsync", full)
+    with pytest.raises(OSError, match="full"):
+        store.save_recipe(A, b"second", None)
+    recipe = store.recipe(A)
+    assert (recipe.spec.read_bytes(), recipe.context.read_bytes()) == (b"first", b"files")
+    assert set(recipe.spec.parent.iterdir()) == {recipe.spec, recipe.context}
+
+
+def test_an_interrupted_removal_is_finished(store):
+    make(store, A)
+    (store.directory(A).with_name(f".trash-{B}") / "lib").mkdir(parents=True)
+    assert not store.verify()
+    assert list(store.directory(A).parent.iterdir()) == [store.directory(A)]
+
+
+def test_an_environment_is_copied_where_it_cannot_be_linked(store, tmp_path, monkeypatch):
+    make(store, A)
+    (store.directory(A) / "module.py").write_text("code")
+
+    def no_links(*arguments, **options):
+        raise OSError(errno.EXDEV, "another disk")
+
+    monkeypatch.setattr(os, "link", no_links)
+    clone_tree(store.directory(A), tmp_path / "clone", copy=False)
+    assert (tmp_path / "clone/module.py").read_text() == "code"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import sys
 from pathlib import Path
@@ -94,3 +95,14 @@ async def test_replicas_that_know_old_addresses_of_the_server_are_replaced(house
         await house.seen(lambda seen: seen.replicas and first not in {replica.name for replica in seen.replicas})
         assert (await house.plane.ask()).startswith("new ")
         assert (await backend.observe(HELLO)).serving == 1
+
+
+async def test_a_replica_whose_app_is_unknown_is_ended_and_forgotten(house: House) -> None:
+    async with house.open(keep=True) as backend:
+        await backend.apply(revision())
+        await house.ready()
+    shutil.rmtree(house.root / "apps")
+    assert pids(house)
+    async with house.open():
+        assert not pids(house)
+        assert not await house.machine.tokens()
