@@ -40,12 +40,12 @@ spec:
       serviceAccountName: wingbeat-controller
       enableServiceLinks: false
       securityContext:
+        fsGroupChangePolicy: OnRootMismatch
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+        runAsUser: 65532
         fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
       - maxSkew: 1

@@ -22,6 +22,7 @@ metadata:
     app: wingbeat
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 spec:
   accessModes:
   - ReadWriteOnce
@@ -53,12 +54,12 @@ spec:
       serviceAccountName: wingbeat
       enableServiceLinks: false
       securityContext:
+        fsGroupChangePolicy: OnRootMismatch
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+        runAsUser: 65532
         fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
       - maxSkew: 1

@@ -4,6 +4,8 @@ metadata:
   name: wingbeat-secrets.flyte
   labels:
     app: wingbeat
+  annotations:
+    admissions.enforcer/disabled: 'true'
 webhooks:
 - name: secrets.wingbeat.dev
   clientConfig:

@@ -17,6 +17,11 @@ pytestmark = pytest.mark.kubernetes
 BASE = {"image": "wingbeat:1", "storage": "s3://b/p"}
 AWKWARD = 'a: "b"\n---\n{{ .x }} <&> é %s'
 PEERS = [{"namespaceSelector": {"matchLabels": {"a": "b"}}}]
+SIDECAR = {
+    "name": "agent",
+    "image": "agent:1",
+    "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+}
 CASES = {
     "default": {},
     "open": {"auth": False, "crd": True, "databaseActions": False, "networkPolicy": {"enabled": False}, "replicas": 0},
@@ -26,6 +31,16 @@ CASES = {
         "tlsSecret": "t",
         "publicUrl": "https://a.test:8090",
         "persistence": {"storageClass": "fast"},
+    },
+    "openshift": {"podSecurityContext": {}, "restrictedTasks": True, "taskServiceAccount": {"name": "123"}},
+    "adapted": {
+        "podSecurityContext": {"runAsUser": 1000900000, "fsGroup": 1000900000},
+        "restrictedTasks": True,
+        "webhookPort": 10250,
+        "taskServiceAccount": {"name": "existing", "create": False},
+        "env": [{"name": "WINGBEAT_HOST", "value": "::"}, {"name": "A", "value": '"name":"WINGBEAT_STORAGE"'}],
+        "initContainers": [{**SIDECAR, "name": "sql-proxy", "restartPolicy": "Always"}],
+        "extraContainers": [SIDECAR],
     },
     "everything": {
         "databaseSecret": "db",
@@ -87,6 +102,7 @@ def test_helm_and_the_cli_print_the_same_valid_objects(case, tmp_path, api_serve
         ({"storage": "my-bucket"}, "must be a URI"),
         ({"replicas": 2}, "need PostgreSQL"),
         ({"replica": 2}, "replica"),
+        ({"webhookPort": 8090}, "webhookPort"),
         ({"mode": "both"}, "mode"),
         ({"mode": "controller"}, "needs `endpoint`"),
         ({"ingress": {"enabled": True}}, "ingress.host"),
@@ -100,6 +116,49 @@ def test_both_refuse_bad_values(values, words, tmp_path):
         helm("template", values=BASE | values)
     result = manifests(tmp_path, BASE | values)
     assert result.code == 2 and words in result.err
+
+
+def pod_and_task_settings(values):
+    found = objects(helm("template", values=BASE | values))
+    settings = {}
+    for each in yaml.safe_load_all(found["ConfigMap", "wingbeat"]["data"]["pods.yaml"]):
+        settings |= each or {}
+    return found, found["Deployment", "wingbeat"]["spec"]["template"]["spec"], settings
+
+
+@pytest.mark.parametrize(
+    ("given", "ids"),
+    [(None, {"runAsUser": 65532}), ({}, {}), ({"runAsUser": 0, "runAsNonRoot": False},) * 2],
+)
+def test_the_user_of_the_server_and_of_tasks_can_be_replaced(given, ids):
+    _, pod, settings = pod_and_task_settings({"restrictedTasks": True, "podSecurityContext": given})
+    expected = {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}} | ids
+    assert settings["default-pod-security-context"] == expected
+    group = {"fsGroup": 65532} if given is None else {}
+    assert pod["securityContext"] == expected | group | {"fsGroupChangePolicy": "OnRootMismatch"}
+
+
+def test_values_adapt_the_pod_to_a_platform():
+    found, pod, settings = pod_and_task_settings(CASES["adapted"])
+    server = pod["containers"][0]
+    assert [each["value"] for each in server["env"] if each["name"] == "WINGBEAT_HOST"] == ["::"]
+    variables = {each["name"]: each.get("value") for each in server["env"]}
+    assert (variables["WINGBEAT_STORAGE"], variables["WINGBEAT_WEBHOOK_PORT"]) == ("s3://b/p", "10250")
+    assert {"name": "webhook", "containerPort": 10250} in server["ports"]
+    assert {"ports": [{"port": 10250}]} in found["NetworkPolicy", "wingbeat"]["spec"]["ingress"]
+    assert [each["name"] for each in pod["initContainers"] + pod["containers"]] == ["sql-proxy", "server", "agent"]
+    assert settings["default-service-account"] == "existing"
+    assert ("ServiceAccount", "existing") not in found
+    found, _, settings = pod_and_task_settings(CASES["openshift"])
+    assert ("ServiceAccount", settings["default-service-account"]) == ("ServiceAccount", "123") in found
+
+
+def test_annotations_stop_argo_cd_pruning_and_aks_edits():
+    found = objects(helm("template", "-n", "ml", values=BASE | {"crd": True}))
+    annotations = {kind: each["metadata"].get("annotations") for (kind, _), each in found.items()}
+    for kind in ("PersistentVolumeClaim", "CustomResourceDefinition"):
+        assert annotations[kind]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
+    assert annotations["MutatingWebhookConfiguration"] == {"admissions.enforcer/disabled": "true"}
 
 
 def test_every_alert_fires_on_its_metric_and_none_when_healthy(tmp_path):

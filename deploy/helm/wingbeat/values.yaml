@@ -19,8 +19,10 @@ connectors: []
 settings: {}
 # Task pod settings: a mapping, or --set-file pods=FILE.
 pods: null
-# Run tasks as user 65532 under Pod Security `restricted`, as Wingbeat always does.
+# Run tasks and apps under Pod Security `restricted`, as Wingbeat always does.
 restrictedTasks: false
+# Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.
+podSecurityContext: null
 # controller: Flyte's configuration, which supplies defaults.
 flyte:
   # For example flyte-binary-config.
@@ -71,10 +73,16 @@ disruptionBudget: true
 serviceAccount:
   # For workload identity, such as eks.amazonaws.com/role-arn.
   annotations: {}
-# With annotations, tasks run as a new account, wingbeat-tasks.
+# The account of tasks and apps.
 taskServiceAccount:
   # For workload identity, such as eks.amazonaws.com/role-arn.
   annotations: {}
+  # Default: wingbeat-tasks with annotations, else the namespace's default account.
+  name: ""
+  # False if the account exists already.
+  create: true
+# Where the API server calls the secrets webhook. Private GKE: 10250.
+webhookPort: 9443
 monitoring:
   # Create a PodMonitor and alert rules for the Prometheus Operator.
   enabled: false
@@ -82,8 +90,11 @@ monitoring:
   labels: {}
 # The remaining values go into Wingbeat's own pods.
 resources: {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}
+# A variable that the chart also sets is replaced.
 env: []
 envFrom: []
+initContainers: []
+extraContainers: []
 volumes: []
 volumeMounts: []
 podLabels: {}

@@ -10,6 +10,7 @@
 {{- if (and $serve .Values.flyte.configMap) }}{{ fail "`flyte.configMap` needs `mode: controller`" }}{{ end }}
 {{- if (and (not $serve) (or (or .Values.ingress.enabled .Values.appsUrl) .Values.databaseSecret)) }}{{ fail "an Ingress, apps and a database need `mode: serve` (--serve)" }}{{ end }}
 {{- if (and $disk (gt $replicas 1)) }}{{ fail "several replicas need PostgreSQL and no volume: set `databaseSecret` (--database-secret)" }}{{ end }}
+{{- if (and (gt (int .Values.webhookPort) 8079) (gt 8100 (int .Values.webhookPort))) }}{{ fail "`webhookPort` must be outside 8080 to 8099, where Wingbeat's other ports are" }}{{ end }}
 {{- if (and .Values.ingress.enabled (not .Values.ingress.host)) }}{{ fail "set `ingress.host`" }}{{ end }}
 {{- if (and (and .Values.tlsSecret (not $auth)) (not .Values.ingress.enabled)) }}{{ fail "`tlsSecret` needs `auth` or an Ingress" }}{{ end }}
 {{- if (and $auth (hasPrefix "http:" .Values.publicUrl)) }}{{ fail "with `auth`, `publicUrl` must start with https://" }}{{ end }}

@@ -7,6 +7,7 @@ metadata:
   name: "taskactions.flyte.org"
   annotations:
     helm.sh/resource-policy: "keep"
+    argocd.argoproj.io/sync-options: "Prune=false,Delete=false"
 spec:
   group: "flyte.org"
   names:

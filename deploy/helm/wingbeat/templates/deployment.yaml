@@ -5,13 +5,15 @@
 {{- $appsAuth := (and $auth .Values.appsUrl) }}
 {{- $disk := (and $serve (or (not .Values.databaseSecret) .Values.persistence.keep)) }}
 {{- $replicas := (int (ternary .Values.replicas (ternary 2 1 (not $disk)) (not (eq (toRawJson .Values.replicas) "null")))) }}
+{{- $taskAccount := (or .Values.taskServiceAccount.name (ternary "" "wingbeat-tasks" (not .Values.taskServiceAccount.annotations))) }}
 {{- $podSecret := (ternary "" (printf "default-env-from-secrets: [\"%s\"]\n---\n" .Values.storageSecret) (not .Values.storageSecret)) }}
-{{- $podAccount := (ternary "" "default-service-account: wingbeat-tasks\n---\n" (not .Values.taskServiceAccount.annotations)) }}
-{{- $podSecurity := (ternary "" "{\"default-pod-security-context\": {\"runAsNonRoot\": true, \"runAsUser\": 65532, \"seccompProfile\": {\"type\": \"RuntimeDefault\"}}, \"default-security-context\": {\"allowPrivilegeEscalation\": false, \"capabilities\": {\"drop\": [\"ALL\"]}}}\n---\n" (not .Values.restrictedTasks)) }}
+{{- $podAccount := (ternary "" (printf "default-service-account: \"%s\"\n---\n" $taskAccount) (not $taskAccount)) }}
+{{- $podSecurity := (ternary "" (printf "default-pod-security-context: %s\ndefault-security-context: {\"allowPrivilegeEscalation\": false, \"capabilities\": {\"drop\": [\"ALL\"]}}\n---\n" (toRawJson (mergeOverwrite (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) (ternary .Values.podSecurityContext (dict "runAsUser" 65532) (not (eq (toRawJson .Values.podSecurityContext) "null")))))) (not .Values.restrictedTasks)) }}
 {{- $podValues := (ternary "" (ternary (toRawJson .Values.pods) .Values.pods (not (kindIs "string" .Values.pods))) (not .Values.pods)) }}
 {{- $pods := (printf "%s%s%s%s" $podSecret $podAccount $podSecurity $podValues) }}
 {{- $settings := (ternary "" (toRawJson .Values.settings) (not .Values.settings)) }}
 {{- $certificate := (and (and $auth (not .Values.ingress.enabled)) .Values.tlsSecret) }}
+{{- $env := (toRawJson .Values.env) }}
 {{- $ingressUrl := (ternary "" (printf "https://%s" .Values.ingress.host) (not .Values.ingress.enabled)) }}
 {{- $endpoint := (or .Values.endpoint (ternary "" (printf "http://wingbeat.%s:8090" .Release.Namespace) (not $serve))) }}
 {{- $publicUrl := (or (or .Values.publicUrl $ingressUrl) (ternary "" "https://127.0.0.1:8090" (not $auth))) }}
@@ -43,6 +45,7 @@ metadata:
     app: {{ toJson $name }}
   annotations:
     helm.sh/resource-policy: "keep"
+    argocd.argoproj.io/sync-options: "Prune=false,Delete=false"
 spec:
   accessModes: ["ReadWriteOnce"]
   {{- if .Values.persistence.storageClass }}
@@ -79,13 +82,7 @@ spec:
     spec:
       serviceAccountName: {{ toJson $name }}
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        seccompProfile:
-          type: "RuntimeDefault"
-        fsGroup: 65532
-        fsGroupChangePolicy: "OnRootMismatch"
+      securityContext: {{ toJson (mergeOverwrite (dict "fsGroupChangePolicy" "OnRootMismatch") (mergeOverwrite (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) (ternary .Values.podSecurityContext (dict "runAsUser" 65532 "fsGroup" 65532) (not (eq (toRawJson .Values.podSecurityContext) "null"))))) }}
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
         - maxSkew: 1
@@ -109,6 +106,9 @@ spec:
       {{- if .Values.priorityClassName }}
       priorityClassName: {{ toJson .Values.priorityClassName }}
       {{- end }}
+      {{- if .Values.initContainers }}
+      initContainers: {{ toJson .Values.initContainers }}
+      {{- end }}
       containers:
         - name: {{ toJson (ternary "controller" "server" (not $serve)) }}
           image: {{ toJson .Values.image }}
@@ -116,98 +116,147 @@ spec:
             - "wingbeat"
             - {{ toJson .Values.mode }}
           env:
+            {{- if (not (contains "\"name\":\"POD_NAME\"" $env)) }}
             - name: "POD_NAME"
               valueFrom:
                 fieldRef:
                   fieldPath: "metadata.name"
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_NAMESPACE\"" $env)) }}
             - name: "WINGBEAT_NAMESPACE"
               value: {{ toJson .Release.Namespace }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_WEBHOOK_PORT\"" $env)) }}
             - name: "WINGBEAT_WEBHOOK_PORT"
-              value: "9443"
+              value: {{ toJson (printf "%d" (int .Values.webhookPort)) }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_STORAGE\"" $env)) }}
             {{- if .Values.storage }}
             - name: "WINGBEAT_STORAGE"
               value: {{ toJson .Values.storage }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_ENDPOINT\"" $env)) }}
             {{- if $endpoint }}
             - name: "WINGBEAT_ENDPOINT"
               value: {{ toJson $endpoint }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_PUBLIC_URL\"" $env)) }}
             {{- if $publicUrl }}
             - name: "WINGBEAT_PUBLIC_URL"
               value: {{ toJson $publicUrl }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_DATA_ENDPOINT\"" $env)) }}
             {{- if (or .Values.dataUrl (ternary "" $ingressUrl (not (not $auth)))) }}
             - name: "WINGBEAT_DATA_ENDPOINT"
               value: {{ toJson (or .Values.dataUrl (ternary "" $ingressUrl (not (not $auth)))) }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_CONNECTORS\"" $env)) }}
             {{- if (join "," .Values.connectors) }}
             - name: "WINGBEAT_CONNECTORS"
               value: {{ toJson (join "," .Values.connectors) }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_APPS_URL\"" $env)) }}
             {{- if .Values.appsUrl }}
             - name: "WINGBEAT_APPS_URL"
               value: {{ toJson .Values.appsUrl }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_PODS\"" $env)) }}
             {{- if $pods }}
             - name: "WINGBEAT_PODS"
               value: "/etc/wingbeat/pods.yaml"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_CONFIG\"" $env)) }}
             {{- if $settings }}
             - name: "WINGBEAT_CONFIG"
               value: "/etc/wingbeat/wingbeat.yaml"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_FLYTE_CONFIG\"" $env)) }}
             {{- if .Values.flyte.configMap }}
             - name: "WINGBEAT_FLYTE_CONFIG"
               value: "/etc/flyte"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_HOST\"" $env)) }}
             {{- if $serve }}
             - name: "WINGBEAT_HOST"
               value: "0.0.0.0"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_ALLOW_HOST\"" $env)) }}
             {{- if $serve }}
             - name: "WINGBEAT_ALLOW_HOST"
               value: {{ toJson (printf "wingbeat,wingbeat.%s,wingbeat.%s.svc,wingbeat.%s.svc.cluster.local,%s" .Release.Namespace .Release.Namespace .Release.Namespace (join "," .Values.allowHosts)) }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_DATA_DIR\"" $env)) }}
             {{- if $serve }}
             - name: "WINGBEAT_DATA_DIR"
               value: "/data"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_DATABASE_ACTIONS\"" $env)) }}
             {{- if (and $serve .Values.databaseActions) }}
             - name: "WINGBEAT_DATABASE_ACTIONS"
               value: "true"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_REQUIRE_POSTGRESQL\"" $env)) }}
             {{- if (and $serve .Values.databaseSecret) }}
             - name: "WINGBEAT_REQUIRE_POSTGRESQL"
               value: "true"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_AUTH\"" $env)) }}
             {{- if $serve }}
             - name: "WINGBEAT_AUTH"
               value: {{ toJson (ternary "false" "true" (not $auth)) }}
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_ALLOW_REMOTE\"" $env)) }}
             {{- if (and $serve (not $auth)) }}
             - name: "WINGBEAT_ALLOW_REMOTE"
               value: "true"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_TLS\"" $env)) }}
             {{- if (and $auth .Values.ingress.enabled) }}
             - name: "WINGBEAT_TLS"
               value: "proxy"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_TLS\"" $env)) }}
             {{- if $certificate }}
             - name: "WINGBEAT_TLS"
               value: "/etc/wingbeat-tls/tls.crt"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_TLS_KEY\"" $env)) }}
             {{- if $certificate }}
             - name: "WINGBEAT_TLS_KEY"
               value: "/etc/wingbeat-tls/tls.key"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_METRICS_PORT\"" $env)) }}
             {{- if (and $serve .Values.monitoring.enabled) }}
             - name: "WINGBEAT_METRICS_PORT"
               value: "8081"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_APPS_AUTH_PORT\"" $env)) }}
             {{- if $appsAuth }}
             - name: "WINGBEAT_APPS_AUTH_PORT"
               value: "8092"
             {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_DATABASE\"" $env)) }}
             {{- if $serve }}
             - name: "WINGBEAT_DATABASE"
               valueFrom:
@@ -215,6 +264,7 @@ spec:
                   name: {{ toJson (or .Values.databaseSecret "wingbeat-database") }}
                   key: "url"
                   optional: {{ toJson (not .Values.databaseSecret) }}
+            {{- end }}
             {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
@@ -247,7 +297,7 @@ spec:
               containerPort: 8081
             {{- end }}
             - name: "webhook"
-              containerPort: 9443
+              containerPort: {{ toJson .Values.webhookPort }}
           startupProbe:
             httpGet:
               path: "/healthz"
@@ -307,6 +357,9 @@ spec:
             {{- range .Values.volumeMounts }}
             - {{ toJson . }}
             {{- end }}
+        {{- range .Values.extraContainers }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - name: "tmp"
           emptyDir: {}

@@ -117,7 +117,7 @@ spec:
   policyTypes: ["Ingress"]
   ingress:
     - ports:
-        - port: 9443
+        - port: {{ toJson .Values.webhookPort }}
     - ports:
         - port: 8081
       {{- if .Values.networkPolicy.monitoring }}

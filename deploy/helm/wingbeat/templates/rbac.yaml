@@ -3,6 +3,7 @@
 {{- $name := (ternary "wingbeat-controller" "wingbeat" (not $serve)) }}
 {{- $auth := (and $serve .Values.auth) }}
 {{- $appsAuth := (and $auth .Values.appsUrl) }}
+{{- $taskAccount := (or .Values.taskServiceAccount.name (ternary "" "wingbeat-tasks" (not .Values.taskServiceAccount.annotations))) }}
 ---
 apiVersion: "v1"
 kind: "ServiceAccount"
@@ -14,16 +15,18 @@ metadata:
   {{- if .Values.serviceAccount.annotations }}
   annotations: {{ toJson .Values.serviceAccount.annotations }}
   {{- end }}
-{{- if .Values.taskServiceAccount.annotations }}
+{{- if (and $taskAccount .Values.taskServiceAccount.create) }}
 ---
 apiVersion: "v1"
 kind: "ServiceAccount"
 metadata:
-  name: "wingbeat-tasks"
+  name: {{ toJson $taskAccount }}
   namespace: {{ toJson .Release.Namespace }}
   labels:
     app: {{ toJson $name }}
+  {{- if .Values.taskServiceAccount.annotations }}
   annotations: {{ toJson .Values.taskServiceAccount.annotations }}
+  {{- end }}
 {{- end }}
 ---
 apiVersion: "rbac.authorization.k8s.io/v1"

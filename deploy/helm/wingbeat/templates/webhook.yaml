@@ -24,6 +24,8 @@ metadata:
   name: {{ toJson $webhook }}
   labels:
     app: {{ toJson $name }}
+  annotations:
+    admissions.enforcer/disabled: "true"
 webhooks:
   - name: "secrets.wingbeat.dev"
     clientConfig:

@@ -13,7 +13,7 @@ WEBHOOK, WEBHOOK_PORT, WEBHOOK_PATH = "wingbeat-webhook", 9443, "/mutate--v1-pod
 """Its service, and the Secret with its certificate."""
 KNATIVE = "knative-serving"
 """Knative's own namespace, where its ConfigMaps are."""
-KEEP = {"helm.sh/resource-policy": "keep"}
+KEEP = {"helm.sh/resource-policy": "keep", "argocd.argoproj.io/sync-options": "Prune=false,Delete=false"}
 
 let = Variables()
 SERVE = let("serve", call("eq", value("mode"), "serve"))
@@ -25,6 +25,9 @@ _UNSET = call("eq", call("toRawJson", value("replicas")), "null")
 REPLICAS = let("replicas", call("int", choose(_UNSET, choose(DISK, 1, 2), value("replicas"))))
 INGRESS, MONITORING = value("ingress.enabled"), value("monitoring.enabled")
 WEBHOOK_NAME = let("webhook", text("wingbeat-secrets.%s", NAMESPACE))
+TASK_ACCOUNT = let(
+    "taskAccount", value("taskServiceAccount.name") | choose(value("taskServiceAccount.annotations"), TASKS)
+)
 LABELS = {"app": NAME}
 
 

@@ -21,8 +21,7 @@ from wingbeat.server.kubernetes.chart.common import (
     PORT,
     REPLICAS,
     SERVE,
-    TASKS,
-    WEBHOOK_PORT,
+    TASK_ACCOUNT,
     let,
     resource,
 )
@@ -33,19 +32,29 @@ DATABASE_SECRET = "wingbeat-database"
 SETTINGS_FOLDER, SETTINGS_FILE = "/etc/wingbeat", "pods.yaml"
 _TLS_FOLDER, _FLYTE_FOLDER = "/etc/wingbeat-tls", "/etc/flyte"
 _USER = 65532
-_POD_SECURITY = {"runAsNonRoot": True, "runAsUser": _USER, "seccompProfile": {"type": "RuntimeDefault"}}
 _SECURITY = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+
+
+def _pod_security(*default: Any) -> Expr:
+    """What Pod Security `restricted` requires, with `podSecurityContext` or else the keys and values of `default`."""
+    given = value("podSecurityContext")
+    required = call("dict", "runAsNonRoot", True, "seccompProfile", call("dict", "type", "RuntimeDefault"))
+    unset = call("eq", call("toRawJson", given), "null")
+    return call("mergeOverwrite", required, choose(unset, call("dict", *default), given))
 
 
 def _pod_settings() -> Expr:
     """A stream of YAML documents, of which later ones win."""
     own, secret = value("pods"), value("storageSecret")
-    restricted = json.dumps({"default-pod-security-context": _POD_SECURITY, "default-security-context": _SECURITY})
+    restricted = text(
+        f"default-pod-security-context: %s\ndefault-security-context: {json.dumps(_SECURITY)}\n---\n",
+        call("toRawJson", _pod_security("runAsUser", _USER)),
+    )
     return text(
         "%s%s%s%s",
         let("podSecret", choose(secret, text('default-env-from-secrets: ["%s"]\n---\n', secret))),
-        let("podAccount", choose(value("taskServiceAccount.annotations"), f"default-service-account: {TASKS}\n---\n")),
-        let("podSecurity", choose(value("restrictedTasks"), f"{restricted}\n---\n")),
+        let("podAccount", choose(TASK_ACCOUNT, text('default-service-account: "%s"\n---\n', TASK_ACCOUNT))),
+        let("podSecurity", choose(value("restrictedTasks"), restricted)),
         let("podValues", choose(own, choose(call('kindIs "string"', own), own, call("toRawJson", own)))),
     )
 
@@ -61,7 +70,7 @@ def _variable(name: str, content: Any, condition: Expr | None = None) -> Any:
     return When(condition, entry) if condition else entry
 
 
-def _environment() -> list[Any]:
+def _built_in_variables() -> list[Any]:
     ingress = let("ingressUrl", choose(INGRESS, text("https://%s", value("ingress.host"))))
     names = "wingbeat,wingbeat.%s,wingbeat.%s.svc,wingbeat.%s.svc.cluster.local,%s"
     if_set = {
@@ -77,7 +86,7 @@ def _environment() -> list[Any]:
     return [
         {"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
         _variable("NAMESPACE", NAMESPACE),
-        _variable("WEBHOOK_PORT", str(WEBHOOK_PORT)),
+        _variable("WEBHOOK_PORT", text("%d", call("int", value("webhookPort")))),
         *(_variable(name, content, content) for name, content in if_set.items()),
         _variable("PODS", f"{SETTINGS_FOLDER}/{SETTINGS_FILE}", _PODS),
         _variable("CONFIG", f"{SETTINGS_FOLDER}/wingbeat.yaml", _SETTINGS),
@@ -97,14 +106,23 @@ def _environment() -> list[Any]:
         _variable("METRICS_PORT", str(HEALTH_PORT), SERVE & MONITORING),
         _variable("APPS_AUTH_PORT", str(APPS_AUTH_PORT), APPS_AUTH),
         When(SERVE, {"name": "WINGBEAT_DATABASE", "valueFrom": {"secretKeyRef": database}}),
-        Each(value("env")),
     ]
+
+
+def _name(variable: Any) -> str:
+    return str((variable.node if isinstance(variable, When) else variable)["name"])
+
+
+def _environment() -> list[Any]:
+    """Server-side apply refuses duplicate names, so a variable of `env` takes the place of a built-in one."""
+    given = let("env", call("toRawJson", value("env")))
+    kept = (When(~call("contains", f'"name":"{_name(each)}"', given), each) for each in _built_in_variables())
+    return [*kept, Each(value("env"))]
 
 
 def free_settings() -> set[str]:
     """The keys allowed in `settings`. The chart's own variables and ports would override or contradict the others."""
-    entries = (each.node if isinstance(each, When) else each for each in _environment() if not isinstance(each, Each))
-    managed = {each["name"].removeprefix("WINGBEAT_").lower() for each in entries}
+    managed = {_name(each).removeprefix("WINGBEAT_").lower() for each in _built_in_variables()}
     return {*NAMES["serve"], *NAMES["controller"]} - managed - {"port", "data_port"}
 
 
@@ -139,7 +157,7 @@ def _container() -> Json:
             When(SERVE, {"name": "data", "containerPort": DATA_PORT}),
             When(APPS_AUTH, {"name": "apps-auth", "containerPort": APPS_AUTH_PORT}),
             When(~SERVE | MONITORING, {"name": "health", "containerPort": HEALTH_PORT}),
-            {"name": "webhook", "containerPort": WEBHOOK_PORT},
+            {"name": "webhook", "containerPort": value("webhookPort")},
         ],
         "startupProbe": probe("/healthz", 2, 300),  # A database migration may take minutes.
         "livenessProbe": probe("/healthz", 10, 3),
@@ -164,14 +182,19 @@ def deployment() -> list[Any]:
         # A service named `wingbeat` would set WINGBEAT_PORT, which is an option of ours.
         "enableServiceLinks": False,
         # By default every mount would make the key files readable by the group.
-        "securityContext": {**_POD_SECURITY, "fsGroup": _USER, "fsGroupChangePolicy": "OnRootMismatch"},
+        "securityContext": call(
+            "mergeOverwrite",
+            call("dict", "fsGroupChangePolicy", "OnRootMismatch"),
+            _pod_security("runAsUser", _USER, "fsGroup", _USER),
+        ),
         "terminationGracePeriodSeconds": 30,
         "topologySpreadConstraints": [{**spread, "labelSelector": selector}],
         **{
             key: optional(key)
             for key in ("imagePullSecrets", "nodeSelector", "tolerations", "affinity", "priorityClassName")
         },
-        "containers": [_container()],
+        "initContainers": optional("initContainers"),
+        "containers": [_container(), Each(value("extraContainers"))],
         "volumes": [
             {"name": "tmp", "emptyDir": {}},
             *(When(condition, volume) for condition, _, volume in _volumes()),

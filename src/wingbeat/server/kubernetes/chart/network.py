@@ -17,7 +17,6 @@ from wingbeat.server.kubernetes.chart.common import (
     WEBHOOK,
     WEBHOOK_NAME,
     WEBHOOK_PATH,
-    WEBHOOK_PORT,
     resource,
 )
 from wingbeat.server.kubernetes.chart.rbac import grant
@@ -74,7 +73,7 @@ def _ingress() -> Json:
 def _policy() -> Json:
     api, clients = [{"port": PORT}, {"port": DATA_PORT}], optional("networkPolicy.clients")
     rules = [
-        {"ports": [{"port": WEBHOOK_PORT}]},  # No portable selector matches the API server.
+        {"ports": [{"port": value("webhookPort")}]},  # No portable selector matches the API server.
         {"ports": [{"port": HEALTH_PORT}], "from": optional("networkPolicy.monitoring")},
         When(SERVE, {"ports": api, "from": [{"podSelector": {}}]}),
         When(SERVE & (clients.condition | INGRESS | _EXTERNAL), {"ports": api, "from": clients}),
@@ -101,8 +100,10 @@ def webhook() -> list[Json]:
         "admissionReviewVersions": ["v1"],
         "timeoutSeconds": 10,
     }
+    # AKS would take over the namespace selector, and every later server-side apply would conflict with it.
+    unmanaged = {"admissions.enforcer/disabled": "true"}
     return [
         _service({"name": WEBHOOK}, [{"name": "https", "port": 443, "targetPort": "webhook"}]),
-        resource(f"{group}/v1", "MutatingWebhookConfiguration", own, webhooks=[hook]),
+        resource(f"{group}/v1", "MutatingWebhookConfiguration", own | {"annotations": unmanaged}, webhooks=[hook]),
         *grant("ClusterRole", own, [{**rule, "resourceNames": [WEBHOOK_NAME]}]),
     ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from wingbeat.resources.crd import GROUP, PLURAL
-from wingbeat.server.kubernetes.chart.common import APPS_AUTH, KNATIVE, NAME, SERVE, TASKS, resource
+from wingbeat.server.kubernetes.chart.common import APPS_AUTH, KNATIVE, NAME, SERVE, TASK_ACCOUNT, resource
 from wingbeat.server.kubernetes.chart.template import NAMESPACE, When, optional, text, value
 from wingbeat.server.kubernetes.chart.values import Json
 
@@ -70,7 +70,7 @@ def grant(kind: str, metadata: Json, rules: list[Any]) -> list[Json]:
 
 
 def accounts() -> list[Any]:
-    tasks = value("taskServiceAccount.annotations")
+    tasks = {"name": TASK_ACCOUNT, "annotations": optional("taskServiceAccount.annotations")}
     rules = [
         *_rules(RULES),
         *(When(SERVE, rule) for rule in _rules(SERVE_RULES[len(RULES) :])),
@@ -80,7 +80,7 @@ def accounts() -> list[Any]:
     in_knative = {"name": text("wingbeat.%s", NAMESPACE), "namespace": KNATIVE}
     return [
         resource("v1", "ServiceAccount", {"annotations": optional("serviceAccount.annotations")}),
-        When(tasks, resource("v1", "ServiceAccount", {"name": TASKS, "annotations": tasks})),
+        When(TASK_ACCOUNT & value("taskServiceAccount.create"), resource("v1", "ServiceAccount", tasks)),
         *grant("Role", {"name": NAME}, rules),
         *(When(APPS_AUTH, each) for each in grant("Role", in_knative, [kourier])),
     ]

@@ -34,6 +34,10 @@ REFUSED = (
         DISK & call("gt", REPLICAS, 1),
         "several replicas need PostgreSQL and no volume: set `databaseSecret` (--database-secret)",
     ),
+    (
+        call("gt", call("int", value("webhookPort")), 8079) & call("gt", 8100, call("int", value("webhookPort"))),
+        "`webhookPort` must be outside 8080 to 8099, where Wingbeat's other ports are",
+    ),
     (INGRESS & ~value("ingress.host"), "set `ingress.host`"),
     (value("tlsSecret") & ~AUTH & ~INGRESS, "`tlsSecret` needs `auth` or an Ingress"),
     (AUTH & call("hasPrefix", "http:", value("publicUrl")), "with `auth`, `publicUrl` must start with https://"),

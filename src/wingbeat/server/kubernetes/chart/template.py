@@ -57,6 +57,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "contains": lambda part, a: part in a,
     "dict": lambda *parts: dict(zip(parts[::2], parts[1::2], strict=True)),
     "merge": lambda first, second: second | first,
+    "mergeOverwrite": lambda first, second: first | second,
     'kindIs "string"': lambda a: isinstance(a, str),
     "toRawJson": lambda a: json.dumps(a, sort_keys=True, separators=(",", ":"), ensure_ascii=False),
     "sha256sum": lambda a: hashlib.sha256(a.encode()).hexdigest(),

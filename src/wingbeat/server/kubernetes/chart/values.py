@@ -61,6 +61,11 @@ class ServiceAccount(_Section, frozen=True):
     annotations: Annotated[Strings, _doc("For workload identity, such as eks.amazonaws.com/role-arn.")] = {}
 
 
+class TaskServiceAccount(ServiceAccount, frozen=True):
+    name: Annotated[Name, _doc("Default: wingbeat-tasks with annotations, else the namespace's default account.")] = ""
+    create: Annotated[bool, _doc("False if the account exists already.")] = True
+
+
 class Monitoring(_Section, frozen=True):
     enabled: Annotated[bool, _doc("Create a PodMonitor and alert rules for the Prometheus Operator.")] = False
     labels: Annotated[Strings, _doc("The labels by which your Prometheus selects them.")] = {}
@@ -82,8 +87,11 @@ class Values(_Section, frozen=True):
     settings: Annotated[Json, _doc("Server settings that have no value here, such as `keep_runs: 90d`.")] = {}
     pods: Annotated[Json | str | None, _doc("Task pod settings: a mapping, or --set-file pods=FILE.")] = None
     restricted_tasks: Annotated[
-        bool, _doc("Run tasks as user 65532 under Pod Security `restricted`, as Wingbeat always does.")
+        bool, _doc("Run tasks and apps under Pod Security `restricted`, as Wingbeat always does.")
     ] = False
+    pod_security_context: Annotated[
+        Json | None, _doc("Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.")
+    ] = None
     flyte: Annotated[Flyte, _doc("controller: Flyte's configuration, which supplies defaults.")] = Flyte()
     crd: Annotated[bool, _doc("Install the TaskAction CRD. Never enable this in a cluster with Flyte.")] = False
     database_actions: Annotated[
@@ -108,15 +116,18 @@ class Values(_Section, frozen=True):
     network_policy: NetworkPolicy = NetworkPolicy()
     disruption_budget: Annotated[bool, _doc("With several replicas, evict only one at a time.")] = True
     service_account: ServiceAccount = ServiceAccount()
-    task_service_account: Annotated[
-        ServiceAccount, _doc("With annotations, tasks run as a new account, wingbeat-tasks.")
-    ] = ServiceAccount()
+    task_service_account: Annotated[TaskServiceAccount, _doc("The account of tasks and apps.")] = TaskServiceAccount()
+    webhook_port: Annotated[
+        int, Meta(ge=1024, le=65535), _doc("Where the API server calls the secrets webhook. Private GKE: 10250.")
+    ] = 9443
     monitoring: Monitoring = Monitoring()
     resources: Annotated[Json, _doc("The remaining values go into Wingbeat's own pods.")] = msgspec.field(
         default_factory=lambda: {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}
     )
-    env: list[Json] = []
+    env: Annotated[list[Json], _doc("A variable that the chart also sets is replaced.")] = []
     env_from: list[Json] = []
+    init_containers: list[Json] = []
+    extra_containers: list[Json] = []
     volumes: list[Json] = []
     volume_mounts: list[Json] = []
     pod_labels: Strings = {}
