@@ -192,6 +192,19 @@ def test_a_server_for_a_network_answers_to_addresses_but_not_to_foreign_names():
     assert not refused(b"[2001:db8::1]:8080")
     assert not refused(b"wing.example:8080")
     assert refused(b"evil.example:8080")
+    assert not refused(b"10.1.2.3") and not refused(b"[2001:db8::1]")
+    assert refused(b"evil.example") and refused(b"10.1.2.3:x") and refused(b"10.1.2.3.evil.example")
+
+
+@pytest.mark.parametrize(
+    ("listens", "path", "refused"),
+    [("0.0.0.0", "/healthz", False), ("::", "/readyz", False), ("0.0.0.0", "/", True), ("127.0.0.1", "/readyz", True)],
+)
+def test_a_load_balancer_may_probe_with_any_host_name(listens, path, refused):
+    gate = Gate(allow_remote=True)
+    gate.open(listens, 8080)
+    probe = {"method": "GET", "path": path, "headers": [(b"host", b"probe.example")]}
+    assert bool(gate.refuse_request(probe)) is refused
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs the kernel's socket tables")

@@ -166,6 +166,13 @@ async def test_web_pages_and_foreign_host_names_are_refused_before_anything_is_r
     assert await storage.list(storage.base_uri) == [storage.join("a")]
 
 
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+async def test_a_load_balancer_may_probe_with_any_host_name(server, client, method):
+    for path, status in (("/", 200), ("/healthz", 200), ("/readyz", 200), ("/download/x", 403)):
+        answer = await client.request(method, server.base_url + path, headers={"Host": "10.9.0.5"})
+        assert answer.status_code == status
+
+
 @pytest.mark.parametrize("headers", [{"Host": "["}, {"Origin": "http://["}, {"Content-MD5": "no digest"}])
 async def test_headers_that_are_not_valid_are_answered_as_such(
     server: DataServer, storage: FolderStorage, client: httpx.AsyncClient, headers: dict[str, str]

@@ -37,6 +37,8 @@ from wingbeat.storage.transfer import Interrupted, digest_of, open_file, reading
 from wingbeat.tls import HANDSHAKE, ServerCertificate
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
+_PROBED = ("/", "/healthz", "/readyz")
+"""Paths of load balancers' health checks, which send host names of their own."""
 _CONNECTIONS = 128
 _SWEEP_SECONDS = 3
 _TRANSFERS = 24
@@ -170,6 +172,9 @@ class DataHandler(BaseHTTPRequestHandler):
     def _answer(self, handle: Any) -> None:
         with self.server.at_work():
             try:
+                if self.command != "PUT" and self.path in _PROBED:
+                    self._respond(HTTPStatus.OK, b"ok\n")
+                    return
                 self._check_caller()
                 handle()
             except Refused as refusal:
@@ -256,9 +261,6 @@ class DataHandler(BaseHTTPRequestHandler):
         self._respond(HTTPStatus.OK, b"")
 
     def _get(self) -> None:
-        if self.path == "/healthz":
-            self._respond(HTTPStatus.OK, b"ok\n")
-            return
         if not self.path.startswith("/download/"):
             raise Refused(HTTPStatus.NOT_FOUND, "path not found; downloads come from /download/TOKEN")
         grant = self._grant("download")

@@ -31,11 +31,20 @@ class Client(msgspec.Struct):
 current_client: ContextVar[Client] = ContextVar("client")
 
 
-def read_client(scope: Scope, *, behind_proxy: bool) -> Client:
+def forwarded_address(entries: list[str], hops: int) -> str:
+    """The client in `X-Forwarded-For`, to which trusted proxies appended the last `hops` entries. Some add a port."""
+    entry = entries[-min(hops, len(entries))].strip()[:64]
+    if entry.startswith("["):
+        return entry[1:].partition("]")[0]
+    return entry.partition(":")[0] if entry.count(":") == 1 else entry
+
+
+def read_client(scope: Scope, *, behind_proxy: bool, proxy_hops: int = 1) -> Client:
     """Removes a workload's token from the path in `scope`, so that it reaches no handler or log."""
     bearer = host = ""
     cookies: dict[str, str] = {}
-    peer = address = (scope.get("client") or ("",))[0]
+    forwarded: list[str] = []
+    peer = (scope.get("client") or ("",))[0]
     for name, value in scope["headers"]:
         if name == b"authorization":
             scheme, _, token = value.decode().partition(" ")
@@ -46,7 +55,8 @@ def read_client(scope: Scope, *, behind_proxy: bool) -> Client:
         elif name == b"host":
             host = value.decode()
         elif name == b"x-forwarded-for" and behind_proxy:
-            address = value.decode().rpartition(",")[2].strip()[:64]
+            forwarded += value.decode().split(",")
+    address = forwarded_address(forwarded, proxy_hops) if forwarded else peer
     if scope["path"].startswith("/" + PREFIX):
         bearer, _, rest = scope["path"][1:].partition("/")
         scope["path"], scope["raw_path"] = f"/{rest}", f"/{rest}".encode()

@@ -50,11 +50,14 @@ class Guard:
     Append to `authenticators` to add a way to sign in. `login_url` tells where to redirect a request that is not
     authenticated; empty answers 401."""
 
-    def __init__(self, authenticators: list[Authenticator], audit: AuditLog, *, behind_proxy: bool = False) -> None:
+    def __init__(
+        self, authenticators: list[Authenticator], audit: AuditLog, *, behind_proxy: bool = False, proxy_hops: int = 1
+    ) -> None:
         self.authenticators = authenticators
         self.login_url: Callable[[Scope], str] = lambda scope: ""
         self._audit = audit
         self._behind_proxy = behind_proxy
+        self._proxy_hops = proxy_hops
         self._reading: dict[asyncio.Task[Any], tuple[Client, Principal]] = {}
         self._changed = asyncio.Event()
 
@@ -67,7 +70,7 @@ class Guard:
         raise Unauthenticated(f"{problem}; an admin creates a client configuration with: wingbeat users add NAME")
 
     async def admit(self, scope: Scope, receive: Receive, send: Send, dispatch: Dispatch) -> None:
-        client = read_client(scope, behind_proxy=self._behind_proxy)
+        client = read_client(scope, behind_proxy=self._behind_proxy, proxy_hops=self._proxy_hops)
         current_client.set(client)
         path = scope["path"]
         is_rpc = path.startswith(("/flyteidl2.", "/wingbeat."))

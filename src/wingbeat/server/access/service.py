@@ -67,6 +67,7 @@ class Access:
             [self.workloads.authenticate, self.keys.authenticate, owner.authenticate, self.sessions.authenticate],
             self.audit,
             behind_proxy=settings.tls == "proxy",
+            proxy_hops=settings.proxy_hops,
         )
         self.apps = app_login.AppLogin(settings.client_url, self.guard, self.sessions, self.vault.derive("app logins"))
         urls = (endpoint, settings.client_url, settings.data_endpoint, *(f"//{name}" for name in settings.allow_host))

@@ -147,6 +147,13 @@ class ControlPlaneFields:
         "the server's own CA. Default: local.",
     )
     tls_key: str = Field("", description="Private key file for --tls, if it is not in the certificate file.")
+    proxy_hops: int = Field(
+        1,
+        ge=1,
+        le=16,
+        description="With --tls proxy: the number of entries that your proxies append to `X-Forwarded-For`. 2 behind "
+        "Google's load balancer.",
+    )
     session_ttl: Seconds = Field(43200.0, ge=60, le=366 * 86400, description="Lifetime of a browser or SSO login.")
     oidc_issuer: Url = Field("", description="Issuer URL of an OpenID Connect provider, for single sign-on.")
     oidc_client_id: str = Field("", description="Wingbeat's client ID at the provider.")

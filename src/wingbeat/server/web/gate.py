@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
+import re
 import socket
 import struct
 import sys
@@ -21,6 +22,7 @@ from typing import Any
 Scope = MutableMapping[str, Any]
 
 LOOPBACK_NAMES = ("127.0.0.1", "localhost", "[::1]")
+HEALTH_PATHS = ("/healthz", "/readyz")
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
 TCP_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
 
@@ -191,6 +193,8 @@ class Gate:
         refused = scope.get("state", {}).get("refused", "")
         if refused:
             return str(refused)
+        if not self._local_only and scope.get("path") in HEALTH_PATHS:
+            return ""  # Load balancers probe with host names of their own.
         hosts, origins, site, mode = [], [], b"", b""
         for name, value in scope["headers"]:
             if name == b"host":
@@ -223,9 +227,9 @@ class Gate:
         if self._local_only:
             return False
         # A name can be rebound to our address, an address cannot. Port forwarding and NodePorts change the port.
-        name, _, port = host.rpartition(":")
+        name = re.sub(r":[0-9]+\Z", "", host)
         try:
             ipaddress.ip_address("::1" if name == "localhost" else name.strip("[]"))
         except ValueError:
             return False
-        return port.isdecimal()
+        return True
