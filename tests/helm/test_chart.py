@@ -36,6 +36,7 @@ CASES = {
     "adapted": {
         "podSecurityContext": {"runAsUser": 1000900000, "fsGroup": 1000900000},
         "restrictedTasks": True,
+        "taskUser": 1000900001,
         "webhookPort": 10250,
         "taskServiceAccount": {"name": "existing", "create": False},
         "env": [{"name": "WINGBEAT_HOST", "value": "::"}, {"name": "A", "value": '"name":"WINGBEAT_STORAGE"'}],
@@ -147,6 +148,7 @@ def test_values_adapt_the_pod_to_a_platform():
     assert {"name": "webhook", "containerPort": 10250} in server["ports"]
     assert {"ports": [{"port": 10250}]} in found["NetworkPolicy", "wingbeat"]["spec"]["ingress"]
     assert [each["name"] for each in pod["initContainers"] + pod["containers"]] == ["sql-proxy", "server", "agent"]
+    assert settings["default-pod-security-context"]["runAsUser"] == pod["securityContext"]["runAsUser"] + 1
     assert settings["default-service-account"] == "existing"
     assert ("ServiceAccount", "existing") not in found
     found, _, settings = pod_and_task_settings(CASES["openshift"])

@@ -21,6 +21,8 @@ settings: {}
 pods: null
 # Run tasks and apps under Pod Security `restricted`, as Wingbeat always does.
 restrictedTasks: false
+# The user ID of restricted tasks and apps: 1000 in the SDK's images. 0: as Wingbeat.
+taskUser: 0
 # Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.
 podSecurityContext: null
 # controller: Flyte's configuration, which supplies defaults.

@@ -8,7 +8,7 @@
 {{- $taskAccount := (or .Values.taskServiceAccount.name (ternary "" "wingbeat-tasks" (not .Values.taskServiceAccount.annotations))) }}
 {{- $podSecret := (ternary "" (printf "default-env-from-secrets: [\"%s\"]\n---\n" .Values.storageSecret) (not .Values.storageSecret)) }}
 {{- $podAccount := (ternary "" (printf "default-service-account: \"%s\"\n---\n" $taskAccount) (not $taskAccount)) }}
-{{- $podSecurity := (ternary "" (printf "default-pod-security-context: %s\ndefault-security-context: {\"allowPrivilegeEscalation\": false, \"capabilities\": {\"drop\": [\"ALL\"]}}\n---\n" (toRawJson (mergeOverwrite (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) (ternary .Values.podSecurityContext (dict "runAsUser" 65532) (not (eq (toRawJson .Values.podSecurityContext) "null")))))) (not .Values.restrictedTasks)) }}
+{{- $podSecurity := (ternary "" (printf "default-pod-security-context: %s\ndefault-security-context: {\"allowPrivilegeEscalation\": false, \"capabilities\": {\"drop\": [\"ALL\"]}}\n---\n" (toRawJson (mergeOverwrite (mergeOverwrite (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) (ternary .Values.podSecurityContext (dict "runAsUser" 65532) (not (eq (toRawJson .Values.podSecurityContext) "null")))) (ternary (dict ) (dict "runAsUser" (int .Values.taskUser)) (not .Values.taskUser))))) (not .Values.restrictedTasks)) }}
 {{- $podValues := (ternary "" (ternary (toRawJson .Values.pods) .Values.pods (not (kindIs "string" .Values.pods))) (not .Values.pods)) }}
 {{- $pods := (printf "%s%s%s%s" $podSecret $podAccount $podSecurity $podValues) }}
 {{- $settings := (ternary "" (toRawJson .Values.settings) (not .Values.settings)) }}

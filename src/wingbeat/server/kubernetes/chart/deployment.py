@@ -46,9 +46,10 @@ def _pod_security(*default: Any) -> Expr:
 def _pod_settings() -> Expr:
     """A stream of YAML documents, of which later ones win."""
     own, secret = value("pods"), value("storageSecret")
+    user = choose(value("taskUser"), call("dict", "runAsUser", call("int", value("taskUser"))), call("dict"))
     restricted = text(
         f"default-pod-security-context: %s\ndefault-security-context: {json.dumps(_SECURITY)}\n---\n",
-        call("toRawJson", _pod_security("runAsUser", _USER)),
+        call("toRawJson", call("mergeOverwrite", _pod_security("runAsUser", _USER), user)),
     )
     return text(
         "%s%s%s%s",

@@ -89,6 +89,9 @@ class Values(_Section, frozen=True):
     restricted_tasks: Annotated[
         bool, _doc("Run tasks and apps under Pod Security `restricted`, as Wingbeat always does.")
     ] = False
+    task_user: Annotated[
+        int, Meta(ge=0), _doc("The user ID of restricted tasks and apps: 1000 in the SDK's images. 0: as Wingbeat.")
+    ] = 0
     pod_security_context: Annotated[
         Json | None, _doc("Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.")
     ] = None
