@@ -116,8 +116,8 @@ async def test_serve(running, spans, client, namespace, tmp_path, unused_tcp_por
         assert list((tmp_path / "storage").rglob("outputs.pb")) == []
         assert await objects(TASKACTIONS) == []
         async with asyncio.timeout(60):
-            # This API server runs no garbage collector, which would delete pods that have an owner.
-            while [pod for pod in await objects(PODS) if not pod["metadata"].get("ownerReferences")]:
+            # This API server runs no garbage collector, which would delete the pods that a TaskAction owns.
+            while [pod for pod in await objects(PODS) if pod["metadata"]["ownerReferences"][0]["kind"] != "TaskAction"]:
                 await asyncio.sleep(0.1)
 
     node = asyncio.create_task(Node(client, namespace).run())

@@ -20,6 +20,7 @@ from wingbeat.kubernetes import ApiError, Client, load_credentials
 from wingbeat.plugins import PluginRegistry
 from wingbeat.plugins.operators import KINDS, OperatorPlugin
 from wingbeat.plugins.pod import PodPlugin, PodSettings
+from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, OwnerReference, RunId, TaskAction, TaskActionSpec
 from wingbeat.resources.taskaction import ANNOTATION_RUN_LIMIT, FINALIZER
 from wingbeat.server.kubernetes.limits import Limits
@@ -90,6 +91,7 @@ def task_action(
 class World:
     policy = Policy(system_backoff=0.001, gather_starts=0.3, gather_runs=0.1)
     """As on a cluster, but quicker."""
+    owner: NamespaceOwner | None = None
 
     def __init__(self, client: Client, own: Client, namespace: str, database: Database, folder: Path) -> None:
         """`own` is the engine's, with its rights; `client` may do everything."""
@@ -113,6 +115,7 @@ class World:
             namespace=self.namespace,
             contract=Contract(endpoint="http://wingbeat:80"),
             settings=settings,
+            owner=self.owner,
         )
         self.operators = [OperatorPlugin(kind, self.plugin.cluster) for kind in self.kinds]
         build = context_builder(root=self.storage.base_uri, raw_data_prefix=self.storage.raw_data_prefix)

@@ -44,6 +44,7 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
               ))}
             </Group>
           )}
+          <Pod pod={why.pods[attempt.attempt ?? 1]} />
           <Usage why={why} attempt={attempt} />
           <Events events={why.events.filter((event) => [0, attempt.attempt].includes(event.attempt))} />
         </Stack>
@@ -98,6 +99,17 @@ function ActionFacts({
           `${dateTime(why.updated)}. If its program has exited, abort the run.`,
       }}
     />
+  );
+}
+
+function Pod({ pod }: { pod?: Why["pods"][number] }) {
+  if (!pod) return null;
+  const requests = Object.entries(pod.requests).map(([name, amount]) => `${name} ${amount}`);
+  return (
+    <Section order={3} title="Pod">
+      <Facts facts={{ Name: pod.name, Node: pod.node, Requests: requests.join(", ") }} />
+      <CodeBlock text={`kubectl describe pod ${pod.name} -n ${pod.namespace}`} />
+    </Section>
   );
 }
 

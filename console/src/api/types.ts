@@ -46,6 +46,7 @@ export interface Why {
   events: { at: string; attempt: number; text: string; warning: boolean }[];
   requests: { cpu?: number; memory?: number };
   usage: Record<number, { memory: number; cpu_seconds: number }>;
+  pods: Record<number, { namespace: string; name: string; node: string; requests: Record<string, string> }>;
 }
 
 export interface Stored {

@@ -200,6 +200,8 @@ def _progress(
     at = transition.occurred_at or now
     draft.state.queued_at = draft.state.queued_at or now
     draft.state.first_queued_at = draft.state.first_queued_at or now
+    # The record of an attempt that has run stays RUNNING, so only events show how its relaunch goes.
+    relaunching = state.logs_available and state.started_at is None and state.generation >= action.attempt
     if runs and draft.state.started_at is None:
         # What a plugin says may be by the clock as it was before it was set; that must not count as hours of work.
         draft.state.started_at = min(max(at, state.queued_at or at), now)
@@ -230,7 +232,9 @@ def _progress(
     if told:
         reasons = transition.reasons
         if waiting and transition.reason:
-            reasons = (*reasons, Reason(message=transition.reason, occurred_at=at))
+            reasons = (*reasons, Reason(message=transition.reason, occurred_at=at, warning=relaunching))
+        elif runs and relaunching:
+            reasons = (Reason(message="running again", occurred_at=now), *reasons)
         draft.event(shown, at=at, reasons=reasons, cache=cache, pod=transition.pod)
     deadline = next_limit(draft.state, facts, phase)
     limits = [deadline] if deadline is not None else []

@@ -60,6 +60,9 @@ class PodRecord(msgspec.Struct, gc=False, frozen=True, omit_defaults=True, array
     container_id: str = ""
     """Without the name of the container runtime."""
     created_at: dt.datetime | None = None
+    node: str = ""
+    requests: dict[str, str] | None = None
+    """Of the container, as Kubernetes quantities."""
 
 
 class ActionEvent(msgspec.Struct, gc=False, frozen=True, kw_only=True, omit_defaults=True):

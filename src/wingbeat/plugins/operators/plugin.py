@@ -29,6 +29,7 @@ from wingbeat.plugins.pod import (
     Verdict,
     service_name,
 )
+from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ErrorKind, PluginPhase, Reason
 
@@ -90,9 +91,9 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         assert job is not None
         self.cluster.pods.wake(job.action_uid)
 
-    async def handle(self, context: TaskExecutionContext) -> Transition:
+    async def _handle(self, context: TaskExecutionContext) -> Transition:
         """Besides what all launches do: tell once where the job's own page is."""
-        transition = await super().handle(context)
+        transition = await super()._handle(context)
         state = transition.state or context.state
         if transition.phase is not PluginPhase.RUNNING or not state:
             return transition
@@ -166,10 +167,8 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
     def _still_going(self, uid: str) -> str | None:
         """What a job leaves running after its end does no harm; pods of jobs that were deleted may still write."""
         over = {_launch(job.metadata.labels) for job in self._known(uid).values() if self._kind.judge(job.status).ended}
-        pods = self.cluster.pods.of(uid)
-        return next(
-            (name for name, pod in pods.items() if not pod.finished and _launch(pod.metadata.labels) not in over), None
-        )
+        live = (pod for pod in self.cluster.pods.of(uid).values() if not (pod.finished or released(pod)))
+        return next((pod.metadata.name for pod in live if _launch(pod.metadata.labels) not in over), None)
 
     async def _build(self, context: TaskExecutionContext, pod_template: Json | None) -> Json:
         built = build_job(
@@ -183,6 +182,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
             secrets_follow=self._secrets is not None,
         )
         for spec in built.specs:
+            tolerate_lost_node(spec, self._settings)
             await self._give_secrets(context, spec)
         for need in built.needs:
             await self._share(need)

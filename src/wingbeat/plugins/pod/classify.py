@@ -15,6 +15,7 @@ import msgspec
 from wingbeat.plugins.common.classify import CRASHES
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.copilot import uploaded
+from wingbeat.plugins.pod.nodes import node_lost, unreachable
 from wingbeat.plugins.pod.pods import UPLOADER, Condition, ContainerStatus, Pod, Terminated, Waiting
 from wingbeat.plugins.pod.settings import PodSettings
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind, PluginPhase
@@ -154,6 +155,8 @@ def disruption(pod: Pod) -> tuple[str, str] | None:
 
 
 def _who_deleted(pod: Pod) -> str:
+    if node_lost(pod):
+        return f"{unreachable(pod)}, and the pod was deleted"
     disrupted = disruption(pod)
     return disrupted[1] if disrupted else f"pod {pod.metadata.name} was deleted externally"
 

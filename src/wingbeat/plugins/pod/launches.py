@@ -22,14 +22,17 @@ from wingbeat.plugins.container import NO_OUTPUTS, data_config
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION
 from wingbeat.plugins.pod.classify import Verdict
 from wingbeat.plugins.pod.names import pod_name
+from wingbeat.plugins.pod.nodes import unreachable, waiting_for
+from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.plugins.pod.pods import Metadata, Pod
+from wingbeat.plugins.pod.problems import during_outage, with_problem
 from wingbeat.plugins.pod.secrets import give_secrets
 from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, PodRecord
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 
 STATE_VERSION = 1
 POD_TEMPLATES = Resource("", "v1", "podtemplates")
@@ -56,6 +59,8 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     secrets: ClusterSecrets | None
     """None: a webhook of the cluster has to put them into pods."""
     pods: PodWatch
+    owner: NamespaceOwner | None = None
+    """For pods that would have no owner."""
 
 
 class NotYet(Exception):
@@ -133,6 +138,12 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     def _telling(self, found: T) -> Pod | None:
         """The pod whose log is the task's."""
 
+    def _lost_pod(self, context: TaskExecutionContext) -> Pod | None:
+        """A pod of this launch whose node is lost."""
+        pods = self.cluster.pods
+        lost = (pod for name, pod in pods.of(context.action.metadata.uid).items() if name in pods.lost.pods)
+        return next((pod for pod in lost if _generation(pod) == context.generation), None)
+
     def _refused(self, error: ApiError, name: str) -> Transition:
         """What it means that the API server did not take the object."""
         return refused(error, self.kind, name)
@@ -140,6 +151,15 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     # -- one look ----------------------------------------------------------------------------------------------------
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
+        """A lost node, or an outage of the API server or the storage, is reported and does not fail the launch."""
+        try:
+            transition = await self._handle(context)
+        except (Unreachable, StorageUnavailable) as error:
+            return during_outage(context, error)
+        lost = self._lost_pod(context) if self.cluster.pods.lost.pods else None
+        return with_problem(context, transition, unreachable(lost) if lost else "")
+
+    async def _handle(self, context: TaskExecutionContext) -> Transition:
         self.cluster.pods.expect(context.action.metadata.uid, context.id)
         state = context.state or {}
         name = state.get(self.kind) or self._name(context)
@@ -173,10 +193,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     async def _launch(self, context: TaskExecutionContext) -> Transition:
         before = self._still_going(context.action.metadata.uid)
         if before is not None:
-            # Two that write the same outputs at once must not be.
-            return Transition(
-                phase=PluginPhase.QUEUED, reason=f"waiting for pod {before} to terminate", check_after=LOOK_AGAIN
-            )
+            return self._wait_for(before)
         if context.generation:
             for uri in (context.paths.error, context.paths.outputs, context.paths.report):
                 await self._storage.delete_prefix(uri)
@@ -205,6 +222,14 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             can_wait=True,
             check_after=self._settings.pod_pending_timeout or None,
         )
+
+    def _wait_for(self, pod: str) -> Transition:
+        """Two launches must not write the same outputs at once."""
+        if (lost := self.cluster.pods.lost.pods.get(pod)) is not None:
+            reason = waiting_for(lost, self._namespace, self._settings)
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=LOOK_AGAIN)
+        reason = f"waiting for pod {pod} to terminate"
+        return Transition(phase=PluginPhase.QUEUED, reason=reason, check_after=LOOK_AGAIN)
 
     async def _create(self, body: Json) -> T:
         path = self.resource.path(self._namespace)
@@ -302,6 +327,8 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             container=container,
             container_id=next(ids, "").rpartition("://")[2],
             created_at=metadata.creation_timestamp,
+            node=pod.spec.node_name,
+            requests=next((each.resources.requests for each in pod.spec.containers if each.name == container), None),
         )
 
     async def _outcome(self, context: TaskExecutionContext, found: T | None, verdict: Verdict) -> Outcome:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 
 import msgspec
@@ -14,6 +15,8 @@ from wingbeat.plugins.pod.build import FINALIZER, build_pod
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify
 from wingbeat.plugins.pod.copilot import uploaded
 from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin
+from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
+from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.plugins.pod.pods import Pod, decode_pod
 from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.sidecars import annotate, task_container
@@ -27,6 +30,7 @@ ABORT_GRACE = 30
 TASK_TYPES = ("python", "python-task", "container", "raw-container", "sidecar", "pod", "actor", "sandboxed-python")
 SLOW_START = 30.0
 """Seconds after which it is asked why the containers of a pod are not there yet."""
+REMEMBERED_CAUSES = 5
 
 
 class PodPlugin(KubernetesPlugin[Pod]):
@@ -48,6 +52,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         contract: Contract,
         settings: PodSettings | None = None,
         secrets: ClusterSecrets | None = None,
+        owner: NamespaceOwner | None = None,
     ) -> None:
         """Without `secrets` a webhook of the cluster has to put them into pods."""
         self._pods = PodWatch(client, namespace)
@@ -60,6 +65,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
                 settings=settings or PodSettings(),
                 secrets=secrets,
                 pods=self._pods,
+                owner=owner,
             )
         )
 
@@ -69,11 +75,13 @@ class PodPlugin(KubernetesPlugin[Pod]):
 
     async def run(self) -> None:
         """Follow the cluster's pods until cancelled."""
-        await self.cache.run()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._pods.lost.run(self._settings))
+            await self.cache.run()
 
-    async def handle(self, context: TaskExecutionContext) -> Transition:
+    async def _handle(self, context: TaskExecutionContext) -> Transition:
         """Besides what all launches do: tell what keeps the pod from starting, once for each cause."""
-        transition = await super().handle(context)
+        transition = await super()._handle(context)
         state = transition.state or context.state
         if state and (pod := self.cache.get(state.get(self.kind, ""))):
             await annotate(self._client, self._namespace, pod, context.template)
@@ -84,10 +92,12 @@ class PodPlugin(KubernetesPlugin[Pod]):
         reason = transition.reason
         # What follows the first words may be other each time: numbers of tries, names of sandboxes.
         cause = ": ".join(reason.split(": ")[:2])
-        if reason == STARTING or cause == state.get("told"):
+        told = str(state.get("told", "")).splitlines()
+        if reason == STARTING or (cause := " ".join(cause.split())) in told:
             return transition
         reasons = (*transition.reasons, Reason(reason, context.now, warning=True))
-        return msgspec.structs.replace(transition, reasons=reasons, state={**state, "told": cause})
+        state = {**state, "told": "\n".join([*told, cause][-REMEMBERED_CAUSES:])}
+        return msgspec.structs.replace(transition, reasons=reasons, state=state)
 
     async def _look_for_cause(
         self, context: TaskExecutionContext, transition: Transition, uid: str, pod: Pod | None
@@ -144,7 +154,13 @@ class PodPlugin(KubernetesPlugin[Pod]):
         return self._pods.of(uid)
 
     def _still_going(self, uid: str) -> str | None:
-        return next((name for name, pod in self._pods.of(uid).items() if not (pod.finished or uploaded(pod))), None)
+        pods = self._pods.of(uid).items()
+        return next((name for name, pod in pods if not (pod.finished or uploaded(pod) or released(pod))), None)
+
+    async def _create(self, body: Json) -> Pod:
+        if self.cluster.owner is not None:
+            await self.cluster.owner.adopt(body)
+        return await super()._create(body)
 
     async def _build(self, context: TaskExecutionContext, pod_template: Json | None) -> Json:
         template = context.template
@@ -163,6 +179,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
             pod_template=pod_template,
             secrets_follow=self._secrets is not None,
         )
+        tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:
             for container in body["spec"]["containers"]:

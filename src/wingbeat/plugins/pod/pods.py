@@ -36,6 +36,7 @@ class Metadata(_Part, frozen=True):
     annotations: dict[str, str] = {}
     owner_references: list[Owner] = []
     finalizers: list[str] = []
+    deletion_grace_period_seconds: int | None = None
 
 
 class Waiting(_Part, frozen=True):
@@ -64,6 +65,20 @@ class ContainerState(_Part, frozen=True):
 
 class Resources(_Part, frozen=True):
     limits: dict[str, str] = {}
+
+
+class Requests(_Part, frozen=True):
+    requests: dict[str, str] = {}
+
+
+class Container(_Part, frozen=True):
+    name: str = ""
+    resources: Requests = Requests()
+
+
+class Spec(_Part, frozen=True):
+    node_name: str = ""
+    containers: list[Container] = []
 
 
 class ContainerStatus(_Part, frozen=True):
@@ -107,6 +122,7 @@ class Status(_Part, frozen=True):
 class Pod(_Part, frozen=True):
     metadata: Metadata = Metadata()
     status: Status = Status()
+    spec: Spec = Spec()
 
     @property
     def action_uid(self) -> str:

@@ -104,6 +104,9 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     pod_pending_timeout: float = 0.0
     """How long a pod may wait for a node, and then for its containers; 0: as long as it takes (nodes may have to be
     started, and images are large)."""
+    lost_node_timeout: float | None = None
+    """How long a pod stays on an unreachable node before it is evicted and force-deleted. Unset: the cluster's default
+    toleration, usually 300. 0: never force a deletion."""
     share_pods: bool = True
     """Tasks of reusable environments (`flyte.ReusePolicy`) share pods; False: each has one of its own."""
     secrets_webhook: bool = False

@@ -15,6 +15,8 @@ from wingbeat.kubernetes.watching import list_pages
 log = logging.getLogger(__name__)
 
 EVERY = 30.0
+_WITHOUT_CAUSE = ("Error: ErrImagePull", "Error: ImagePullBackOff")
+"""A kubelet follows each event that explains a failed pull with one of these."""
 
 
 class _Regarded(msgspec.Struct):
@@ -69,6 +71,6 @@ class PodWarnings:
         async for page in list_pages(self._client, self._path, fields="involvedObject.kind=Pod,type=Warning"):
             for event in map(_decoder.decode, page.items):
                 uid = event.involved_object.uid
-                if uid not in found or event.at >= found[uid].at:
+                if event.message not in _WITHOUT_CAUSE and (uid not in found or event.at >= found[uid].at):
                     found[uid] = event
         return found

@@ -7,6 +7,7 @@ from typing import Any
 
 from wingbeat.kubernetes import Client, ObjectCache, Resource
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_MANAGED
+from wingbeat.plugins.pod.nodes import LostPods
 from wingbeat.plugins.pod.pods import LABEL_ACTION, LABEL_POOL, Pod, Status, decode_pod
 from wingbeat.plugins.pod.warnings import PodWarnings
 from wingbeat.resources import ActionId
@@ -24,6 +25,7 @@ class PodWatch:
 
     def __init__(self, client: Client, namespace: str) -> None:
         self.warnings = PodWarnings(client, namespace)
+        self.lost = LostPods(client, namespace)
         self.before_delete: Callable[[Any], Awaitable[None]] = _nothing
         """Awaited with each pod or job that the engine is about to delete. It does not raise."""
         self._pods: dict[str, dict[str, Pod]] = {}
@@ -79,6 +81,7 @@ class PodWatch:
     def _changed(self, old: Pod | None, new: Pod | None) -> None:
         pod = new or old
         assert pod is not None
+        self.lost.changed(pod.metadata.name, new)
         if LABEL_POOL in pod.metadata.labels:
             self._shared(old, new)
             return

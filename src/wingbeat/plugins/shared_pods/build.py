@@ -53,7 +53,7 @@ def shared_pod(
     key_digest: str,
     contract: Contract | None = None,
 ) -> Json:
-    """`body` is the pod of `context` alone. It has no owner, since it outlives every action: the engine deletes it, and
+    """`body` is the pod of `context` alone. No action owns it, since it outlives them all: the engine deletes it, and
     without an engine it ends by itself."""
     about, spec = body["metadata"], body["spec"]
     of_action = context.action.metadata

@@ -15,7 +15,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.common.classify import TAIL_LINES
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
-from wingbeat.plugins.pod.launches import LOOK_AGAIN, STATE_VERSION
+from wingbeat.plugins.pod.launches import STATE_VERSION
 from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
@@ -60,24 +60,21 @@ class SharedPodPlugin(PodPlugin):
             if state.get("shared") in pool.replicas:
                 pool.take(str(state["token"]), str(state["shared"]))
 
-    async def handle(self, context: TaskExecutionContext) -> Transition:
+    async def _handle(self, context: TaskExecutionContext) -> Transition:
         state, uid = context.state or {}, context.action.metadata.uid
         token, pod = str(state.get("token", "")), str(state.get("shared", ""))
         if self.kind in state:
-            return await super().handle(context)
+            return await super()._handle(context)
         if not pod and (
             self._cached(self._name(context)) is not None
             or self._still_going(uid) is not None
             or self.workers.gives_up(context)
         ):
             self.workers.release(context.id, token)
-            return await super().handle(msgspec.structs.replace(context, state=None))
+            return await super()._handle(msgspec.structs.replace(context, state=None))
         if not token:
             if before := self.workers.still_in(uid):
-                # Two that write the same outputs at once must not be.
-                return Transition(
-                    phase=PluginPhase.QUEUED, reason=f"waiting for pod {before} to terminate", check_after=LOOK_AGAIN
-                )
+                return self._wait_for(before)
             token = launch_token(context)
             if context.generation:
                 for uri in (context.paths.error, context.paths.outputs, context.paths.report):
@@ -117,7 +114,7 @@ class SharedPodPlugin(PodPlugin):
         except PlaceTaken:
             return _intent(token, "")
         if run is None and pod not in self.workers.connections:
-            return await self.handle(context)  # it has ended meanwhile
+            return await self._handle(context)  # it has ended meanwhile
         if run is not None and run.state == "ended":
             self.workers.suspects.discard(context.id)
             found = self.workers.pods.get(pod)
@@ -174,6 +171,9 @@ class SharedPodPlugin(PodPlugin):
     def place(self, id: ActionId, attempt: int) -> str:
         """The shared pod of an attempt, as far as that is remembered."""
         return self._places.get((id, attempt), "")
+
+    def _lost_pod(self, context: TaskExecutionContext) -> Pod | None:
+        return self._pods.lost.pods.get((context.state or {}).get("shared", "")) or super()._lost_pod(context)
 
     async def _alone(self, context: TaskExecutionContext) -> Json:
         return await self._build(context, await self._pod_template(context.template.metadata.pod_template_name))

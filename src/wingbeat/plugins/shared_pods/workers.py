@@ -26,6 +26,7 @@ from wingbeat.kubernetes import ApiError, Resource, Unreachable
 from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.pod import Cluster, Pod, Verdict, classify, legal_name, primary_of, refused
 from wingbeat.plugins.pod.launches import system_failure
+from wingbeat.plugins.pod.nodes import node_lost, unreachable
 from wingbeat.plugins.pod.pods import LABEL_POOL
 from wingbeat.plugins.pod.watch import PODS
 from wingbeat.plugins.protocol import Transition
@@ -150,6 +151,8 @@ class PodWorkers(WarmProcesses[End]):
                     key_digest=hashlib.sha256(await self._show(name)).hexdigest(),
                     contract=self._cluster.contract,
                 )
+                if self._cluster.owner is not None:
+                    await self._cluster.owner.adopt(body)
                 await self._cluster.client.request("POST", PODS.path(self._cluster.namespace), body=body)
             except ApiError as error:
                 await self._drop(pool, name)
@@ -169,6 +172,8 @@ class PodWorkers(WarmProcesses[End]):
             pod = self.pods.get(name)
             if pod is None:
                 return _waits(f"pod {name} was created")
+            if node_lost(pod):
+                return _waits(unreachable(pod))
             if pod.metadata.deletion_timestamp is not None:
                 continue
             verdict = classify(pod, primary_of(pod), self._cluster.settings, now)
@@ -269,10 +274,20 @@ class PodWorkers(WarmProcesses[End]):
         if pod.metadata.deletion_timestamp is not None:
             self._retired(name)
         pool = self._of(name)
+        if node_lost(pod) != (old is not None and node_lost(old)):
+            self._node_changed(pool, pod)
         if not pool.replicas[name].ready:
             for token in pool.waiting:
                 self._tell(token)
                 break
+
+    def _node_changed(self, pool: Pool, pod: Pod) -> None:
+        """A pod on a lost node takes no new actions, unless it still answers. Its actions report the change."""
+        name = pod.metadata.name
+        if node_lost(pod) and not self.connections[name].ready.is_set():
+            self._retired(name)
+        for token in pool.replicas[name].runs:
+            self._tell(token)
 
     def _of(self, name: str) -> Pool:
         return next(pool for pool in self.pools.values() if name in pool.replicas)
@@ -298,7 +313,10 @@ class PodWorkers(WarmProcesses[End]):
         """How a pod ended; nobody knows any more how many were in it."""
         if pod is None or (gone and not pod.finished):
             name = pod.metadata.name if pod is not None else "of this action"
-            error = system_failure("ResourceDeletedExternally", f"the pod {name} no longer exists").error
+            message = f"the pod {name} no longer exists"
+            if pod is not None and node_lost(pod):
+                message = f"{unreachable(pod)}, and the pod was deleted"
+            error = system_failure("ResourceDeletedExternally", message).error
             verdict = Verdict(phase=PluginPhase.RETRYABLE_FAILURE, error=error, ended=True)
         else:
             verdict = classify(pod, primary_of(pod), self._cluster.settings, dt.datetime.now(dt.UTC))
@@ -324,6 +342,7 @@ class PodWorkers(WarmProcesses[End]):
                     self._spawn(self._remove(pod))
             elif (
                 connection is not None
+                and not node_lost(pod)
                 and not connection.greeted
                 and not connection.open
                 and time.monotonic() - connection.since > UNREACHABLE_SECONDS

@@ -92,6 +92,8 @@ class PodFile:
                 return self._struct(mapping(value), kind, f"{path}." if path else "")
             if kind in (int, float):
                 return kind(seconds(value))
+            if kind == float | None:
+                return seconds(value)
             if kind is str and not isinstance(value, str | dict | list):
                 value = "" if value is None else str(value).lower()
             if _QUANTITIES.fullmatch(path) and value:

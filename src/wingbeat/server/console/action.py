@@ -24,7 +24,7 @@ from wingbeat.control.workflow.runs import outputs_uri
 from wingbeat.database import RecordQuery, Records
 from wingbeat.execution.usage import Usage
 from wingbeat.plugins.common.quantities import parse_quantity
-from wingbeat.resources import ActionRecord
+from wingbeat.resources import ActionRecord, PodRecord
 from wingbeat.server.console.query import Query
 from wingbeat.server.pages import literals, words
 from wingbeat.server.pages.story import tell
@@ -57,7 +57,12 @@ async def explain(records: Records, query: Query) -> dict[str, Any]:
         "updated": record.updated_at,
         "requests": _requests(details.task.task_template.container.resources),
         "usage": {a.attempt: usage for a in attempts for r in a.reasons if (usage := Usage.from_event(r.message))},
+        "pods": {attempt.attempt: _pod(attempt.pod) for attempt in attempts if attempt.pod},
     }
+
+
+def _pod(pod: PodRecord) -> dict[str, Any]:
+    return {"namespace": pod.namespace, "name": pod.name, "node": pod.node, "requests": pod.requests or {}}
 
 
 def _requests(resources: Any) -> dict[str, float]:

@@ -25,6 +25,7 @@ from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import ClusterServices, load_plugins
 from wingbeat.plugins.operators import operator_plugins, telling
 from wingbeat.plugins.pod import Pod, PodPlugin
+from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.plugins.shared_pods import SharedPodPlugin
 from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
 from wingbeat.server.config.settings import Settings
@@ -107,6 +108,7 @@ class ClusterEngine:
             ),
             settings=settings.pod_settings,
             secrets=secrets,
+            owner=None if settings.pod_file.disable_inject_owner_references else NamespaceOwner(client, settings.namespace),
         )
         self._operators = operator_plugins(self.plugin.cluster)
         self.shared = SharedPodPlugin(self.plugin.cluster) if settings.pod_file.share_pods else None

@@ -147,7 +147,7 @@ def _why(details: Any, phase: ActionPhase, children: Sequence[Any], now: dt.date
         return ""
     if phase is ActionPhase.PAUSED:
         return "waiting for a signal"
-    if reason := _wait_reason(details, now):
+    if reason := _wait_reason(details, now) or _open_warning(details):
         return reason
     live = [child for child in children if not ActionPhase(child.status.phase).terminal]
     return f"waiting for {plural(len(live), 'child', 'children')}" if live else ""
@@ -164,6 +164,17 @@ def _wait_reason(details: Any, now: dt.datetime) -> str:
         return f"{backoff[1]} in {span_words(left)}" if left > 0 else f"{backoff[1]} now"
 
     return _BACKOFF.sub(remaining, event.message)
+
+
+def _open_warning(details: Any) -> str:
+    """A warning from the current phase that no event has followed, such as a lost node or a failing image pull."""
+    attempt = details.attempts[-1] if details.attempts else None
+    if attempt is None or not attempt.cluster_events:
+        return ""
+    event = attempt.cluster_events[-1]
+    began = [_time(step, "start_time") for step in attempt.phase_transitions if step.phase == details.status.phase]
+    at = _time(event, "occurred_at")
+    return str(event.message) if event.type == 2 and at and began and began[0] and at > began[0] else ""
 
 
 def _started(details: Any) -> bool:

@@ -28,6 +28,8 @@ RULES: Rules = (
     (GROUP, (f"{PLURAL}/finalizers",), ("update",)),
     ("", ("pods",), ("get", "list", "watch", "create", "patch", "delete")),
     ("", ("pods/log", "podtemplates"), ("get",)),
+    # Its own, which owns pods that have no TaskAction object.
+    ("", ("namespaces",), ("get",)),
     ("", ("events",), ("list", "create", "patch")),
     *((group, jobs, ("get", "list", "watch", "create", "delete")) for group, jobs in JOBS.items()),
     ("coordination.k8s.io", ("leases",), ("get", "create", "update")),

@@ -1,0 +1,36 @@
+"""Events about failures of the platform that an attempt waits out: one when each begins, and one when it ends."""
+
+from __future__ import annotations
+
+import msgspec
+
+from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.protocol import Transition
+from wingbeat.resources import PluginPhase, Reason
+from wingbeat.storage import StorageUnavailable
+
+RETRY_SECONDS = 5.0
+_REPORTED = "problem"
+"""State key: the problem that was last reported."""
+
+
+def with_problem(context: TaskExecutionContext, transition: Transition, problem: str, detail: str = "") -> Transition:
+    """`problem` is empty if there is none. A change of `detail` alone is not reported."""
+    state, before = transition.state or context.state, (context.state or {}).get(_REPORTED, "")
+    if not state or problem == before or transition.error is not None or transition.phase is PluginPhase.SUCCESS:
+        return transition
+    message = problem + detail if problem else f"resolved: {before}"
+    reasons = (*transition.reasons, Reason(message, context.now, warning=bool(problem)))
+    return msgspec.structs.replace(transition, reasons=reasons, state={**state, _REPORTED: problem}, can_wait=False)
+
+
+def during_outage(context: TaskExecutionContext, error: Exception) -> Transition:
+    """Keep the phase and try again. A relaunch would not help, and would discard the work of a finished pod."""
+    storage = isinstance(error, StorageUnavailable)
+    problem = "the storage is unavailable" if storage else "the API server is unavailable"
+    if not context.state:
+        # Each new text becomes an event, and the storage's errors differ from try to try.
+        reason = problem if storage else str(error)
+        return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RETRY_SECONDS)
+    wait = Transition(phase=PluginPhase.UNDEFINED, reason=problem, check_after=RETRY_SECONDS)
+    return with_problem(context, wait, problem, f" ({error})")
