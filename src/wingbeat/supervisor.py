@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Self
 
@@ -34,6 +35,8 @@ class _State:
     leader_only: bool
     failures: int = 0
     error: str = ""
+    running: asyncio.Future[object] | None = None
+    paused: bool = False
 
     def recover(self) -> None:
         self.failures = 0
@@ -74,6 +77,25 @@ class Supervisor:
         """Start the leader-only loops."""
         self._leading.set()
 
+    async def step_down(self) -> None:
+        """Stop the leader-only loops until the next `lead`."""
+        self._leading.clear()
+        running = []
+        for state in self._loops.values():
+            if state.leader_only:
+                state.recover()
+                if state.running is not None and state.running.cancel():
+                    state.paused = True
+                    running.append(state.running)
+        await asyncio.gather(*running, return_exceptions=True)
+
+    @contextlib.contextmanager
+    def collect(self, tasks: list[asyncio.Task[None]]) -> Iterator[None]:
+        """Add the loops that the block starts to `tasks`. The block must not await."""
+        before = set(self._loops)
+        yield
+        tasks.extend(self._loops.keys() - before)
+
     async def resign(self) -> None:
         """Stop the leader-only loops for good. Call it before releasing the lease."""
         self._leading.clear()
@@ -88,18 +110,22 @@ class Supervisor:
     async def _run(self, state: _State, loop: Loop) -> None:
         task = asyncio.current_task()
         assert task is not None
-        if state.leader_only:
-            await self._leading.wait()
         while True:
+            if state.leader_only:
+                await self._leading.wait()
+            state.paused = False
             stable = task.get_loop().call_later(STABLE_SECONDS, state.recover)
             try:
                 # In a task of its own, so that `cancelling` below counts only requests to stop the loop.
-                await asyncio.ensure_future(loop())
+                state.running = asyncio.ensure_future(loop())
+                await state.running
                 return
             except (Exception, asyncio.CancelledError) as error:
                 # A CancelledError can also leak from something that the loop awaited. That is a crash like any other.
                 if isinstance(error, asyncio.CancelledError) and task.cancelling():
                     raise
+                if state.paused and not task.cancelling():
+                    continue
                 backoff = min(FIRST_BACKOFF * 2 ** min(state.failures, 20), MAX_BACKOFF)
                 state.failures += 1
                 state.error = type(error).__name__

@@ -172,7 +172,7 @@ def test_every_alert_fires_on_its_metric_and_none_when_healthy(tmp_path):
 
     def case(healthy, firing):
         def samples(name):
-            if name in ("up", "wingbeat_leader"):
+            if name in ("up", "wingbeat_leader", "wingbeat_dependency_up"):
                 return f"{int(healthy)}x30"
             return "0x30" if healthy else "1x30" if "foreign" in name else "2000+100x30"
 

@@ -6,7 +6,6 @@ import json
 import subprocess
 
 import pytest
-from kubernetes_server import build
 
 from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.operators import RAY
@@ -178,6 +177,8 @@ class Owning(Shared):
 
 @pytest.mark.parametrize("kind", [Owning])
 async def test_kubectl_drains_a_node_with_plain_and_shared_pods(cluster, kubeconfig):
+    from kubernetes_server import build
+
     await cluster.client.request("POST", "/api/v1/nodes", body={"metadata": {"name": cluster.namespace}})
     await running(cluster)
     await cluster.begin("reused")

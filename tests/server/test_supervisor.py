@@ -2,6 +2,7 @@ import asyncio
 
 import httpx
 import pytest
+from prometheus_client import REGISTRY
 
 from wingbeat import supervisor as module
 from wingbeat.auth import Principal, acting_as, caller_name
@@ -74,6 +75,26 @@ async def test_leader_only_loops_run_between_lead_and_resign():
         assert await started.get() == "leader"
         await supervisor.resign()
         assert leader.done() and not everywhere.done()
+
+
+async def test_leader_only_loops_pause_when_the_lease_is_lost_and_resume_with_the_next():
+    seen = asyncio.Queue()
+
+    async def loop():
+        seen.put_nowait("started")
+        try:
+            await asyncio.Future()
+        finally:
+            seen.put_nowait("stopped")
+
+    async with Supervisor() as supervisor:
+        task = supervise("paused", loop, leader_only=True)
+        assert await seen.get() == "started"
+        await supervisor.step_down()
+        assert (seen.get_nowait(), seen.empty(), supervisor.leading, task.done()) == ("stopped", True, False, False)
+        supervisor.lead()
+        assert await seen.get() == "started"
+    assert REGISTRY.get_sample_value("wingbeat_loop_failures_total", {"loop": "paused"}) is None
 
 
 async def test_a_loop_that_fails_while_it_is_being_stopped_is_not_restarted():

@@ -38,7 +38,7 @@ def cluster_settings(values: dict[str, Any], server: str) -> Iterator[Settings]:
     check_packages()
     check_database_driver(settings.database)
     from wingbeat.kubernetes import CredentialsError, Unreachable, load_credentials
-    from wingbeat.server.kubernetes.cluster import LeaseLost, NotInstalled
+    from wingbeat.server.kubernetes.cluster import NotInstalled
     from wingbeat.server.runtime import configure_logging
     from wingbeat.storage import StorageUnavailable
 
@@ -53,8 +53,6 @@ def cluster_settings(values: dict[str, Any], server: str) -> Iterator[Settings]:
             raise CliError(str(error), f"wingbeat {server} --help", EXIT_USAGE) from error
         except NotInstalled as error:
             raise CliError(str(error), "wingbeat manifests --help") from error
-        except LeaseLost as error:
-            raise CliError(str(error), f"kubectl get lease -n {settings.namespace}") from error
         except CredentialsError as error:
             raise CliError(str(error), "kubectl config get-contexts", EXIT_USAGE) from error
         except Unreachable as error:

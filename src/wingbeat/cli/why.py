@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import datetime as dt
 import shlex
+from functools import partial
 from typing import Any
 
 import msgspec
 import rich_click as click
+from click.core import ParameterSource
 
-from wingbeat.auth.owner import owner_headers
-from wingbeat.cli.errors import CliError, command, pasted
+from wingbeat.cli.apps import Server
+from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder
@@ -23,31 +25,38 @@ PAGE = 200
 @click.argument("action", metavar="RUN[/ACTION]")
 @setting_options("data_dir", "project")
 @click.option("--domain", default="", help="Domain of the run. Default: the server's first domain.")
+@click.option(
+    "--endpoint",
+    metavar="URL",
+    envvar="WINGBEAT_ENDPOINT",
+    show_envvar=True,
+    help="URL of a remote server, such as `wingbeat serve` on a cluster. Default: the data folder's server.",
+)
 @output_option
-def why(action: str, domain: str, output: str, **values: Any) -> None:
+def why(action: str, domain: str, output: str, endpoint: str | None, **values: Any) -> None:
     """Explain a run or action: its timeline, and why it failed or what it is waiting for."""
-    settings = settings_of(values)
-    folder = DataFolder(settings.data_dir)
-    info = folder.server()
-    if info is None:
-        raise CliError(
-            f"no server is running for the data folder {folder.path}",
-            command("wingbeat", "up", "--detach", "--data-dir", folder.path),
-        )
+    from_variable = click.get_current_context().get_parameter_source("endpoint") is not ParameterSource.COMMANDLINE
+    if from_variable and values.get("data_dir"):
+        endpoint = None
+    server = Server({**values, "endpoint": endpoint})
+    if endpoint:
+        suggest = partial(_remote, server, "" if from_variable else server.endpoint)
+    else:
+        suggest = partial(_here, DataFolder(settings_of(values).data_dir))
     run, _, name = action.partition("/")
     try:
-        story = _ask(
-            info.endpoint,
-            owner_headers(folder.path),
-            settings.project,
-            domain or settings.domains[0],
-            run,
-            name or "a0",
-        )
+        story = _ask(server.endpoint, server.headers, server.project, domain or server.domain, run, name or "a0")
     except CliError as error:
-        raise CliError(error.message, _here(folder, error.next_command), error.exit_code) from None
-    story = msgspec.structs.replace(story, next=_here(folder, story.next))
+        raise CliError(error.message, suggest(error.next_command), error.exit_code) from None
+    story = msgspec.structs.replace(story, next=suggest(story.next))
     click.echo(msgspec.json.format(msgspec.json.encode(story)).decode() if output == "json" else _text(story))
+
+
+def _remote(server: Server, endpoint: str, line: str) -> str:
+    """A command line for a remote server. `flyte` has its own configuration, with the user's credentials."""
+    if line == "wingbeat status":
+        return server.look
+    return pasted(line) + (f" {shlex.join(['--endpoint', endpoint])}" if endpoint and line[:9] == "wingbeat " else "")
 
 
 def _here(folder: DataFolder, line: str) -> str:

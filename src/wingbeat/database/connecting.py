@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import uuid
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -40,6 +42,14 @@ class Primary:
     """Shared by the connections of a process. When the writer finds its server demoted, they all reconnect."""
 
     generation = 0
+    url_file: Path | None = None
+
+    def url(self, original: str) -> str:
+        """The URL for a new connection. The file changes when the password is rotated."""
+        if self.url_file is not None:
+            with contextlib.suppress(OSError, ValueError):
+                return self.url_file.read_text().strip() or original
+        return original
 
 
 def connect(url: str) -> psycopg.Connection[Any]:

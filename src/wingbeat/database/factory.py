@@ -14,16 +14,16 @@ from wingbeat.database.sqlite import SqliteSession, back_up
 
 
 async def open_database(
-    location: str | Path, *, migrations: Path = FOLDER, readers: int = 2, poll_seconds: float = 1.0
+    location: str | Path, *, migrations: Path = FOLDER, readers: int = 2, poll_seconds: float = 1.0, url_file: Path | None = None
 ) -> GroupDatabase:
     """The database at `location`: `postgresql://...`, `sqlite:///path`, or the path of an SQLite file (made if it is
     not there, with its folder). Belongs to the running event loop. Raises DatabaseUnavailable, NewerDatabase,
-    CorruptDatabase; nothing is changed then."""
+    CorruptDatabase; nothing is changed then. New connections to PostgreSQL take their URL from `url_file`."""
     text = str(location)
     if text.startswith(("postgresql://", "postgres://")):
         from wingbeat.database.postgresql import open_postgresql
 
-        return await open_postgresql(text, migrations=migrations, readers=readers)
+        return await open_postgresql(text, migrations=migrations, readers=readers, url_file=url_file)
     path = Path(text.removeprefix("sqlite://") if text.startswith("sqlite:///") else text)
     await asyncio.to_thread(_prepare_sqlite, path, migrations)
     return GroupDatabase(lambda: SqliteSession(path), readers=readers, poll_seconds=poll_seconds)

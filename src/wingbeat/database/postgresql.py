@@ -36,6 +36,8 @@ CHANNEL = "wingbeat"
 PAYLOAD_LIMIT = 7500
 """Bytes of one NOTIFY; PostgreSQL allows just under 8,000."""
 _MIGRATION_LOCK = 0x77696E67
+_REFUSED = re.compile(r'authentication failed|no password supplied|no pg_hba.conf entry|(role|database) ".*" does not')
+"""Errors while connecting have no SQLSTATE."""
 _WAKE = "wake"
 """Topic that nobody subscribes to: makes the listening thread look up."""
 
@@ -127,7 +129,7 @@ class PostgresqlSession(Session):
         self._generation = self._primary.generation
         self._limited = False
         try:
-            self._db = connect(self._url)
+            self._db = connect(self._primary.url(self._url))
         except psycopg.ProgrammingError:
             # libpq's own message quotes the part that it cannot parse, which may be the password.
             raise DatabaseUnavailable(
@@ -232,13 +234,19 @@ class PostgresqlSession(Session):
             )
         if state.startswith("53"):
             return DatabaseUnavailable(f"PostgreSQL is out of disk, memory or connections: {text}")
+        if state.startswith(("28", "3D")) or (not state and _REFUSED.search(text)):
+            return DatabaseUnavailable(f"PostgreSQL refused the connection: {text}. Check user, password and database")
+        if state == "42501":
+            return DatabaseUnavailable(
+                f"the PostgreSQL user lacks a privilege: {text.splitlines()[0]}. Make it the owner of the database "
+                "(ALTER DATABASE name OWNER TO user), or run there: GRANT ALL ON SCHEMA public TO user. It must also "
+                "own Wingbeat's tables"
+            )
         if state.startswith(("08", "57", "58")) or (isinstance(error, psycopg.OperationalError) and not state):
             return DatabaseUnavailable(
                 f"PostgreSQL cannot be reached, or closed the connection: {text}. Check that it is running and that "
                 "the database URL is correct"
             )
-        if state.startswith(("28", "3D")):
-            return DatabaseUnavailable(f"PostgreSQL refused the connection: {text}. Check user, password and database")
         if state.startswith("XX"):
             return DatabaseUnavailable(f"PostgreSQL reports corruption or an internal error: {text}")
         return None
@@ -252,13 +260,14 @@ class PostgresqlSession(Session):
 
 
 class PostgresqlDatabase(GroupDatabase):
-    def __init__(self, url: str, *, readers: int = 2, poll_seconds: float = 5.0) -> None:
+    def __init__(self, url: str, *, readers: int = 2, poll_seconds: float = 5.0, url_file: Path | None = None) -> None:
         self._url = url
         self._origin = uuid.uuid4().hex
         self._stopping = threading.Event()
         self.listening = asyncio.Event()
         """Set while notifications of other processes come by LISTEN; else there is the poll alone."""
         self._primary = Primary()
+        self._primary.url_file = url_file
         session = functools.partial(PostgresqlSession, url, self._origin, self._primary)
         super().__init__(session, readers=readers, poll_seconds=poll_seconds)
         self._listener = threading.Thread(target=self._listen, name="wingbeat-listen", daemon=True)
@@ -276,7 +285,7 @@ class PostgresqlDatabase(GroupDatabase):
         while not self._stopping.is_set():
             try:
                 generation = self._primary.generation
-                with connect(self._url) as db:
+                with connect(self._primary.url(self._url)) as db:
                     db.execute(f"LISTEN {CHANNEL}")
                     wait = 0.1
                     # What was committed before LISTEN took effect was not heard.
@@ -307,10 +316,10 @@ class PostgresqlDatabase(GroupDatabase):
             self._loop.call_soon_threadsafe(function, *arguments)
 
 
-async def open_postgresql(url: str, *, migrations: Path, readers: int = 2) -> PostgresqlDatabase:
+async def open_postgresql(url: str, *, migrations: Path, readers: int = 2, url_file: Path | None = None) -> PostgresqlDatabase:
     """Migrate, one process at a time, and open. Back up PostgreSQL by its own means before upgrades."""
     await asyncio.to_thread(_prepare, url, migrations)
-    return PostgresqlDatabase(url, readers=readers)
+    return PostgresqlDatabase(url, readers=readers, url_file=url_file)
 
 
 def _prepare(url: str, folder: Path) -> None:

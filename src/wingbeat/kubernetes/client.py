@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import socket
 from collections.abc import AsyncGenerator, Mapping, MutableMapping
 from typing import Any
 
@@ -23,6 +24,9 @@ KEEPALIVE_SECONDS = 45.0
 TIMEOUT_SECONDS = 30.0
 BUSY_TRIES = 6
 """How often a request is repeated that the server is too busy for; it says itself how long to wait."""
+_LEASES = "/apis/coordination.k8s.io/"
+_TCP_KEEPALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
+"""A stream whose connection was dropped silently fails after 30 seconds."""
 
 
 class Unreachable(Exception):
@@ -91,7 +95,7 @@ class Client:
         self._slots = asyncio.Semaphore(in_flight)
         self._headers = {"User-Agent": agent, "Accept": JSON}
         self._direct: DirectPool | None = None
-        self._session: aiohttp.ClientSession | None = None
+        self._sessions: dict[bool, aiohttp.ClientSession] = {}
         self.requests: dict[str, int] = {}
         """Requests sent, by method."""
 
@@ -105,23 +109,23 @@ class Client:
         if self._direct is not None:
             self._direct.close()
             self._direct = None
-        if self._session is not None:
-            await self._session.close()
-            self._session = None
+        while self._sessions:
+            await self._sessions.popitem()[1].close()
 
-    def _open(self) -> aiohttp.ClientSession:
-        if self._session is None:
+    def _open(self, *, lease: bool = False) -> aiohttp.ClientSession:
+        """Leases have their own pool, so that a repeated renewal gets a new connection and not another stale one."""
+        if lease not in self._sessions:
             tls = self.credentials.tls
             connector = aiohttp.TCPConnector(
                 limit=0, keepalive_timeout=KEEPALIVE_SECONDS, ssl=tls if tls is not None else True
             )
-            self._session = aiohttp.ClientSession(
+            self._sessions[lease] = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
                 headers=self._headers,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=10),
             )
-        return self._session
+        return self._sessions[lease]
 
     async def request(
         self,
@@ -178,7 +182,7 @@ class Client:
         if data is not None:
             headers["Content-Type"] = content_type
         # A lease renewal must not expire in the queue behind a burst of slow writes.
-        async with contextlib.nullcontext() if path.startswith("/apis/coordination.k8s.io/") else self._slots:
+        async with contextlib.nullcontext() if path.startswith(_LEASES) else self._slots:
             self.requests[method] = self.requests.get(method, 0) + 1
             try:
                 async with asyncio.timeout(timeout):
@@ -199,7 +203,8 @@ class Client:
             if not 300 <= direct.status < 400:
                 return direct
         url, options = self.credentials.server + path, self.credentials.request_options
-        async with self._open().request(method, url, params=query, data=data, headers=headers, **options) as response:
+        session = self._open(lease=path.startswith(_LEASES))
+        async with session.request(method, url, params=query, data=data, headers=headers, **options) as response:
             return Response(response.status, await response.read(), response.headers.get("Retry-After", ""))
 
     async def lines(self, path: str, query: Mapping[str, str], *, silence: float) -> AsyncGenerator[bytes, None]:
@@ -222,14 +227,27 @@ class Client:
                     if response.status >= 500 or response.status in (401, 429):
                         raise Unreachable(f"the API server is unavailable for {path}: {error}") from error
                     raise error
+                _keep_alive(response)
                 rest = b""
                 async for chunk in response.content.iter_any():
                     *whole, rest = (rest + chunk).split(b"\n")
                     for line in whole:
                         if line:
                             yield line
+                if rest and path.endswith("/log"):  # A process may end without a newline. A watch event may not.
+                    yield rest
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             raise Unreachable(f"the connection to the API server was lost: {error or type(error).__name__}") from error
+
+
+def _keep_alive(response: aiohttp.ClientResponse) -> None:
+    transport = response.connection.transport if response.connection else None
+    if transport is not None and (sock := transport.get_extra_info("socket")) is not None:
+        with contextlib.suppress(OSError):
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for name, value in _TCP_KEEPALIVE.items():
+                if hasattr(socket, name):
+                    sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def _seconds(text: str) -> float:

@@ -32,6 +32,8 @@ VACANT = "wingbeat-vacant"
 """The holder of a pinned lease that any replica may take at once."""
 UPGRADING = "wingbeat-upgrading"
 """The holder while a replica that did not pin the lease is given time to stop."""
+_ONE_TRY = 0.4
+"""The share of the renewal deadline that one request may take."""
 _REPLICA = re.compile(r".+_\d+")
 """Wingbeat's identities end in a process id, those of client-go programs in a UUID."""
 
@@ -100,11 +102,14 @@ class Election:
 
     async def hold(self) -> None:
         """Renew the lease until that has failed for too long, or another has taken it."""
-        renewed = self._clock()
+        renewed = tried = self._clock()
         while self.leading:
-            await asyncio.sleep(self._every)
+            await asyncio.sleep(max(tried + self._every - self._clock(), 0))
+            tried = self._clock()
+            # One stalled connection must leave time for a second try. The timeout closes it.
+            limit = min(self._renew_within - (tried - renewed), self._renew_within * _ONE_TRY)
             try:
-                async with asyncio.timeout(max(self._renew_within - (self._clock() - renewed), 0.1)):
+                async with asyncio.timeout(max(limit, 0.1)):
                     if not await self._try():
                         log.error("%s has taken over the leader lease", self._spec().get("holderIdentity"))
                         break

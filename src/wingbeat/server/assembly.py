@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 from abc import ABC, abstractmethod
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import urlsplit
 
@@ -31,12 +32,14 @@ from wingbeat.server.pages.application import run_pages
 from wingbeat.server.runtime import spare_cycle_collector
 from wingbeat.server.web.app_verbs import app_verbs
 from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.bucket import INTERVAL, BucketHealth
+from wingbeat.server.web.dependencies import Dependencies
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import publish
 from wingbeat.server.web.pruning import pruning
-from wingbeat.storage import DataServer, open_storage
+from wingbeat.storage import DataServer, FolderStorage, open_storage
 from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
 
@@ -62,6 +65,8 @@ class Assembly(ABC):
         self.settings, self.endpoint, self.listener = settings, endpoint, listener
         self.supervisor = Supervisor()
         self.checks: dict[str, Check] = {}
+        """Readiness. What all replicas share goes to `watch_dependency` instead."""
+        self._dependencies = Dependencies()
         self.tracing: Tracing | None = None
         self.access: Access | None = None
         # A back end's own arguments for DataServer, ControlPlane and run_pages.
@@ -91,6 +96,10 @@ class Assembly(ABC):
 
     async def run(self, stop: asyncio.Event) -> None:
         await self.start()
+        await self.serve(stop)
+
+    async def serve(self, stop: asyncio.Event) -> None:
+        """Run a started server until it should stop, then stop it."""
         async with self._stack:
             spare_cycle_collector()
             await self.wait(stop)
@@ -109,6 +118,9 @@ class Assembly(ABC):
 
     def background(self, name: str, loop: Loop) -> None:
         self._stack.push_async_callback(cancel, self.supervisor.start(name, loop))
+
+    def watch_dependency(self, name: str, probe: Check, **options: float) -> None:
+        self.background("dependency probe", partial(self._dependencies.watch, name, probe, **options))
 
     async def _start(self) -> None:
         settings = self.settings
@@ -138,8 +150,8 @@ class Assembly(ABC):
         self._stack.push_async_callback(self.supervisor.resign)
         services, pages = await self._start_control_plane() if self.has_control_plane else ([], [])
         build = self.access.application if self.access else Application
-        application = build(services, [*health_pages(self.checks), *pages])
-        publish(self.controller, application, REGISTRY)
+        application = build(services, [*health_pages(self.checks, degraded=self._dependencies.problems), *pages])
+        publish(lambda: self.controller, application, REGISTRY)
         http = HttpServer(
             application,
             host=settings.host,
@@ -162,15 +174,14 @@ class Assembly(ABC):
         settings, data = self.settings, self.settings.data_dir
         if self.has_control_plane:
             data.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self.database = await open_database(settings.database_location)
+            self.database = await open_database(settings.database_location, url_file=settings.database_file)
             self._stack.push_async_callback(self.database.close)
             self.checks["database"] = lambda: self.database.read(lambda connection: connection.query("SELECT 1"))
             if settings.uses_postgresql:  # A demoted primary still answers reads.
                 self.checks["database"] = lambda: self.database.write(lambda connection: None)
         self.storage = open_storage(settings.storage_uri)
-        self.checks["storage"] = self.storage.check
+        await self._check_storage()
         if self.has_control_plane:
-            await self.storage.check()
             options = {"allow_hosts": settings.allow_host, **self.data_options}
             if settings.auth:
                 from wingbeat.server.access.service import Access
@@ -180,6 +191,19 @@ class Assembly(ABC):
             self.data_server = DataServer(data / "transfer", settings.storage_uri, **options)
             await self.data_server.start()
             self._stack.push_async_callback(self.data_server.stop)
+
+    async def _check_storage(self) -> None:
+        if isinstance(self.storage, FolderStorage):
+            self.checks["storage"] = self.storage.check
+            if self.has_control_plane:
+                await self.storage.check()
+            return
+        bucket = BucketHealth(self.storage)
+        if self.has_control_plane:
+            await bucket.verify_at_start(self.database)
+        else:  # A rollout with wrong credentials must not replace a working controller.
+            self.checks["storage"] = bucket.verify
+        self.watch_dependency("storage", bucket.probe, interval=INTERVAL)
 
     def engine_options(self) -> dict[str, Any]:
         """The keyword arguments of `build_engine` that the shared parts provide."""

@@ -351,6 +351,9 @@ class KubernetesFields:
 
 class ServeFields:
     database_actions: bool = Field(False, description="Store TaskActions in the database, not as custom resources.")
+    database_file: Path | None = Field(
+        None, description="File with the PostgreSQL URL, read for each new connection. It overrides --database."
+    )
     require_postgresql: bool = Field(False, description="Refuse to start on SQLite, as replicas without a disk must.")
     metrics_port: Port = Field(0, description="Extra port for metrics, without authentication. 0: disabled.")
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")

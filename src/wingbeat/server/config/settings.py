@@ -267,6 +267,8 @@ def load_settings(
         for name, value in values.items():
             if name not in merged and name not in ignored:
                 merged[name], origins[name] = value, _origin(origin, name)
+    if file := merged.get("database_file"):
+        merged["database"], origins["database"] = _read_url(Path(str(file)), origins["database_file"]), str(file)
     settings = validated(merged, origins)
     if not partial and (missing := [name for name in REQUIRED.get(command, ()) if not merged.get(name)]):
         raise SettingsError(f"set {', '.join(map(flag, missing))}, as an option, a variable or in the --config file")
@@ -279,6 +281,19 @@ def load_settings(
     settings._ignored.extend(ignored)
     settings._config_file = config and config.expanduser()
     return settings
+
+
+def _read_url(file: Path, origin: str) -> str:
+    try:
+        url = file.read_text(errors="replace").strip()
+    except OSError as error:
+        raise SettingsError(f"database_file (from {origin}): cannot read {file}: {error.strerror}") from None
+    if not url.startswith(("postgresql://", "postgres://")):
+        raise SettingsError(
+            f"database_file (from {origin}): {file} must contain a postgresql:// URL. With the Helm chart, correct "
+            "`url` in the Secret named by `databaseSecret`"
+        )
+    return url
 
 
 def validated(values: dict[str, Any], origins: dict[str, str]) -> Settings:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
@@ -60,7 +61,7 @@ class SettingsSource(Protocol):
 
 
 class LeaseLost(Exception):
-    """Another replica works now, or nobody could tell: this one has to end at once."""
+    """Another replica leads now, or nobody could tell: this one has to stop its engine at once."""
 
 
 class NotInstalled(Exception):
@@ -96,16 +97,45 @@ class ClusterEngine:
         self._supervisor = supervisor or Supervisor(leader=False)
         self._store = store
         self._log_links = LogLinks(settings.links_by_name)
+        self._storage, self._secrets, self._job_logs = storage, secrets, job_logs
+        self._contract = Contract(
+            endpoint=settings.endpoint,
+            apps_namespace=settings.namespace,
+            signing_key=signing_key,
+            app_aliases=app_aliases,
+        )
+        self._build_engine = partial(
+            build_engine,
+            storage=storage,
+            review=Mode.PODS if review_fields else None,
+            root=root,
+            raw_data_prefix=raw_data_prefix,
+            coalesce=(0.0, 0.0) if settings.database_actions else (GATHER_STARTS, GATHER_RUNS),
+            catalog=catalog,
+            announce=announce,
+            trace=trace,
+        )
+        self._term: list[asyncio.Task[None]] = []
+        """The loops that end with this term as leader."""
+        self._wire: Callable[[], None] = lambda: None
+        with self._supervisor.collect(self._term):
+            self._build()
+
+    def on_build(self, wire: Callable[[], None]) -> None:
+        """Call `wire` now, and whenever the controller and plugins are replaced. Loops that it starts end with them."""
+        self._wire = wire
+        with self._supervisor.collect(self._term):
+            wire()
+
+    def _build(self) -> None:
+        """Each term as leader starts from nothing, as after a restart: another replica may have led in between."""
+        client, storage, settings, secrets = self._client, self._storage, self._settings, self._secrets
+        self._started = False
         self.plugin = PodPlugin(
             client,
             storage,
             namespace=settings.namespace,
-            contract=Contract(
-                endpoint=settings.endpoint,
-                apps_namespace=settings.namespace,
-                signing_key=signing_key,
-                app_aliases=app_aliases,
-            ),
+            contract=self._contract,
             settings=settings.pod_settings,
             secrets=secrets,
             owner=None if settings.pod_file.disable_inject_owner_references else NamespaceOwner(client, settings.namespace),
@@ -123,21 +153,9 @@ class ClusterEngine:
         )
         plugins = [*load_plugins(services), SleepPlugin(storage), EchoPlugin(storage), *self._operators]
         # Before pods: of a type that nobody knows yet, a server that has not answered may be the one for it.
-        plugins += connector_plugins(settings, services, self._supervisor, job_logs.keep)
+        plugins += connector_plugins(settings, services, self._supervisor, self._job_logs.keep)
         plugins += [self.plugin] if self.shared is None else [self.shared, self.plugin]
-        self.controller = build_engine(
-            settings,
-            store,
-            limits.over(plugins),
-            storage=storage,
-            review=Mode.PODS if review_fields else None,
-            root=root,
-            raw_data_prefix=raw_data_prefix,
-            coalesce=(0.0, 0.0) if settings.database_actions else (GATHER_STARTS, GATHER_RUNS),
-            catalog=catalog,
-            announce=announce,
-            trace=trace,
-        )
+        self.controller = self._build_engine(settings, self._store, limits.over(plugins))
         self.controller.informer.add_handler(limits.saw)
         self.plugin.on_change(self.controller.wake)
         if self.shared is not None:
@@ -179,7 +197,7 @@ class ClusterEngine:
         return self._log_links.of(template, event.id, attempt)
 
     def checks(self) -> Mapping[str, Check]:
-        """What has to be well for the engine to do its work."""
+        """What the engine needs. All replicas share it, so it is no part of readiness."""
 
         async def api_server() -> None:
             await self._client.request("GET", "/readyz")
@@ -191,26 +209,32 @@ class ClusterEngine:
         return {"api server": api_server, "watches": watches}
 
     async def run(self, stop: asyncio.Event, *, replaces_flyte: bool = True) -> None:
-        """Work, as soon as the lease is had, until `stop` is set; what is under way is finished. Raises LeaseLost,
-        NotInstalled, and whatever else keeps the engine from working."""
+        """Work while this replica has the lease, and stand by otherwise, until `stop` is set; what is under way is
+        finished. Raises NotInstalled, and whatever else keeps the engine from working."""
         await self.check_installed()
         settings = self._settings
         election: Election | None = None
-        if self._settings.identity:
+        if settings.identity:
             election = Election(
                 self._client, namespace=settings.namespace, identity=settings.identity, pin=replaces_flyte
             )
+        while True:
             try:
-                if not await _unless(stop, election.acquire()):
+                if election is not None and not await unless_stopped(stop, election.acquire()):
                     return
             except ApiError as error:
                 raise NotInstalled(f"leader election failed: {error}") from error
-        try:
-            with LEADER.track_inprogress():
-                await self._work(stop, election)
-        finally:
-            if election is not None:
-                await election.release()
+            try:
+                with LEADER.track_inprogress():
+                    return await self._work(stop, election)
+            except LeaseLost:
+                log.warning("standing by", reason="the leader lease was lost")
+            finally:
+                if election is not None:
+                    await election.release()
+            with self._supervisor.collect(self._term):
+                self._build()
+                self._wire()
 
     async def check_installed(self) -> None:
         """An API server that is away for the moment is waited for later."""
@@ -226,33 +250,40 @@ class ClusterEngine:
     async def _work(self, stop: asyncio.Event, election: Election | None) -> None:
         supervisor = self._supervisor
         supervisor.lead()
-        supervisor.start("pod watch", self.plugin.run, leader_only=True)
-        if not self._settings.database_actions:
-            supervisor.start(
-                "writer check", lambda: watch_writers(self._client, self._settings.namespace), leader_only=True
-            )
-        for operator in self._operators:
-            supervisor.start(f"{operator.kind} watch", operator.run, leader_only=True)
-        # These are not restarted: an engine that cannot start, or a lost lease, ends the replica.
-        tasks = [asyncio.create_task(self._engine()), *([asyncio.create_task(election.hold())] if election else [])]
+        with supervisor.collect(self._term):
+            supervisor.start("pod watch", self.plugin.run, leader_only=True)
+            if not self._settings.database_actions:
+                writers = partial(watch_writers, self._client, self._settings.namespace)
+                supervisor.start("writer check", writers, leader_only=True)
+            for operator in self._operators:
+                supervisor.start(f"{operator.kind} watch", operator.run, leader_only=True)
+        # These are not restarted: an engine that cannot start ends the replica, and a lost lease ends the term.
+        engine = asyncio.create_task(self._engine())
+        tasks = [engine, *([asyncio.create_task(election.hold())] if election else [])]
         stopped = asyncio.create_task(stop.wait())
         try:
             done, _ = await asyncio.wait({*tasks, stopped}, return_when=asyncio.FIRST_COMPLETED)
             for task in done - {stopped}:
                 task.result()
-                raise LeaseLost("the leader lease has ended; this replica is exiting")
+                raise LeaseLost("the leader lease has ended")
         finally:
-            await self.controller.stop()
-            await supervisor.resign()
-            await cancel(*tasks, stopped)
+            if not self._started:  # It must not start the controller while that is being stopped.
+                await cancel(engine)
+            # Without the lease, nothing may go on while the controller finishes its reconciles.
+            await asyncio.gather(self.controller.stop(), *([] if stop.is_set() else [supervisor.step_down()]))
+            await supervisor.step_down()
+            await cancel(*self._term, *tasks, stopped)
+            self._term.clear()
 
     async def _engine(self) -> None:
         await self.plugin.cache.synced.wait()
         sent = await self._redeliver()
         await self.controller.start()
+        self._started = True
         live = len(self.controller.live_actions())
         log.info("working", namespace=self._settings.namespace, live_actions=live, events_sent_again=sent)
-        collect_garbage(self._settings, self._store, self.controller, self._supervisor)
+        with self._supervisor.collect(self._term):
+            collect_garbage(self._settings, self._store, self.controller, self._supervisor)
         if self.shared is not None:
             self.shared.sweep()
             await self.shared.workers.run()
@@ -267,7 +298,7 @@ class ClusterEngine:
                 await asyncio.sleep(AGAIN_SECONDS)
 
 
-async def _unless(stop: asyncio.Event, work: Awaitable[None]) -> bool:
+async def unless_stopped(stop: asyncio.Event, work: Awaitable[None]) -> bool:
     """Wait for `work`; False if the stop came first."""
     task = asyncio.ensure_future(work)
     stopped = asyncio.create_task(stop.wait())
@@ -278,8 +309,7 @@ async def _unless(stop: asyncio.Event, work: Awaitable[None]) -> bool:
             return True
         return False
     finally:
-        task.cancel()
-        stopped.cancel()
+        await cancel(task, stopped)
 
 
 def bucket_of(storage: str) -> str:

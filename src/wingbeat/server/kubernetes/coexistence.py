@@ -25,6 +25,7 @@ WRITERS = Gauge("wingbeat_foreign_writers", "Other programs that write the statu
 UNFINISHED = f"!{LABEL_TERMINATION_STATUS}"
 _CLIENT_GO = re.compile(r".+_[0-9a-f-]{36}")
 CHECK_SECONDS = 15.0
+RETRY_SECONDS = 2.0
 SAMPLE = 20
 """Another executor writes to all TaskActions, so a few reveal it."""
 
@@ -51,10 +52,22 @@ async def find_all(client: Client, path: str, labels: str = "") -> list[Any]:
         return []
 
 
-async def serve_conflict(client: Client, settings: Settings) -> str:
-    """Why `wingbeat serve` must not run in its namespace, or ""."""
+async def serve_conflict(client: Client, settings: Settings, *, wait: bool = False) -> str:
+    """Why `wingbeat serve` must not run in its namespace, or "". With `wait`, an outage of the API server is waited
+    out; otherwise it counts as no conflict."""
+    while True:
+        try:
+            return await _serve_conflict(client, settings)
+        except Unreachable as error:
+            if not wait:
+                return ""
+            log.warning("waiting for the API server", error=str(error))
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+async def _serve_conflict(client: Client, settings: Settings) -> str:
     namespace = settings.namespace
-    with contextlib.suppress(ApiError, Unreachable):
+    with contextlib.suppress(ApiError):
         lease = await find(client, LEASES.path(namespace, FLYTE_LEASE))
         if lease and (_CLIENT_GO.fullmatch(lease["spec"].get("holderIdentity") or "") or is_pinned(lease["spec"])):
             return (

@@ -15,14 +15,14 @@ from wingbeat.kubernetes import Client, ClusterSecrets, load_credentials
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of
+from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of, unless_stopped
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import authorization_server, cluster_apps
 from wingbeat.server.kubernetes.coexistence import serve_conflict
 from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PodLogs
-from wingbeat.server.kubernetes.shared_keys import share_keys
+from wingbeat.server.kubernetes.shared_keys import ensure_keys
 from wingbeat.server.kubernetes.webhook import secrets_webhook
 from wingbeat.server.kubernetes.workloads import workload_checks
 from wingbeat.storage import Storage, open_storage
@@ -39,32 +39,45 @@ class _OnKubernetes(Assembly):
         self.supervisor = Supervisor(leader=False)
         self.data_options = {"host": settings.host, "port": settings.data_port, "url": settings.data_url}
 
+    async def run(self, stop: asyncio.Event) -> None:
+        """The start may wait for the API server, so a signal ends it too."""
+        if await unless_stopped(stop, self.start()):
+            await self.serve(stop)
+
     async def _connect(self, **options: Any) -> None:
         credentials = load_credentials(self.settings.kubeconfig, self.settings.context)
         self.client = await self._stack.enter_async_context(Client(credentials, **options))
-        if self.has_control_plane and (conflict := await serve_conflict(self.client, self.settings)):
-            raise NotInstalled(conflict)
+        await self._refuse_conflict(wait=False)
         if self.has_control_plane and self.settings.uses_postgresql:
-            await share_keys(self.client, self.settings.namespace, self.settings.data_dir, auth=self.settings.auth)
+            await ensure_keys(self.client, self.settings.namespace, self.settings.data_dir, auth=self.settings.auth)
             self.settings.check_auth_not_forgotten()
         await self.open_data()
         self.run_logs = self.job_logs = JobLogs(self.storage)
+
+    async def _refuse_conflict(self, *, wait: bool) -> None:
+        if self.has_control_plane and (conflict := await serve_conflict(self.client, self.settings, wait=wait)):
+            raise NotInstalled(conflict)
 
     async def _build_engine(self, storage: Storage, **own: Any) -> None:
         settings = self.settings
         options = {**self.engine_options(), "job_logs": self.job_logs, "supervisor": self.supervisor, **own}
         self.engine = ClusterEngine(self.client, self.store, storage, settings, **options)
         await self.engine.check_installed()
+        self.engine.on_build(self._wire_engine)
+        for name, probe in self.engine.checks().items():
+            self.watch_dependency(name, probe)
+        hook = secrets_webhook(
+            self.client, namespace=settings.namespace, host=settings.host, port=settings.webhook_port
+        )
+        self.checks |= await self._stack.enter_async_context(hook)
+
+    def _wire_engine(self) -> None:
         self.controller = self.engine.controller
-        if settings.archive_logs:
+        if self.settings.archive_logs:
             cluster = self.engine.plugin.cluster
             archive = LogArchive(cluster, self.job_logs, self.database if self.has_control_plane else None)
             cluster.pods.before_delete = archive.before_delete
             self._stack.push_async_callback(archive.close)
-        hook = secrets_webhook(
-            self.client, namespace=settings.namespace, host=settings.host, port=settings.webhook_port
-        )
-        self.checks |= {**self.engine.checks(), **await self._stack.enter_async_context(hook)}
 
     async def build_apps(self) -> AppServing:
         parts = self.settings, self.client, self.database, self.control
@@ -78,7 +91,9 @@ class _OnKubernetes(Assembly):
         return apps
 
     async def wait(self, stop: asyncio.Event) -> None:
-        await self.engine.run(stop, replaces_flyte=not self.has_control_plane)
+        # The check at start-up passes if the API server is down. Leading needs a real answer.
+        if await unless_stopped(stop, self._refuse_conflict(wait=True)):
+            await self.engine.run(stop, replaces_flyte=not self.has_control_plane)
 
 
 class ClusterServer(_OnKubernetes):
@@ -106,6 +121,9 @@ class ClusterServer(_OnKubernetes):
 
     async def start_engine(self) -> None:
         await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key, app_aliases=True)
+
+    def _wire_engine(self) -> None:
+        super()._wire_engine()
         if self.engine.shared is not None:
             self.logs.shared_place = self.engine.shared.place
 

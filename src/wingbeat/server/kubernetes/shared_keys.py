@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import datetime as dt
 import json
@@ -13,7 +14,7 @@ from typing import Any
 import structlog
 
 from wingbeat.apps.local.certificates import Authority
-from wingbeat.kubernetes import ApiError, Client, Resource
+from wingbeat.kubernetes import ApiError, Client, Resource, Unreachable
 from wingbeat.server.config.settings import SettingsError
 from wingbeat.storage.keyfile import KEY_BYTES, load_key
 
@@ -23,6 +24,26 @@ SECRETS = Resource("", "v1", "secrets")
 SECRET = "wingbeat-keys"
 KEYS = (Path("secrets.key"), Path("transfer/signing.key"))
 AUTHORITY = (Path("auth/authority.pem"), Path("auth/authority.key"))
+COPIED = "keys-copied"
+"""A file in the data folder: its keys are those of the Secret."""
+RETRY_SECONDS = 2.0
+
+
+async def ensure_keys(client: Client, namespace: str, folder: Path, *, auth: bool) -> None:
+    """`share_keys` that outlasts an outage of the API server. A restarted container goes on with its copy; a new pod
+    must wait, because keys of its own would differ from the other replicas'."""
+    while True:
+        try:
+            await share_keys(client, namespace, folder, auth=auth)
+        except Unreachable as error:
+            if all((folder / file).exists() for file in (COPIED, *KEYS, *(AUTHORITY if auth else ()))):
+                log.warning("starting with the keys copied earlier", secret=SECRET, error=str(error))
+                return
+            log.warning("waiting for the API server, to read the keys", secret=SECRET, error=str(error))
+            await asyncio.sleep(RETRY_SECONDS)
+        else:
+            (folder / COPIED).touch()
+            return
 
 
 async def share_keys(client: Client, namespace: str, folder: Path, *, auth: bool) -> None:

@@ -96,7 +96,8 @@ async def secrets_webhook(client: Client, *, namespace: str, host: str, port: in
     looks = supervise("webhook certificate", certificate.run)
 
     async def trusted() -> None:
-        if certificate.last_error is not None:
+        # All replicas share an outage of the API server, during which nobody calls the webhook.
+        if certificate.last_error is not None and not isinstance(certificate.last_error, Unreachable):
             raise certificate.last_error
 
     try:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 from wingbeat.apps import AppId, records
 from wingbeat.auth.workloads import IsRunning
 from wingbeat.database import Database, get_record
@@ -10,6 +12,10 @@ from wingbeat.kubernetes import ApiError, Client, Unreachable
 from wingbeat.resources import ROOT_ACTION, ActionId
 from wingbeat.server.kubernetes.podlogs import PODS
 from wingbeat.stores import Unavailable
+
+POD_CHECK_SECONDS = 5.0
+OUTAGE_SECONDS = 900.0
+"""While the API server is down, a pod's credential stays valid for this long after the pod was last seen."""
 
 
 def workload_checks(database: Database, client: Client, namespace: str) -> dict[str, IsRunning]:
@@ -23,13 +29,23 @@ def workload_checks(database: Database, client: Client, namespace: str) -> dict[
         record = await database.read(lambda c: records.find(c, id))
         return record is not None and record.running and not record.deleting
 
+    seen: dict[str, float] = {}
+    """When each pod was last found, oldest first."""
+
     async def pod(workload: Workload) -> bool:
+        while seen and time.monotonic() - seen[oldest := next(iter(seen))] > OUTAGE_SECONDS:
+            del seen[oldest]
         try:
-            await client.request("GET", PODS.path(namespace, workload.name))
+            await client.request("GET", PODS.path(namespace, workload.name), timeout=POD_CHECK_SECONDS)
         except (ApiError, Unreachable) as error:
             if isinstance(error, ApiError) and error.status == 404:
+                seen.pop(workload.name, None)
                 return False
+            if isinstance(error, Unreachable) and workload.name in seen:
+                return True
             raise Unavailable(f"cannot check the credential of pod {workload.name}: {error}") from error
+        seen.pop(workload.name, None)
+        seen[workload.name] = time.monotonic()
         return True
 
     return {"run": run, "app": app, "pod": pod}

@@ -15,8 +15,11 @@ Check = Callable[[], Awaitable[object]]
 CHECK_SECONDS = 5.0
 
 
-def health_pages(checks: Mapping[str, Check], registry: CollectorRegistry = REGISTRY) -> list[tuple[str, ASGIApp]]:
-    """The pages, with their paths. `checks` name what the server cannot do without (the database, the storage)."""
+def health_pages(
+    checks: Mapping[str, Check], registry: CollectorRegistry = REGISTRY, degraded: Mapping[str, str] | None = None
+) -> list[tuple[str, ASGIApp]]:
+    """The pages, with their paths. `checks` decide readiness. `degraded` has the current errors of shared dependencies,
+    which are only shown."""
 
     async def healthz(scope: Scope, receive: Receive, send: Send) -> None:
         await respond(send, 200, b"OK\n", TEXT)
@@ -26,7 +29,8 @@ def health_pages(checks: Mapping[str, Check], registry: CollectorRegistry = REGI
         if problems:
             await respond(send, 503, ("\n".join(problems) + "\n").encode(), TEXT)
         else:
-            await respond(send, 200, b"OK\n", TEXT)
+            notes = "".join(f"degraded: {name}: {error}\n" for name, error in (degraded or {}).items())
+            await respond(send, 200, f"OK\n{notes}".encode(), TEXT)
 
     async def metrics(scope: Scope, receive: Receive, send: Send) -> None:
         await respond(send, 200, generate_latest(registry), CONTENT_TYPE_LATEST)

@@ -64,6 +64,10 @@ _PODS = let("pods", _pod_settings())
 _SETTINGS = let("settings", choose(value("settings"), call("toRawJson", value("settings"))))
 _CERTIFICATE = let("certificate", AUTH & ~INGRESS & value("tlsSecret"))
 _FLYTE = value("flyte.configMap")
+_DATABASE_FOLDER = "/etc/wingbeat-database"
+_OWN_DATABASE = call("contains", '"name":"WINGBEAT_DATABASE"', call("toRawJson", value("env")))
+_DATABASE_FILE = let("databaseFile", SERVE & value("databaseSecret") & ~_OWN_DATABASE)
+"""Unlike a variable, a mounted Secret follows a rotated password."""
 
 
 def _variable(name: str, content: Any, condition: Expr | None = None) -> Any:
@@ -98,6 +102,7 @@ def _built_in_variables() -> list[Any]:
         ),
         _variable("DATA_DIR", "/data", SERVE),
         _variable("DATABASE_ACTIONS", "true", SERVE & value("databaseActions")),
+        _variable("DATABASE_FILE", f"{_DATABASE_FOLDER}/url", _DATABASE_FILE),
         _variable("REQUIRE_POSTGRESQL", "true", SERVE & value("databaseSecret")),
         _variable("AUTH", choose(AUTH, "true", "false"), SERVE),
         _variable("ALLOW_REMOTE", "true", SERVE & ~AUTH),
@@ -135,6 +140,7 @@ def _volumes() -> list[tuple[Expr, str, Json]]:
         (SERVE & ~DISK, "/data", {"name": "scratch", "emptyDir": {}}),
         (_PODS | _SETTINGS, SETTINGS_FOLDER, {"name": "settings", "configMap": {"name": NAME}}),
         (_CERTIFICATE, _TLS_FOLDER, {"name": "tls", "secret": {"secretName": value("tlsSecret")}}),
+        (_DATABASE_FILE, _DATABASE_FOLDER, {"name": "database-url", "secret": {"secretName": value("databaseSecret")}}),
         (_FLYTE, _FLYTE_FOLDER, {"name": "flyte", "projected": {"sources": flyte}}),
     ]
 

@@ -18,6 +18,13 @@ ALERTS = (
         "wingbeat_foreign_writers{%s} > 0",
         "Another executor writes our TaskActions.",
     ),
+    (
+        "DependencyDown",
+        "critical",
+        "2m",
+        "wingbeat_dependency_up{%s} == 0",
+        "The bucket or the API server is unavailable; the dependency label says which.",
+    ),
     ("ReplicaDown", "warning", "5m", "up{%s} == 0", "A replica does not answer."),
     ("Backlog", "warning", "10m", "wingbeat_engine_queue_depth{%s} > 1000", "The engine is falling behind."),
     (
