@@ -24,7 +24,7 @@ _MOVES = (
     ("control", "control.workflow", "actions callbacks dataproxy endings enqueue feed recovery runs submit"),
     ("control", "control.workflow", "taskactions tracked tree waiting watches"),
     ("server", "server.config", "quantities settings settings_yaml"),
-    ("server", "server.kubernetes", "cluster cluster_actions cluster_apps joblogs limits manifests podlogs"),
+    ("server", "server.kubernetes", "cluster cluster_actions cluster_apps limits manifests podlogs"),
     ("server", "server.kubernetes", "serving webhook"),
     ("server", "server.local", "app apps example folder images programs"),
     ("server", "server.pages", "answering"),
@@ -36,9 +36,17 @@ _MOVES = (
 )
 ALIASES = {f"wingbeat.{old}.{name}": f"wingbeat.{new}.{name}" for old, new, names in _MOVES for name in names.split()}
 ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}
+ALIASES |= {
+    "wingbeat.machine.logs": "wingbeat.logs.files",
+    "wingbeat.plugins.shared_pods.lines": "wingbeat.logs.shared",
+    "wingbeat.server.console.log_files": "wingbeat.logs.seek",
+    "wingbeat.server.joblogs": "wingbeat.logs.archive",
+    "wingbeat.server.kubernetes.joblogs": "wingbeat.logs.archive",
+}
 
 _NAME_MOVES = (
     # from, to, names; `*` is every public name
+    ("apps.knative.logs", "_legacy.logs", "SILENCE_SECONDS"),
     ("apps.knative.template", "_legacy.helpers", "SECRET_LIMIT"),
     ("apps.local.envoy.plane", "apps.local.envoy.process", "ENVIRONMENT FIRST_LOOK LAST_LOOK START_SECONDS"),
     ("apps.local.envoy.plane", "apps.local.envoy.process", "TAKE_UP_SECONDS find_envoy"),
@@ -46,6 +54,7 @@ _NAME_MOVES = (
     ("apps.local.proxy.door", "apps.local.proxy.http1", "MAX_HEAD"),
     ("cli.cluster", "_legacy.commands", "cluster_options on_cluster pod_settings"),
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
+    ("control.data.logs", "logs", "LogSource NoLogs"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
     ("machine.forkserver.sdk", "sdk.modules", "PRELOAD"),
     ("machine.forkserver.sdk", "sdk.optimizations", "SMALL_ARCHIVE compile_expressions note_only_places skip_git"),
@@ -61,22 +70,28 @@ _NAME_MOVES = (
     ("server.kubernetes.cluster", "plugins.pod", "PodSettings"),
     ("server.kubernetes.cluster", "server.runtime", "run_until_told"),
     ("server.kubernetes.cluster_apps", "_legacy.cluster", "ClusterSettings"),
+    ("server.kubernetes.log_archive", "_legacy.logs", "FOLLOW_BYTES"),
     ("server.kubernetes.manifests", "_legacy.manifests", "manifests back_end with_pod_settings webhook"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.common", "CONTROLLER DATA_PORT HEALTH_PORT PORT WEBHOOK"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.common", "WEBHOOK_PATH WEBHOOK_PORT"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.deployment", "DATABASE_SECRET SETTINGS_FILE"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.deployment", "SETTINGS_FOLDER"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.rbac", "APP_RULES JOBS RBAC RULES SERVE_RULES Rules"),
+    ("server.kubernetes.podlogs", "_legacy.logs", "NOT_STARTED_POLL SILENCE_SECONDS"),
+    ("server.kubernetes.podlogs", "logs.sources", "BATCH"),
     ("server.kubernetes.serving", "_legacy.cluster", "ClusterSettings ServeSettings serve"),
     ("server.local.app", "server.runtime", "spare_cycle_collector"),
     ("server.pages.apps", "_legacy.pages", "app_path"),
     ("server.pages.literals", "_legacy.pages", "BadLiterals input_values output_values literal_value"),
     ("server.pages.logs", "_legacy.pages", "READ_SECONDS read_last"),
+    ("server.pages.logs", "_legacy.logs", "BatchSource"),
     ("server.pages.markup", "_legacy.pages", "outside_link"),
     ("server.pages.responses", "_legacy.pages", "json_answer"),
     ("server.pages.site", "_legacy.pages", "task_path"),
     ("server.pages.words", "_legacy.pages", "phase_sign phase_badge type_words counts duration record_duration"),
     ("server.pages.words", "_legacy.pages", "attempt_duration moment"),
+    ("server.wiring", "logs.folder", "ENDED_POLL LogFolder"),
+    ("server.wiring", "logs.sources", "BATCH"),
 )
 NAMES: dict[str, dict[str, str]] = {}
 """By module, the module that now has each of its former names."""

@@ -86,16 +86,18 @@ async def test_a_rotated_password_is_read_from_its_file_and_a_missing_grant_is_e
     url, file = f"postgresql://app:{{}}@/postgres?host={postgresql.folder}", tmp_path / "url"
     with psycopg.connect(postgresql.url(), autocommit=True) as admin:
         admin.execute("CREATE USER app PASSWORD 'old'; REVOKE CREATE ON SCHEMA public FROM PUBLIC")
-        with pytest.raises(DatabaseUnavailable, match="lacks a privilege.*GRANT ALL ON SCHEMA public"):
+        with pytest.raises(DatabaseUnavailable, match=r"lacks a privilege.*GRANT ALL ON SCHEMA public"):
             await open_database(url.format("old"))
         admin.execute("GRANT ALL ON SCHEMA public TO app")
         file.write_text(url.format("old"))
-        db = await open_database(load_settings({"database_file": file}, command="serve", partial=True).database, url_file=file)
+        db = await open_database(
+            load_settings({"database_file": file}, command="serve", partial=True).database, url_file=file
+        )
         try:
             await put(db, "before")
             admin.execute("ALTER USER app PASSWORD 'new'")
             admin.execute("SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE usename = 'app'")
-            with pytest.raises(DatabaseUnavailable, match="refused the connection.*Check user, password"):
+            with pytest.raises(DatabaseUnavailable, match=r"refused the connection.*Check user, password"):
                 await put(db, "between")
             file.write_text(url.format("new") + "\n")
             await put(db, "after")

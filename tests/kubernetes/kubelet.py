@@ -26,13 +26,14 @@ async def log_door(client: Client, node: Node, name: str, folder: Path) -> Async
         if log is None:
             return web.Response(status=404)
         asked = request.query
+        log.requests.append(dict(asked))
         lines = log.lines
         at = max(0, len(lines) - int(asked["tailLines"])) if "tailLines" in asked else 0
         response = web.StreamResponse()
         await response.prepare(request)
         while True:
             while at < len(lines):
-                if lines[at] >= asked.get("sinceTime", ""):
+                if lines[at][:19] >= asked.get("sinceTime", "")[:19]:
                     await response.write(lines[at].encode())
                 at += 1
             if log.ended or asked.get("follow") != "true":

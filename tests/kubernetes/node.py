@@ -33,6 +33,7 @@ class Log:
     def __init__(self) -> None:
         self.lines: list[str] = []
         self.ended = False
+        self.requests: list[dict[str, str]] = []
         self.news = asyncio.Condition()
 
     async def fill(self, stream: asyncio.StreamReader) -> None:

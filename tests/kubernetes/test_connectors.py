@@ -16,10 +16,10 @@ from flyteidl2.task.common_pb2 import Outputs
 from tests.conformance.connector_server import connector_server
 
 from wingbeat.kubernetes import Client, ClusterSecrets, Scope
+from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.connector import Connectors
 from wingbeat.resources import ActionPhase, copy
 from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings
-from wingbeat.server.kubernetes.joblogs import JobLogs
 
 from .nestboxes import FOR_EVER, create_key, hatch, inputs, template
 from .world import RUN, World, idle_world

@@ -11,9 +11,9 @@ import pytest
 from flyteidl2.plugins import clustered_pb2
 
 from wingbeat.kubernetes import Client, Resource, load_credentials
+from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.operators import JOBSET
 from wingbeat.resources import ActionPhase, PluginPhase
-from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.podlogs import PODS, PodLogs
 
 from .jobs import Operator
@@ -57,7 +57,7 @@ async def start_workers(cluster: World, operator: Operator, *, restarts: int) ->
     """Start two workers and wait until the attempt names rank 0, which is first by neither name nor age."""
     for name, rank in ((f"follower-{restarts}", 1), (f"leader-{restarts}", 0)):
         await create_worker(operator, name, rank)
-        await cluster.runs(name)
+        await cluster.runs(name, container="task")
     await report(operator, restarts=restarts, ready=1)
 
     async def recorded() -> bool:

@@ -1,18 +1,21 @@
-"""Logs outlive the pods that the engine deletes. They are read through the API server, with the engine's rights."""
+"""Logs outlive their pods and nodes. They are read through the API server, with the engine's rights."""
 
 import asyncio
 import contextlib
 import itertools
+import math
 
 import pytest
 
 from wingbeat.database import remove_record
+from wingbeat.kubernetes.client import MERGE
+from wingbeat.logs import PageRequest
+from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.operators import RAY
-from wingbeat.plugins.pod import PodSettings
+from wingbeat.plugins.pod import PodSettings, nodes
 from wingbeat.resources import ActionPhase
 from wingbeat.server.kubernetes import log_archive
-from wingbeat.server.kubernetes.joblogs import JobLogs
-from wingbeat.server.kubernetes.log_archive import ARCHIVED, LogArchive
+from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PODS, PodLogs
 from wingbeat.storage import StorageUnavailable
 from wingbeat.supervisor import cancel
@@ -21,6 +24,7 @@ from .jobs import Operator
 from .kubelet import log_door
 from .node import Log, Node
 from .test_database_actions import InDatabase
+from .test_nodes import evict
 from .test_operators import RAY_TASK
 from .test_shared_pods import Shared
 from .world import RUN, World, idle_world
@@ -36,7 +40,7 @@ class Archiving(World):
         super().new_engine(settings)
         self.logs = JobLogs(self.storage)
         self.archive = LogArchive(self.plugin.cluster, self.logs, self.database)
-        self.plugin.cluster.pods.before_delete = self.archive.before_delete
+        self.archive.attach()
 
     async def prints(self, name, *lines, last=False):
         if name not in self.kubelet.logs:
@@ -61,9 +65,18 @@ class Archiving(World):
         await self.until(gone, f"{name} is gone")
 
     async def log(self, id=ROOT, attempt=1):
-        logs = PodLogs(self.own, self.namespace, self.logs)
-        assert await logs.available(id, attempt)
-        return [line.text async for line in logs.read(id, attempt, follow=False)]
+        assert await self.source.available(id, attempt)
+        return [line.text async for line in self.source.read(id, attempt, follow=False)]
+
+    @property
+    def source(self):
+        return PodLogs(self.own, self.namespace, self.logs, self.records)
+
+    async def archived(self, *lines, id=ROOT):
+        async def check():
+            return [line.text async for line in self.logs.read(id, 1)] == list(lines)
+
+        await self.until(check, f"the archive has {lines}")
 
     async def running(self, *lines, **how):
         await self.create(**how)
@@ -84,12 +97,13 @@ def kind():
 
 
 @pytest.fixture
-async def cluster(client, namespace, tmp_path, kind):
+async def cluster(client, namespace, tmp_path, kind, unused_tcp_port):
     async with contextlib.AsyncExitStack() as stack:
         it = await stack.enter_async_context(
             idle_world(client, namespace, tmp_path, type("Both", (Archiving, kind), {}))
         )
         it.kubelet, it.folder = Node(client, namespace, namespace), tmp_path
+        it.closed_port = unused_tcp_port
         await stack.enter_async_context(log_door(client, it.kubelet, namespace, tmp_path / "node"))
         await it.start()
         yield it
@@ -98,16 +112,96 @@ async def cluster(client, namespace, tmp_path, kind):
 
 
 @pytest.mark.parametrize("kind", [World, InDatabase])
-async def test_garbage_collection_by_a_later_leader_archives_and_nothing_does_before(cluster):
-    name = await cluster.running("ü <b>", "", "done")
+async def test_a_log_is_read_once_when_its_pod_ends_and_outlives_its_node(cluster):
+    name = await cluster.running("ü <b>", "")
+    log = cluster.kubelet.logs[name]
+    log.lines.append("2026-01-01T00:00:01.000000000Z no newline")
     await cluster.writes_outputs(name)
     await cluster.ends(name)
+    await cluster.archived("ü <b>", "", "no newline")
+    assert await cluster.log() == ["ü <b>", "", "no newline"]
     await cluster.phase(ActionPhase.SUCCEEDED)
-    await cluster.restart()
-    assert await cluster.logs.size(RUN) == 0
     await cluster.store.delete(ROOT)
     await cluster.deleted(name)
-    assert await cluster.log() == ["ü <b>", "", "done"]
+    assert await cluster.log() == ["ü <b>", "", "no newline"]
+    assert len(log.requests) == 1
+
+
+async def test_a_later_leader_keeps_an_archive_whose_container_was_removed(cluster):
+    name = await cluster.running("done")
+    await cluster.writes_outputs(name)
+    await cluster.ends(name)
+    await cluster.archived("done")
+    await cluster.phase(ActionPhase.SUCCEEDED)
+    await cluster.restart()
+    cluster.kubelet.logs[name].lines[:] = ["unable to retrieve container logs for containerd://c0ffee"]
+    await cluster.store.delete(ROOT)
+    await cluster.deleted(name)
+    assert await cluster.log() == ["done"]
+
+
+async def test_every_launch_is_kept_in_order_and_followed(cluster):
+    async def follow():
+        return [line.text async for line in cluster.source.read(ROOT, 1, follow=True)]
+
+    name = await cluster.running("first")
+    await cluster.phase(ActionPhase.RUNNING)
+    following = asyncio.create_task(follow())
+    await cluster.client.request(
+        "POST", PODS.path(cluster.namespace, name, "eviction"), body={"metadata": {"name": name}}
+    )
+    await cluster.archived("first")
+    await cluster.prints(name, "evicted", last=True)
+    await cluster.archived("first", "evicted")
+    await cluster.deleted(name)
+    await cluster.prints(f"{name}-g1", "second", last=True)
+    await cluster.runs(f"{name}-g1")
+    whole = ["first", "evicted", f"relaunched in pod {name}-g1", "second"]
+    assert await cluster.log() == whole
+    await cluster.writes_outputs(f"{name}-g1")
+    await cluster.ends(f"{name}-g1")
+    await cluster.archived(*whole)
+    assert await following == whole
+
+
+async def test_a_log_that_goes_with_its_node_says_so(cluster, monkeypatch):
+    monkeypatch.setattr(nodes, "MARGIN", 0.0)
+    name = await cluster.running("lost")
+    await cluster.phase(ActionPhase.RUNNING)
+    closed = {"status": {"daemonEndpoints": {"kubeletEndpoint": {"Port": cluster.closed_port}}}}
+    await cluster.client.request("PATCH", f"/api/v1/nodes/{cluster.namespace}/status", body=closed, content_type=MERGE)
+    (line,) = [line async for line in cluster.source.read(ROOT, 1, follow=False)]
+    assert line.originator == "system" and line.text.startswith(f"the log of pod {name} is unavailable: ")
+    await evict(cluster, name)
+    await cluster.archived(f"the log of pod {name} is unavailable: its node is unreachable")
+
+
+async def test_a_log_without_a_pod_or_an_archive_says_so(cluster):
+    name = await cluster.running("pruned")
+    await cluster.abort()
+    await cluster.deleted(name)
+    await cluster.logs.remove(RUN)
+    assert await cluster.log() == [
+        f"the log of pod {name} is unavailable: the pod was deleted, and the storage has no copy"
+    ]
+
+
+async def test_the_last_page_does_not_download_the_whole_log(cluster):
+    name = await cluster.running(*map(str, range(1000)))
+    entries, more = await cluster.source.open(ROOT, 1).page(PageRequest(2))
+    assert ([line.text for _, line in entries], more) == (["998", "999"], True)
+    assert [request["tailLines"] for request in cluster.kubelet.logs[name].requests] == ["202"]
+
+
+async def test_a_successful_pod_whose_sidecar_goes_on_is_deleted_once_its_log_is_archived(cluster):
+    name = await cluster.running("done")
+    await cluster.writes_outputs(name)
+    about = {"image": "example/image:1", "imageID": "", "restartCount": 0, "ready": False}
+    states = {"proxy": {"running": {}}, name: {"terminated": {"exitCode": 0}}}
+    await cluster.report(name, containerStatuses=[{**about, "name": n, "state": state} for n, state in states.items()])
+    await cluster.phase(ActionPhase.SUCCEEDED)
+    await cluster.deleted(name)
+    assert await cluster.log() == ["done"]
 
 
 async def test_each_retry_has_its_own_log(cluster):
@@ -124,7 +218,7 @@ async def test_an_abort_keeps_what_is_printed_in_the_grace_period_too(cluster):
     name = await cluster.running("working")
     await cluster.abort()
     await cluster.prints(name, "terminating", last=True)
-    await asyncio.gather(*cluster.archive._followers)
+    await cluster.archived("working", "terminating")
     await cluster.deleted(name)
     assert await cluster.log() == ["working", "terminating"]
 
@@ -136,18 +230,25 @@ async def test_a_timeout_keeps_the_end_of_a_long_log(cluster, monkeypatch):
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-async def test_a_broken_store_does_not_block_an_abort(cluster, monkeypatch, hangs):
-    async def put(*_):
-        await asyncio.sleep(3600 * hangs)
-        raise StorageUnavailable("down")
+async def test_a_broken_store_does_not_block_an_abort_and_gets_the_log_later(cluster, monkeypatch, hangs):
+    broken, put = True, cluster.storage.put
 
-    monkeypatch.setattr(log_archive, "SECONDS", 0.3)
-    monkeypatch.setattr(cluster.logs, "put", put)
-    before = ARCHIVED.labels("failed")._value.get()
+    async def unreliable(uri, data):
+        if broken:
+            await asyncio.sleep(3600 * hangs)
+            raise StorageUnavailable("down")
+        await put(uri, data)
+
+    monkeypatch.setattr(log_archive, "SECONDS_WHILE_FAILING", 0.3)
+    monkeypatch.setattr(log_archive, "BACKOFF", [0.1] * 1000)
+    monkeypatch.setattr(cluster.storage, "put", unreliable)
+    cluster.archive._failing_until = math.inf
     name = await cluster.running("working")
+    await cluster.prints(name, last=True)
     await cluster.abort()
     await cluster.deleted(name)
-    assert ARCHIVED.labels("failed")._value.get() == before + 1
+    broken = False
+    await cluster.archived("working")
 
 
 async def test_all_pods_of_an_operators_job_are_archived(operator_resources, cluster):
@@ -168,7 +269,8 @@ async def test_all_pods_of_an_operators_job_are_archived(operator_resources, clu
 
 
 @pytest.mark.parametrize("kind", [Shared])
-async def test_a_shared_pod_is_split_by_action_without_pruned_ones(cluster):
+async def test_a_shared_pod_is_split_by_action_without_pruned_ones(cluster, monkeypatch):
+    monkeypatch.setattr(log_archive, "SHARED_SECONDS", 3600)
     await cluster.storage.put(cluster.storage.join("in", "inputs.pb"), b"")
     node = asyncio.create_task(cluster.kubelet.run())
     try:
@@ -189,3 +291,24 @@ async def test_a_shared_pod_is_split_by_action_without_pruned_ones(cluster):
     assert [await cluster.log(RUN.action(name)) for name in "ab"] == live
     assert [sum("attempt 1 started" in line for line in lines) for lines in live] == [1, 1]
     assert not await cluster.logs.available(RUN.action("c"), 1)
+
+
+@pytest.mark.parametrize("kind", [Shared])
+async def test_an_action_in_a_shared_pod_is_archived_while_the_pod_goes_on(cluster, monkeypatch):
+    monkeypatch.setattr(log_archive, "SHARED_SECONDS", 0.05)
+    await cluster.storage.put(cluster.storage.join("in", "inputs.pb"), b"")
+    node = asyncio.create_task(cluster.kubelet.run())
+    try:
+        for name in "ab":
+            await cluster.begin(name)
+        await cluster.until_begun(2)
+        for name in "ab":
+            id = RUN.action(name)
+            cluster.tell(name)
+            await cluster.phase(ActionPhase.SUCCEEDED, id)
+            await cluster.until(lambda id=id: cluster.logs.available(id, 1), "its log is archived")
+            assert sum("attempt 1 started" in line for line in await cluster.log(id)) == 1
+        (log,) = cluster.kubelet.logs.values()
+        assert not log.ended and "sinceTime" in log.requests[-1]
+    finally:
+        await cancel(node)

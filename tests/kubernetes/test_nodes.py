@@ -99,7 +99,9 @@ async def test_without_a_timeout_the_relaunch_says_which_pod_it_waits_for(cluste
     await cluster.restart(PodSettings(lost_node_timeout=0))
     await running(cluster)
     await evict(cluster)
-    await why(cluster, f"waiting for the pod to terminate. If the node is off, relaunch now with: kubectl delete pod {POD}")
+    await why(
+        cluster, f"waiting for the pod to terminate. If the node is off, relaunch now with: kubectl delete pod {POD}"
+    )
     assert await cluster.pods() == [POD]
 
 

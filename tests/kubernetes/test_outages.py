@@ -45,7 +45,8 @@ class Proxy:
                         sink.write(data)
 
         if not self.up:
-            return writer.transport.abort()
+            writer.transport.abort()
+            return
         self.writers.append(writer)
         answers, requests = await asyncio.open_connection(self.target.hostname, self.target.port)
         await asyncio.gather(copy(reader, requests), copy(answers, writer))

@@ -19,7 +19,7 @@ import yaml
 from tests.conformance.connector_server import PROGRAMS, connector_server
 
 from wingbeat.kubernetes import Client
-from wingbeat.server.kubernetes.joblogs import parse_line
+from wingbeat.logs.archive import parse_line
 from wingbeat.stores.kubernetes import TASKACTIONS
 
 from .node import Node

@@ -216,10 +216,10 @@ class World:
             content_type="application/merge-patch+json",
         )
 
-    async def runs(self, name: str = "r1-a0-0") -> None:
+    async def runs(self, name: str = "r1-a0-0", container: str = "") -> None:
         at = dt.datetime.now(dt.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        container = {**_container(name), "ready": True, "state": {"running": {"startedAt": at}}}
-        await self.report(name, phase="Running", containerStatuses=[container])
+        status = {**_container(container or name), "ready": True, "state": {"running": {"startedAt": at}}}
+        await self.report(name, phase="Running", containerStatuses=[status])
 
     async def ends(
         self,

@@ -2,8 +2,8 @@
 
 import pytest
 
+from wingbeat.logs import seek as log_files
 from wingbeat.resources import Reason
-from wingbeat.server.console import log_files
 
 from . import made
 from .made import START, P

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from wingbeat.database import Records, open_database
+from wingbeat.logs.folder import LogFolder
 from wingbeat.resources import ActionId, ActionPhase
 from wingbeat.server.pages import logs
-from wingbeat.server.wiring import LogFolder
 from wingbeat.storage import FolderStorage
 
 from .made import Maker, MemoryLogs

@@ -26,7 +26,7 @@ class Bucket(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body * (self.command != "HEAD"))
 
-    do_GET = do_PUT = do_HEAD = answer  # noqa: N815
+    do_GET = do_PUT = do_HEAD = answer
 
 
 @pytest.fixture

@@ -16,9 +16,10 @@ from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.apps import AppId
 from wingbeat.control import LogLine, LogSource
+from wingbeat.logs import open_log
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType, AttemptRecord, TaskId
 from wingbeat.server.pages.literals import MAX_VALUES, Value, describe
-from wingbeat.server.pages.logs import SHOWN_LINES, _end_of
+from wingbeat.server.pages.logs import SHOWN_LINES
 from wingbeat.server.pages.markup import Html, escape, join, tag
 from wingbeat.server.pages.responses import Answer
 from wingbeat.server.pages.site import project_path
@@ -54,7 +55,7 @@ async def read_last(source: LogSource, id: ActionId, attempt: int, limit: int = 
     found: deque[LogLine] = deque(maxlen=limit)
     try:
         async with asyncio.timeout(READ_SECONDS):
-            async for line in _end_of(source, id, attempt, limit, follow=False):
+            async for line in open_log(source, id, attempt).read(tail=limit):
                 found.append(line)
     except TimeoutError:
         pass

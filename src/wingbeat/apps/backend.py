@@ -14,6 +14,8 @@ from typing import Any, Protocol
 
 import msgspec
 
+from wingbeat.logs import LogLine
+
 
 class AppId(msgspec.Struct, frozen=True, order=True):
     """The identity of an app. Nothing is keyed by less."""
@@ -219,6 +221,10 @@ class ReplicaLogLine(msgspec.Struct, frozen=True):
     """Without its line end."""
     system: bool = False
     """Not printed by the app: what the back end notes about the replica."""
+
+    @classmethod
+    def of(cls, replica: str, line: LogLine) -> ReplicaLogLine:
+        return cls(replica, line.timestamp, line.text, line.originator == "system")
 
 
 class BackendUnavailable(Exception):

@@ -3,7 +3,6 @@
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.images import Builder
 from wingbeat.control.data.loglinks import LogLinks
-from wingbeat.control.data.logs import LogLine, LogSource
 from wingbeat.control.pruning.retention import Policy as RetentionPolicy
 from wingbeat.control.pruning.retention import Pruned, Retention
 from wingbeat.control.rpc.errors import ControlError
@@ -11,6 +10,7 @@ from wingbeat.control.services import ControlPlane
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.secrets import KeyUnusable, SecretKeeper, Vault
 from wingbeat.control.workflow.dataproxy import Links
+from wingbeat.logs import LogLine, LogSource
 
 forward_attributes(__name__)
 

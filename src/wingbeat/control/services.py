@@ -27,7 +27,6 @@ from flyteidl2.workflow.translator_service_connect import TranslatorServiceASGIA
 from wingbeat.control.artifacts import ArtifactApi, Publisher
 from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
 from wingbeat.control.data.loglinks import LogLinks
-from wingbeat.control.data.logs import LogSource, NoLogs
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.scheduler import Scheduler
 from wingbeat.control.deployments.tasks import TaskApi
@@ -58,6 +57,7 @@ from wingbeat.control.workflow.waiting import SetWaiting, Waiting
 from wingbeat.control.workflow.warnings import ChildWarnings
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Database, Records
+from wingbeat.logs import LogSource, NoLogs
 from wingbeat.resources import ActionId
 from wingbeat.storage import Storage
 from wingbeat.stores import Store

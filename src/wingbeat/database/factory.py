@@ -14,7 +14,12 @@ from wingbeat.database.sqlite import SqliteSession, back_up
 
 
 async def open_database(
-    location: str | Path, *, migrations: Path = FOLDER, readers: int = 2, poll_seconds: float = 1.0, url_file: Path | None = None
+    location: str | Path,
+    *,
+    migrations: Path = FOLDER,
+    readers: int = 2,
+    poll_seconds: float = 1.0,
+    url_file: Path | None = None,
 ) -> GroupDatabase:
     """The database at `location`: `postgresql://...`, `sqlite:///path`, or the path of an SQLite file (made if it is
     not there, with its folder). Belongs to the running event loop. Raises DatabaseUnavailable, NewerDatabase,

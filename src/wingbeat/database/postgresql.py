@@ -316,7 +316,9 @@ class PostgresqlDatabase(GroupDatabase):
             self._loop.call_soon_threadsafe(function, *arguments)
 
 
-async def open_postgresql(url: str, *, migrations: Path, readers: int = 2, url_file: Path | None = None) -> PostgresqlDatabase:
+async def open_postgresql(
+    url: str, *, migrations: Path, readers: int = 2, url_file: Path | None = None
+) -> PostgresqlDatabase:
     """Migrate, one process at a time, and open. Back up PostgreSQL by its own means before upgrades."""
     await asyncio.to_thread(_prepare, url, migrations)
     return PostgresqlDatabase(url, readers=readers, url_file=url_file)

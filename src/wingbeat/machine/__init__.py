@@ -1,9 +1,8 @@
 """This computer: zygotes, sessions, limits, the budget of CPU, memory and GPU, log files. For tasks and apps alike."""
 
-from wingbeat.machine.budget import Budget, BudgetSettings, Queue, size
-from wingbeat.machine.local import LocalMachine
-from wingbeat.machine.logs import (
-    LogLine,
+from wingbeat._aliases import forward_attributes
+from wingbeat.logs import LogLine
+from wingbeat.logs.files import (
     append_note,
     follow_log,
     log_files,
@@ -12,6 +11,8 @@ from wingbeat.machine.logs import (
     tail_log,
     write_output,
 )
+from wingbeat.machine.budget import Budget, BudgetSettings, Queue, size
+from wingbeat.machine.local import LocalMachine
 from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.machine.protocol import (
     APP_TOKEN,
@@ -56,3 +57,6 @@ __all__ = [
     "tail_log",
     "write_output",
 ]
+
+
+forward_attributes(__name__)

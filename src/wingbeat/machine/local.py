@@ -23,7 +23,8 @@ import structlog
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
-from wingbeat.machine import host, limits, logs, variables
+from wingbeat.logs.files import append_note
+from wingbeat.machine import host, limits, variables
 from wingbeat.machine.budget import Budget, BudgetSettings, size
 from wingbeat.machine.confinement import CREDENTIAL_VARIABLE, Confinement
 from wingbeat.machine.facts import TOKEN, Exit, Facts, all_tokens
@@ -807,7 +808,7 @@ class LocalMachine:
                 written = answer["written"]
         if not written:
             with contextlib.suppress(OSError):
-                await asyncio.to_thread(logs.append_note, launch.spec.log_path, text)
+                await asyncio.to_thread(append_note, launch.spec.log_path, text)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)

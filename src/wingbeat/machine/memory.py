@@ -8,7 +8,8 @@ import signal
 from collections import deque
 from typing import Any
 
-from wingbeat.machine import limits, logs
+from wingbeat.logs.files import append_note
+from wingbeat.machine import limits
 from wingbeat.machine.launches import Launch, out_of_memory
 from wingbeat.machine.processes import ProcessTable, Root, memory
 
@@ -103,7 +104,7 @@ class MemoryLimits:
         launch.out_of_memory = True
         launch.facts.write_kill("out of memory", out_of_memory=True)
         with contextlib.suppress(OSError):
-            logs.append_note(launch.spec.log_path, note)
+            append_note(launch.spec.log_path, note)
 
     def sweep(self, keep: set[str]) -> None:
         """Remove groups that an earlier server left."""

@@ -6,11 +6,11 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.logs.shared import MARK, without_marks
 from wingbeat.plugins.pod import PodSettings, build_pod, decode_pod
 from wingbeat.plugins.reusable.pool import Policy
 from wingbeat.plugins.shared_pods import SharedLines, log_number
 from wingbeat.plugins.shared_pods.build import SOURCE, command_line, shared_pod, told_policy
-from wingbeat.plugins.shared_pods.lines import MARK, without_marks
 from wingbeat.resources import RunId
 
 from .support import CONTRACT, context, template

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
-import heapq
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaLogLine
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative.objects import PODS
 from wingbeat.apps.knative.sight import PROXY
-from wingbeat.execution.credentials import redact
-from wingbeat.kubernetes import ApiError, Client, Unreachable
+from wingbeat.kubernetes import Client
+from wingbeat.logs.base import Cursor, Lines, Log, LogUnavailable, last
+from wingbeat.logs.launches import unavailable
+from wingbeat.logs.pods import ContainerLog
+from wingbeat.logs.replicas import follow_all, last_of_each
 from wingbeat.plugins.pod import Pod
+from wingbeat.plugins.pod.nodes import node_lost
 
-SILENCE_SECONDS = 3600.0
 AGAIN_SECONDS = 1.0
 """Before a log is asked for again whose container has not started, or started anew."""
 
@@ -29,93 +32,63 @@ class Reader:
         self._namespace = namespace
         self._tail = tail
 
+    def _logs(self, pods: Callable[[], list[Pod]]) -> dict[str, Log]:
+        return {pod.metadata.name: _ReplicaLog(self._client, self._namespace, pod, pods) for pod in pods()}
+
     async def last(self, pods: list[Pod]) -> list[ReplicaLogLine]:
         """The last lines of each, those before a restart too, by time."""
-        found = await asyncio.gather(*[self._whole(pod) for pod in pods if self._tail])
-        return list(heapq.merge(*found, key=lambda line: line.at))
-
-    async def _whole(self, pod: Pod) -> list[ReplicaLogLine]:
-        restarted = any(each.restart_count for each in pod.status.container_statuses if each.name != PROXY)
-        lines: list[ReplicaLogLine] = []
-        for previous in (True, False) if restarted else (False,):
-            lines.extend([line async for line in self._lines(pod, previous=previous)])
-        return lines[-self._tail :]
-
-    async def _lines(
-        self, pod: Pod, *, previous: bool = False, follow: bool = False, since: dt.datetime | None = None
-    ) -> AsyncGenerator[ReplicaLogLine, None]:
-        """None where the container has not started, or is gone."""
-        names = [each.name for each in pod.status.container_statuses if each.name != PROXY]
-        query = {"timestamps": "true", **({"container": names[0]} if names else {})}
-        if previous:
-            query["previous"] = "true"
-        if follow:
-            query["follow"] = "true"
-        if since is not None:
-            query["sinceTime"] = since.strftime("%Y-%m-%dT%H:%M:%SZ")
-        else:
-            query["tailLines"] = str(self._tail)
-        path = PODS.path(self._namespace, pod.metadata.name, "log")
-        try:
-            lines = self._client.lines(path, query, silence=SILENCE_SECONDS)
-            async with aclosing(lines) as each:
-                async for line in each:
-                    parsed = _parse(pod.metadata.name, line)
-                    if since is None or parsed.at > since:
-                        yield parsed
-        except (ApiError, Unreachable):
-            return
+        return [ReplicaLogLine.of(*each) for each in await last_of_each(self._logs(lambda: pods), self._tail)]
 
     async def follow(
         self, pods: Callable[[], list[Pod]], changes: Changes, *, until_ended: bool
     ) -> AsyncGenerator[ReplicaLogLine, None]:
         """The last lines, then those that come, of pods that come too. `pods` tells which there are, `changes` when to
         look again. `until_ended`: it ends with them."""
-        now, begin = dt.datetime.now(dt.UTC), dt.datetime.fromtimestamp(0, dt.UTC)
-        shown = dict.fromkeys([pod.metadata.name for pod in pods()], now)
-        for old in await self.last(pods()):
-            shown[old.replica] = old.at
-            yield old
-        lines: asyncio.Queue[ReplicaLogLine | None] = asyncio.Queue(1000)
-        tasks: dict[str, asyncio.Task[None]] = {}
 
-        async def pump(pod: Pod, since: dt.datetime) -> None:
-            name = pod.metadata.name
-            while any(each.metadata.name == name for each in pods()):
-                async for line in self._lines(pod, follow=True, since=since):
-                    since = line.at
-                    await lines.put(line)
-                await asyncio.sleep(AGAIN_SECONDS)
+        async def current() -> dict[str, Log]:
+            return self._logs(pods)
 
-        async def look() -> None:
-            while True:
-                there = pods()
-                for pod in there:
-                    if pod.metadata.name not in tasks:
-                        # Those that were there have been shown; of new ones every line counts.
-                        since = shown.get(pod.metadata.name, begin)
-                        tasks[pod.metadata.name] = asyncio.create_task(pump(pod, since))
-                if until_ended and not there:
-                    await asyncio.gather(*tasks.values())
-                    await lines.put(None)
-                    return
-                await changes.next()
+        async with aclosing(follow_all(current, None if until_ended else changes.next, self._tail)) as lines:
+            async for each in lines:
+                yield ReplicaLogLine.of(*each)
 
-        looking = asyncio.create_task(look())
+
+class _ReplicaLog(Log):
+    """The app's container across its restarts, for as long as the pod is among `pods`."""
+
+    def __init__(self, client: Client, namespace: str, pod: Pod, pods: Callable[[], list[Pod]]) -> None:
+        self._name, self._pods, self._opened = pod.metadata.name, pods, dt.datetime.now(dt.UTC)
+        container = next((each.name for each in pod.spec.containers if each.name != PROXY), "")
+        restarted = any(each.restart_count for each in pod.status.container_statuses if each.name != PROXY)
+        self._runs = [
+            ContainerLog(client, namespace, self._name, container, previous=previous, lost=node_lost(pod))
+            for previous in ((True, False) if restarted else (False,))
+        ]
+
+    def read(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        return last(self._read(tail), tail)
+
+    async def _read(self, tail: int | None) -> Lines:
         try:
-            while (line := await lines.get()) is not None:
-                yield line
-        finally:
-            for task in (looking, *tasks.values()):
-                task.cancel()
-            await asyncio.gather(looking, *tasks.values(), return_exceptions=True)
+            for run in self._runs:
+                try:
+                    async for line in run.read(tail=tail):
+                        yield line
+                except LogUnavailable as error:
+                    if not error.gone:  # Otherwise the container has not started, or was removed.
+                        raise
+        except LogUnavailable as error:
+            yield unavailable(self._name, str(error), self._opened)
+
+    async def follow(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        cursor, start = Cursor(), self._opened if tail == 0 else None
+        while any(pod.metadata.name == self._name for pod in self._pods()):
+            since = cursor.since or start
+            with contextlib.suppress(LogUnavailable):
+                async for line in cursor.unread(self._runs[-1].follow(tail=None if since else tail, since=since)):
+                    if start is None or line.timestamp > start:
+                        yield line
+            await asyncio.sleep(AGAIN_SECONDS)
 
 
-def _parse(replica: str, line: bytes) -> ReplicaLogLine:
-    """A line as the kubelet gives it: a time with nanoseconds, a blank, the text."""
-    stamp, _, text = line.decode(errors="replace").partition(" ")
-    try:
-        at = dt.datetime.fromisoformat(stamp[:26].rstrip("Z") + "+00:00")
-    except ValueError:
-        at, text = dt.datetime.fromtimestamp(0, dt.UTC), f"{stamp} {text}"
-    return ReplicaLogLine(replica, at, redact(text))
+forward_attributes(__name__)

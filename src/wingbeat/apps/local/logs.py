@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import datetime as dt
 import heapq
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 
 from wingbeat.apps.backend import ReplicaLogLine
-from wingbeat.machine import LogLine, follow_log, remove_log, tail_log
+from wingbeat.logs import Log
+from wingbeat.logs.files import remove_log, tail_log
+from wingbeat.logs.folder import FileLog
+from wingbeat.logs.replicas import follow_all
 
 KEPT = 20
 """Logs of replicas that have ended, for each app."""
@@ -33,13 +37,9 @@ def replicas(folder: Path) -> list[str]:
     return [name for _, name in sorted(found)]
 
 
-def _line(replica: str, line: LogLine) -> ReplicaLogLine:
-    return ReplicaLogLine(replica, line.timestamp, line.text, line.originator == "system")
-
-
 def last_lines(folder: Path, names: list[str], count: int) -> list[ReplicaLogLine]:
     """The last `count` of each, by time."""
-    logs = [[_line(name, line) for line in tail_log(log_of(folder, name), count)] for name in names]
+    logs = [[ReplicaLogLine.of(name, line) for line in tail_log(log_of(folder, name), count)] for name in names]
     return list(heapq.merge(*logs, key=lambda line: line.at))
 
 
@@ -54,38 +54,11 @@ async def follow(
 ) -> AsyncGenerator[ReplicaLogLine, None]:
     """The last lines of each replica, by time, then new ones as they come, also of new replicas; of one replica until
     its end. `ended(name)` returns when a replica is no more."""
-    shown: dict[str, dt.datetime] = {}
-    if tail and not replica:
-        for old in await asyncio.to_thread(lambda: last_lines(folder, replicas(folder), tail)):
-            shown[old.replica] = old.at
-            yield old
-    lines: asyncio.Queue[ReplicaLogLine | None] = asyncio.Queue(1000)
-    tasks: dict[str, asyncio.Task[None]] = {}
 
-    async def pump(name: str, count: int | None) -> None:
-        async for line in follow_log(log_of(folder, name), lambda: ended(name), tail=count):
-            if name not in shown or line.timestamp > shown[name]:
-                await lines.put(_line(name, line))
+    async def current() -> dict[str, Log]:
+        names = [replica] if replica else await asyncio.to_thread(replicas, folder)
+        return {name: FileLog(log_of(folder, name), partial(ended, name)) for name in names}
 
-    async def look() -> None:
-        """Follow those that there are, and those that come."""
-        first = True
-        while True:
-            for name in await asyncio.to_thread(replicas, folder):
-                if name not in tasks:
-                    tasks[name] = asyncio.create_task(pump(name, tail if first else None))
-            first = False
-            await asyncio.sleep(LOOK_SECONDS)
-
-    async def one() -> None:
-        await pump(replica, tail)
-        await lines.put(None)
-
-    source = asyncio.create_task(one() if replica else look())
-    try:
-        while line := await lines.get():
-            yield line
-    finally:
-        for task in (source, *tasks.values()):
-            task.cancel()
-        await asyncio.gather(source, *tasks.values(), return_exceptions=True)
+    async with aclosing(follow_all(current, None if replica else partial(asyncio.sleep, LOOK_SECONDS), tail)) as lines:
+        async for each in lines:
+            yield ReplicaLogLine.of(*each)

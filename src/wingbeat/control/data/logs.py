@@ -1,15 +1,14 @@
-"""Logs of attempts, whoever keeps them."""
+"""What the log RPCs add to `wingbeat.logs`: batches, and lines for actions without a log."""
 
 from __future__ import annotations
 
 import asyncio
-import datetime as dt
 from collections.abc import AsyncGenerator, AsyncIterator
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
-import msgspec
-
-from wingbeat.resources import ActionId, ActionRecord, CacheStatus
+from wingbeat._aliases import forward_attributes
+from wingbeat.logs import LogLine
+from wingbeat.resources import ActionRecord, CacheStatus
 
 T = TypeVar("T")
 
@@ -17,35 +16,6 @@ BATCH = 100
 """Lines in one message."""
 BUFFER = 2000
 """Lines read ahead of a slow client."""
-
-
-class LogLine(msgspec.Struct, frozen=True):
-    timestamp: dt.datetime
-    originator: str
-    """`user` or `system`."""
-    text: str
-    """Without its end of line."""
-    complete: bool = True
-    """False for a piece of a long line, which goes on with the next one."""
-
-
-class LogSource(Protocol):
-    async def available(self, id: ActionId, attempt: int) -> bool:
-        """Whether there is a log of this attempt (it may be empty yet)."""
-
-    def read(self, id: ActionId, attempt: int, *, follow: bool) -> AsyncIterator[LogLine]:
-        """The lines, oldest first. With `follow` also those that come, until the attempt's process has ended."""
-
-
-class NoLogs:
-    """For a server that keeps none."""
-
-    async def available(self, id: ActionId, attempt: int) -> bool:
-        return False
-
-    async def read(self, id: ActionId, attempt: int, *, follow: bool) -> AsyncIterator[LogLine]:
-        return
-        yield
 
 
 def instead_of_log(record: ActionRecord) -> list[LogLine]:
@@ -116,3 +86,6 @@ async def in_batches(lines: AsyncIterator[T], silence: float) -> AsyncGenerator[
     finally:
         pumping.cancel()
         await asyncio.gather(pumping, return_exceptions=True)
+
+
+forward_attributes(__name__)

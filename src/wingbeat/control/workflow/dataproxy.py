@@ -28,7 +28,7 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 from wingbeat.control.data import blobs
 from wingbeat.control.data.cachekeys import inputs_hash
 from wingbeat.control.data.images import refuse_outputs_of_failed_build
-from wingbeat.control.data.logs import LogLine, LogSource, in_batches, instead_of_log
+from wingbeat.control.data.logs import in_batches, instead_of_log
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
@@ -40,6 +40,7 @@ from wingbeat.control.workflow.runs import outputs_uri
 from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.tracked import TrackedRuns
 from wingbeat.database import RecordNotFound, Records
+from wingbeat.logs import LogLine, LogSource
 from wingbeat.resources import ActionId, ActionRecord, ActionType, normalize_org
 from wingbeat.storage import ObjectMissing, Storage, frames_for_clients, frames_for_tasks
 

@@ -198,7 +198,11 @@ class PodPlugin(KubernetesPlugin[Pod]):
         return found
 
     async def _end_side_cars(self, pod: Pod) -> None:
-        """A deadline that has passed ends the containers and leaves the pod with its logs."""
+        """A deadline that has passed ends the containers and leaves the pod with its logs. That marks it as failed,
+        so the pod of a successful task is deleted instead if its log is archived."""
+        ends = [each.state.terminated for each in pod.status.container_statuses if each.state.terminated]
+        if not any(end.exit_code for end in ends) and await self._pods.log_outlives(pod):
+            return await self._delete(pod)
         path = PODS.path(self._namespace, pod.metadata.name)
         body = {"metadata": {"uid": pod.metadata.uid}, "spec": {"activeDeadlineSeconds": 1}}
         try:

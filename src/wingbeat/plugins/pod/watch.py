@@ -20,6 +20,10 @@ async def _nothing(found: object) -> None:
     pass
 
 
+async def _never(pod: Pod) -> bool:
+    return False
+
+
 class PodWatch:
     """By the uid of their action. `run` has to run beside the engine."""
 
@@ -28,6 +32,12 @@ class PodWatch:
         self.lost = LostPods(client, namespace)
         self.before_delete: Callable[[Any], Awaitable[None]] = _nothing
         """Awaited with each pod or job that the engine is about to delete. It does not raise."""
+        self.on_pod: Callable[[Pod, bool], None] = lambda pod, gone: None
+        """Called with each changed pod and whether it is gone, and with the pods of a newly expected action."""
+        self.on_shared_end: Callable[[str, ActionId, int], None] = lambda pod, id, attempt: None
+        """Called when an attempt's launch in the shared pod of that name has ended."""
+        self.log_outlives: Callable[[Pod], Awaitable[bool]] = _never
+        """Whether users can read the log of an ended task without its pod."""
         self._pods: dict[str, dict[str, Pod]] = {}
         self._actions: dict[str, ActionId] = {}
         self._uids: dict[ActionId, str] = {}
@@ -52,8 +62,11 @@ class PodWatch:
 
     def expect(self, uid: str, id: ActionId) -> None:
         """Tell of this action from now on."""
+        new = uid not in self._actions
         self._actions[uid] = id
         self._uids[id] = uid
+        for pod in self.of(uid).values() if new else ():
+            self.on_pod(pod, False)
 
     def action(self, uid: str) -> ActionId | None:
         """The expected action with this uid."""
@@ -82,6 +95,7 @@ class PodWatch:
         pod = new or old
         assert pod is not None
         self.lost.changed(pod.metadata.name, new)
+        self.on_pod(pod, new is None)
         if LABEL_POOL in pod.metadata.labels:
             self._shared(old, new)
             return

@@ -1,6 +1,10 @@
 """Reusable environments on a cluster: many actions in the same pods."""
 
-from wingbeat.plugins.shared_pods.lines import SharedLines, log_number
+from wingbeat._aliases import forward_attributes
+from wingbeat.logs.shared import SharedLines, log_number
 from wingbeat.plugins.shared_pods.plugin import SharedPodPlugin
 
 __all__ = ["SharedLines", "SharedPodPlugin", "log_number"]
+
+
+forward_attributes(__name__)

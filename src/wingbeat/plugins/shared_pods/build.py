@@ -12,6 +12,7 @@ import wingbeat.sdk.worker
 from wingbeat.execution import Contract, TaskExecutionContext, render
 from wingbeat.execution.credentials import Workload
 from wingbeat.execution.variables import argument_variables
+from wingbeat.logs.shared import TOKEN
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
     LABEL_GENERATION,
@@ -26,7 +27,6 @@ from wingbeat.plugins.pod.pods import LABEL_ACTION
 from wingbeat.plugins.pod.targets import PRIMARY, target
 from wingbeat.plugins.reusable.pool import Policy
 from wingbeat.plugins.reusable.warm import ACTION_VARIABLES
-from wingbeat.plugins.shared_pods.lines import TOKEN
 
 Json = dict[str, Any]
 PORT = 7461

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.logs.shared import SharedLines, log_number, without_marks
 from wingbeat.plugins.common.classify import TAIL_LINES
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
@@ -21,7 +22,6 @@ from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
 from wingbeat.plugins.shared_pods.build import Json, command_line
-from wingbeat.plugins.shared_pods.lines import SharedLines, log_number, without_marks
 from wingbeat.plugins.shared_pods.workers import End, PodWorkers
 from wingbeat.resources import LOG_TAIL, ActionId, ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.sdk.worker import CONTROLLER_LOST
@@ -165,7 +165,10 @@ class SharedPodPlugin(PodPlugin):
         self.workers.release(context.id, str(state.get("token", "")) or launch_token(context))
         if "shared" not in state:
             await super().finalize(context)
-        elif context.action.deleting:
+            return
+        if not (context.action.deleting and context.action.terminal):  # That is its garbage collection.
+            self._pods.on_shared_end(str(state["shared"]), context.id, context.attempt)
+        if context.action.deleting:
             self._pods.forget(context.action.metadata.uid)
 
     def place(self, id: ActionId, attempt: int) -> str:

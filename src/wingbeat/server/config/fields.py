@@ -345,7 +345,7 @@ class KubernetesFields:
     context: str = Field("", description="Kubeconfig context to use.")
     pods: Path | None = Field(None, description="YAML file with pod settings.")
     webhook_port: Port = Field(0, description="Port of the webhook that injects secrets into pods. 0: disabled.")
-    archive_logs: bool = Field(True, description="Copy logs to the storage before deleting their pods.")
+    archive_logs: bool = Field(True, description="Copy each pod's log to the storage when it ends.")
     lease: bool = Field(True, description="Use leader election, so that extra replicas stand by.")
 
 

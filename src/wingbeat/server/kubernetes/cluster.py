@@ -21,6 +21,7 @@ from wingbeat.engine.controller import Trace
 from wingbeat.execution import Contract
 from wingbeat.execution.fields import Mode
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable
+from wingbeat.logs.archive import JobLogs
 from wingbeat.machine import Queue
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import ClusterServices, load_plugins
@@ -33,7 +34,6 @@ from wingbeat.server.config.settings import Settings
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore
 from wingbeat.server.kubernetes.coexistence import watch_writers
-from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.limits import Limits
 from wingbeat.server.kubernetes.podlogs import PODS, log_context
 from wingbeat.server.web.health import Check
@@ -138,7 +138,9 @@ class ClusterEngine:
             contract=self._contract,
             settings=settings.pod_settings,
             secrets=secrets,
-            owner=None if settings.pod_file.disable_inject_owner_references else NamespaceOwner(client, settings.namespace),
+            owner=None
+            if settings.pod_file.disable_inject_owner_references
+            else NamespaceOwner(client, settings.namespace),
         )
         self._operators = operator_plugins(self.plugin.cluster)
         self.shared = SharedPodPlugin(self.plugin.cluster) if settings.pod_file.share_pods else None
@@ -221,7 +223,7 @@ class ClusterEngine:
         while True:
             try:
                 if election is not None and not await unless_stopped(stop, election.acquire()):
-                    return
+                    return None
             except ApiError as error:
                 raise NotInstalled(f"leader election failed: {error}") from error
             try:

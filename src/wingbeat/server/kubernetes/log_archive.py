@@ -1,66 +1,52 @@
-"""Copies the logs of pods to the object store just before the engine deletes them.
+"""Copies the log of each launch to the storage when its container ends or its pod begins to terminate.
 
-A failure is logged and counted, and the deletion goes ahead: an abort matters more than its log.
+A failure never blocks a deletion: an abort matters more than its log. It is logged and counted, and if the log is lost
+for good, a system line takes its place.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
+import datetime as dt
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any
 
 import structlog
 from prometheus_client import Counter
 
-from wingbeat.database import Connection, Database, Memo, get_record, list_attempts
-from wingbeat.execution.credentials import redact
-from wingbeat.kubernetes import ApiError, Unreachable
-from wingbeat.plugins.operators import telling
-from wingbeat.plugins.pod import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_POOL, Cluster, Pod, primary_of
+from wingbeat._aliases import forward_attributes
+from wingbeat.database import Connection, Database, get_record
+from wingbeat.logs import LogUnavailable
+from wingbeat.logs.archive import JobLogs, format_line
+from wingbeat.logs.base import EPOCH
+from wingbeat.logs.buffers import Part, SharedParts, Tail
+from wingbeat.logs.launches import unavailable
+from wingbeat.plugins.pod import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_POOL, Cluster, Pod
 from wingbeat.plugins.pod.launches import Launched
-from wingbeat.plugins.shared_pods.lines import MARK, SharedLines
 from wingbeat.resources import DEFAULT_ORG, ActionId
-from wingbeat.server.kubernetes.joblogs import JobLogs
-from wingbeat.server.kubernetes.podlogs import PODS
+from wingbeat.server.kubernetes.podlogs import container_log, has_task_log, label_number, started_container
 from wingbeat.supervisor import cancel
 
 log = structlog.get_logger("wingbeat.logs")
 
-ARCHIVED = Counter("wingbeat_log_archive_total", "Pods whose log was to be archived, by outcome.", ["outcome"])
+ARCHIVED = Counter("wingbeat_log_archive_total", "Pod logs that were to be archived, by outcome.", ["outcome"])
 
 MAX_BYTES = 10 * 2**20
 """Of each log the end is kept. Kubelets rotate logs at this size by default."""
 SECONDS, SECONDS_WHILE_FAILING = 20.0, 1.0
 """To read one log, and again to store it. The short timeout keeps a hanging store from delaying a large abort."""
 AT_ONCE = 8
-MAX_FOLLOWERS, FOLLOW_BYTES, FOLLOW_SECONDS = 256, 2**18, 300.0
-"""Limits on what pods print between their deletion and their end."""
-_OPEN = re.compile(rf"{MARK}open (\d+) \d+ ([^/]+)/([^/]+)/(\d{{1,9}})$")
-
-
-class _Tail:
-    """The last `limit` bytes of a kubelet's log, in whole lines."""
-
-    def __init__(self, limit: int) -> None:
-        self.lines: deque[bytes] = deque()
-        self._limit = limit
-        self._size = self._dropped = 0
-
-    def add(self, line: bytes) -> None:
-        self._dropped += max(0, len(line) + 1 - self._limit)
-        self.lines.append(line[: self._limit - 1])
-        self._size += len(self.lines[-1]) + 1
-        while self._size > self._limit:
-            size = len(self.lines.popleft()) + 1
-            self._size -= size
-            self._dropped += size
-
-    def data(self) -> bytes:
-        note = b" [%d bytes were dropped: the archive keeps the last %d]" % (self._dropped, self._limit)
-        first = [_stamp(self.lines[0]) + note] if self._dropped else []
-        return redact(b"\n".join([*first, *self.lines, b""]).decode(errors="replace")).encode()
+MAX_FOLLOWERS, MAX_HELD_BYTES = 256, 64 * 2**20
+"""Limits on the logs in memory whose pods are still terminating, or that wait for the storage."""
+FOLLOW_SECONDS = 300.0
+BACKOFF = (2.0, 8.0, 30.0, *[60.0] * 15)
+"""Seconds before each further try to store a log."""
+SHARED_SECONDS = 5.0
+"""Attempts that end in a shared pod within this time are archived with one read."""
+DRAIN_SECONDS = 3.0
 
 
 class LogArchive:
@@ -68,156 +54,246 @@ class LogArchive:
 
     def __init__(self, cluster: Cluster, logs: JobLogs, database: Database | None) -> None:
         self._cluster, self._logs, self._database = cluster, logs, database
-        # By whether the pod has ended, so that aborts do not queue behind garbage collection.
+        # By whether the pod has ended, so that aborts do not queue behind a large fan-out.
         self._slots = {ended: asyncio.Semaphore(AT_ONCE) for ended in (False, True)}
-        self._done = Memo()
+        self._copying: dict[str, asyncio.Event] = {}
+        """By the pod's uid. The event is set after the first try."""
+        self._complete: set[str] = set()
+        self._shared: dict[str, SharedParts] = {}
+        self._ended: dict[str, set[tuple[ActionId, int]]] = {}
+        """By the name of a shared pod, the attempts that wait to be archived."""
+        self._held: list[Tail] = []
         self._failing_until = 0.0
-        self._followers: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         ARCHIVED.labels("failed")
 
+    def attach(self) -> None:
+        """Receive the events of the cluster's pods."""
+        pods = self._cluster.pods
+        pods.before_delete, pods.on_pod, pods.on_shared_end = self.before_delete, self._changed, self._shared_ended
+        if self._database is not None:  # Flyte's control plane reads logs only from pods.
+            pods.log_outlives = self._outlives
+
+    async def run(self) -> None:
+        """Wait until cancelled, then finish the copies under way if that is quick."""
+        try:
+            await asyncio.Future()
+        finally:
+            try:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(DRAIN_SECONDS):
+                        for tried in list(self._copying.values()):
+                            await tried.wait()
+            finally:
+                await self.close()
+
     async def close(self) -> None:
-        await cancel(*self._followers)
+        await cancel(*self._tasks)
 
     async def before_delete(self, found: Launched) -> None:
         """`found` is a pod or an operator's job."""
-        if isinstance(found, Pod) and LABEL_POOL in found.metadata.labels:
-            await self._once(found, self._shared)
-            return
-        id, attempt = self._cluster.pods.action(found.action_uid), _number(found, LABEL_ATTEMPT)
-        if id is None:
-            return
-        known = self._cluster.pods.of(found.action_uid)
-        if isinstance(found, Pod):
-            known[found.metadata.name] = found
-        pods = [pod for pod in known.values() if _number(pod, LABEL_ATTEMPT) == attempt and _container(pod)]
-        generation = _number(found, LABEL_GENERATION)
-        going = [pod for pod in pods if _number(pod, LABEL_GENERATION) == generation]
-        main = None if any(_number(pod, LABEL_GENERATION) > generation for pod in pods) else telling(going)
+        pods = [found] if isinstance(found, Pod) else self._pods_of(found)
+        for tried in [tried for pod in pods if (tried := self._begin(pod, going=True))]:
+            await tried.wait()
 
-        async def archive(pod: Pod) -> None:
-            await self._own(pod, id, attempt, "" if pod is main else pod.metadata.name)
+    def _pods_of(self, job: Launched) -> list[Pod]:
+        def launch(found: Launched) -> tuple[int, int]:
+            return label_number(found, LABEL_ATTEMPT), label_number(found, LABEL_GENERATION)
 
-        await asyncio.gather(*(self._once(pod, archive) for pod in going))
+        return [pod for pod in self._cluster.pods.of(job.action_uid).values() if launch(pod) == launch(job)]
 
-    async def _once(self, pod: Pod, archive: Callable[[Pod], Awaitable[None]]) -> None:
-        if pod.metadata.uid in self._done or not _container(pod):
-            return
-        async with self._slots[pod.ended(_container(pod))]:
-            with _reporting(pod):
-                await archive(pod)
-                ARCHIVED.labels("archived").inc()
-        self._done.put(pod.metadata.uid, True)
+    async def _outlives(self, pod: Pod) -> bool:
+        if tried := self._begin(pod, going=False):
+            await tried.wait()
+        return pod.metadata.uid in self._complete
 
-    async def _own(self, pod: Pod, id: ActionId, attempt: int, name: str) -> None:
-        tail = await self._read(pod)
-        # A previous leader may have archived a terminating pod whose container is gone by now.
-        if tail.lines or pod.metadata.deletion_timestamp is None:
-            await self._store(id, attempt, tail, name)
-        if not pod.ended(_container(pod)) and len(self._followers) < MAX_FOLLOWERS:
-            after = _stamp(tail.lines[-1]) if tail.lines else b""
-            task = asyncio.create_task(self._follow(pod, id, attempt, name, after))
-            self._followers.add(task)
-            task.add_done_callback(self._followers.discard)
+    def _changed(self, pod: Pod, gone: bool) -> None:
+        going = gone or pod.metadata.deletion_timestamp is not None
+        if going or pod.ended(started_container(pod)):
+            self._begin(pod, going=going)
+        if gone:
+            self._complete.discard(pod.metadata.uid)
+            self._shared.pop(pod.metadata.name, None)
 
-    async def _follow(self, pod: Pod, id: ActionId, attempt: int, name: str, after: bytes) -> None:
-        """Append what the pod prints during its grace period."""
-        tail = _Tail(FOLLOW_BYTES)
-        with contextlib.suppress(ApiError, Unreachable, TimeoutError):
-            async with asyncio.timeout(FOLLOW_SECONDS):
-                async for line in self._lines(pod, follow="true", tailLines="1000"):
-                    if line[:1].isdigit() and _stamp(line) > after:
-                        tail.add(line)
-        if tail.lines:
-            with _reporting(pod):
-                async with self._slots[True], asyncio.timeout(SECONDS):
-                    await self._logs.append(id, attempt, tail.data(), name)
+    def _begin(self, pod: Pod, *, going: bool) -> asyncio.Event | None:
+        """Start a copy unless there is one. `going`: there will be no other chance."""
+        uid = pod.metadata.uid
+        if uid in self._complete or not pod.spec.node_name or not started_container(pod):
+            return None
+        if uid not in self._copying:
+            shared, id = LABEL_POOL in pod.metadata.labels, self._cluster.pods.action(pod.action_uid)
+            if not shared and id is None:
+                return None
+            self._copying[uid] = asyncio.Event()
+            self._spawn(self._copy(pod, None if shared else id, going=going))
+        return self._copying[uid]
 
-    async def _shared(self, pod: Pod) -> None:
-        """Give each action its own lines, with their marks."""
-        logs: dict[tuple[str, str, int], _Tail] = {}
-        running: dict[SharedLines, _Tail] = {}
-        for line in (await self._read(pod)).lines:
-            text = line.partition(b" ")[2].decode(errors="replace")
-            if opened := _OPEN.search(text):
-                tail = logs[opened[2], opened[3], int(opened[4])] = _Tail(MAX_BYTES)
-                running[SharedLines(int(opened[1]))] = tail
-            for own, tail in list(running.items()):
-                if own.take(text) or not tail.lines:
-                    tail.add(line)
-                if own.over:
-                    del running[own]
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
-        async def store() -> None:
-            while logs:
-                (run, action, attempt), tail = logs.popitem()  # The newest first, in case time runs out.
-                if id := await self._identity(pod, run, action, attempt):
-                    await self._store(id, attempt, tail)
+    async def _copy(self, pod: Pod, id: ActionId | None, *, going: bool) -> None:
+        uid = pod.metadata.uid
+        try:
+            complete = await (self._copy_shared(pod, all=True) if id is None else self._copy_own(pod, id, going=going))
+            if complete and (known := self._cluster.pods.cache.get(pod.metadata.name)) and known.metadata.uid == uid:
+                self._complete.add(uid)
+        except Exception as error:
+            _report(pod.metadata.name, error)
+        finally:
+            self._copying.pop(uid).set()
 
-        async with asyncio.timeout(None if pod.ended(_container(pod)) else SECONDS), asyncio.TaskGroup() as group:
-            for _ in range(AT_ONCE):
-                group.create_task(store())
+    # -- a pod of one attempt ----------------------------------------------------------------------------------------
 
-    async def _identity(self, pod: Pod, run: str, action: str, attempt: int) -> ActionId | None:
-        """None if the run was pruned, or the attempt was launched again in another pod."""
+    async def _copy_own(self, pod: Pod, id: ActionId, *, going: bool) -> bool:
+        """Returns whether the archive has the whole log."""
+        attempt, name = label_number(pod, LABEL_ATTEMPT), pod.metadata.name
+        put: Callable[[bytes], Awaitable[None]] = partial(self._logs.put, id, attempt, pod=name)
+        if has_task_log(pod):
+            started, generation = pod.metadata.creation_timestamp or EPOCH, label_number(pod, LABEL_GENERATION)
+            put = partial(self._logs.put_launch, id, attempt, pod=name, started=started, generation=generation)
+        source = container_log(self._cluster.client, self._cluster.namespace, pod)
+        tail, ended = Tail(MAX_BYTES), pod.ended(started_container(pod))
+        async with self._slots[ended]:
+            try:
+                async with asyncio.timeout(SECONDS):
+                    await tail.extend(source.raw())
+            except (LogUnavailable, TimeoutError) as error:
+                if going and has_task_log(pod) and await self._archived(id, attempt, name, pod):
+                    return False
+                if going and has_task_log(pod):
+                    await self._store(put, _instead(name, error))
+                raise
+            # An earlier leader may have archived a pod whose container has been removed since.
+            keep = not tail.size and pod.metadata.deletion_timestamp is not None
+            error_of_store = None if keep else await self._store(put, tail.data())
+        if (not ended or error_of_store) and self._hold(tail):
+            self._copying[pod.metadata.uid].set()
+            try:
+                size = tail.total
+                if not ended:
+                    with contextlib.suppress(LogUnavailable, TimeoutError):
+                        async with asyncio.timeout(FOLLOW_SECONDS):
+                            await tail.extend(source.raw(since=tail.since, follow=True))
+                        ended = True
+                for delay in (0.0, *BACKOFF) if tail.total > size else BACKOFF if error_of_store else ():
+                    await asyncio.sleep(delay)
+                    async with self._slots[True]:
+                        if not (error_of_store := await self._store(put, tail.data())):
+                            break
+            finally:
+                self._held.remove(tail)
+        if error_of_store:
+            raise error_of_store
+        ARCHIVED.labels("archived").inc()
+        return ended
+
+    def _hold(self, tail: Tail) -> bool:
+        fits = len(self._held) < MAX_FOLLOWERS and sum(each.size for each in (*self._held, tail)) <= MAX_HELD_BYTES
+        if fits:
+            self._held.append(tail)
+        return fits
+
+    async def _archived(self, id: ActionId, attempt: int, name: str, pod: Pod | None = None) -> bool:
+        """With `pod`, an earlier one of the same name does not count."""
+        async with asyncio.timeout(self._store_seconds()):
+            launches = await self._logs.launches(id, attempt)
+        return any(
+            each.pod == name and (not pod or each.started == pod.metadata.creation_timestamp) for each in launches
+        )
+
+    def _store_seconds(self) -> float:
+        return SECONDS_WHILE_FAILING if asyncio.get_running_loop().time() < self._failing_until else SECONDS
+
+    async def _store(self, put: Callable[[bytes], Awaitable[None]], data: bytes) -> Exception | None:
+        """Returns the error."""
+        seconds = self._store_seconds()
+        try:
+            async with asyncio.timeout(seconds):
+                await put(data)
+        except Exception as error:
+            if seconds == SECONDS:
+                self._failing_until = asyncio.get_running_loop().time() + 3 * SECONDS
+            return error
+        self._failing_until = 0.0
+        return None
+
+    # -- a shared pod ------------------------------------------------------------------------------------------------
+
+    def _shared_ended(self, name: str, id: ActionId, attempt: int) -> None:
+        if name not in self._ended:
+            self._spawn(self._copy_ended(name))
+        self._ended.setdefault(name, set()).add((id, attempt))
+
+    async def _copy_ended(self, name: str) -> None:
+        """Archive the attempts that have ended in a shared pod, or say that their logs went with it."""
+        ended = dt.datetime.now(dt.UTC) - dt.timedelta(seconds=1)  # before their relaunch
+        attempts: set[tuple[ActionId, int]] = set()
+        for delay in (SHARED_SECONDS, *BACKOFF):
+            await asyncio.sleep(delay)
+            attempts = attempts or self._ended.pop(name)
+            try:
+                if (pod := self._cluster.pods.cache.get(name)) is not None:
+                    await self._copy_shared(pod, all=False)
+                    return
+                for id, attempt in attempts:
+                    if not await self._archived(id, attempt, name):
+                        data = _instead(name, "the pod was deleted before its log could be archived")
+                        await self._logs.put_launch(id, attempt, data, pod=name, started=ended)
+                return
+            except Exception as error:
+                _report(name, error)
+
+    async def _copy_shared(self, pod: Pod, *, all: bool) -> bool:
+        """Store the attempts that have ended since the last read, or with `all` the running ones too."""
+        name, ended = pod.metadata.name, pod.ended(started_container(pod))
+        parts = SharedParts(MAX_BYTES)
+        if self._cluster.pods.cache.get(name) is not None:
+            parts = self._shared.setdefault(name, parts)
+        source = container_log(self._cluster.client, self._cluster.namespace, pod)
+
+        async def store(waiting: deque[Part]) -> None:
+            while waiting:
+                part = waiting.pop()  # The newest first, in case time runs out.
+                if id := await self._identity(pod, part.run, part.action):
+                    put = partial(self._logs.put_launch, id, part.attempt, pod=name, started=part.started)
+                    if error := await self._store(put, part.tail.data()):
+                        raise error
+                    ARCHIVED.labels("archived").inc()
+                parts.stored(part)
+
+        async with parts.lock, self._slots[ended or not all]:
+            async with asyncio.timeout(SECONDS):
+                await parts.read(source)
+            waiting = deque(parts.unstored(running=all))
+            async with asyncio.timeout(SECONDS if all and not ended else None), asyncio.TaskGroup() as group:
+                for _ in range(min(AT_ONCE, len(waiting))):
+                    group.create_task(store(waiting))
+        return ended
+
+    async def _identity(self, pod: Pod, run: str, action: str) -> ActionId | None:
+        """None if the run was pruned."""
         project, domain = pod.metadata.labels["project"], pod.metadata.labels["domain"]
         if self._database is None:
             return ActionId(DEFAULT_ORG, project, domain, run, action)
 
         def job(c: Connection) -> ActionId | None:
-            for (org,) in [(DEFAULT_ORG,), *c.query("SELECT org FROM projects WHERE id = ?", (project,))]:
-                id = ActionId(org, project, domain, run, action)
-                ran_in = {each.pod.name for each in list_attempts(c, id) if each.attempt == attempt and each.pod}
-                if ran_in <= {pod.metadata.name} and get_record(c, id):
-                    return id
-            return None
+            orgs = [(DEFAULT_ORG,), *c.query("SELECT org FROM projects WHERE id = ?", (project,))]
+            ids = (ActionId(org, project, domain, run, action) for (org,) in orgs)
+            return next((id for id in ids if get_record(c, id)), None)
 
         return await self._database.read(job)
 
-    def _lines(self, pod: Pod, **options: str) -> AsyncGenerator[bytes, None]:
-        path = PODS.path(self._cluster.namespace, pod.metadata.name, "log")
-        query = {"timestamps": "true", "container": _container(pod), **options}
-        return self._cluster.client.lines(path, query, silence=FOLLOW_SECONDS)
 
-    async def _read(self, pod: Pod) -> _Tail:
-        tail = _Tail(MAX_BYTES)
-        async with asyncio.timeout(SECONDS):
-            async for line in self._lines(pod):
-                tail.add(line)
-        return tail
-
-    async def _store(self, id: ActionId, attempt: int, tail: _Tail, name: str = "") -> None:
-        clock = asyncio.get_running_loop().time
-        failing = clock() < self._failing_until
-        try:
-            async with asyncio.timeout(SECONDS_WHILE_FAILING if failing else SECONDS):
-                await self._logs.put(id, attempt, tail.data(), name)
-        except Exception:
-            if not failing:
-                self._failing_until = clock() + 3 * SECONDS
-            raise
-        self._failing_until = 0.0
+def _instead(pod: str, problem: object) -> bytes:
+    return format_line(unavailable(pod, str(problem) or "timed out", dt.datetime.now(dt.UTC))) + b"\n"
 
 
-@contextlib.contextmanager
-def _reporting(pod: Pod) -> Iterator[None]:
-    try:
-        yield
-    except Exception as error:
-        gone = isinstance(error, ApiError) and error.status in (400, 404)
-        ARCHIVED.labels("gone" if gone else "failed").inc()
-        (log.debug if gone else log.warning)("could not archive a log", pod=pod.metadata.name, error=repr(error))
+def _report(pod: str, error: Exception) -> None:
+    gone = isinstance(error, LogUnavailable) and error.gone
+    ARCHIVED.labels("gone" if gone else "failed").inc()
+    (log.debug if gone else log.warning)("could not archive a log", pod=pod, error=repr(error))
 
 
-def _container(pod: Pod) -> str:
-    """The one with the task's log; empty if none has started."""
-    started = [each.name for each in pod.status.container_statuses if each.state.running or each.ended]
-    return primary_of(pod) if primary_of(pod) in started else next(iter(started), "")
-
-
-def _number(found: Launched, label: str) -> int:
-    text = found.metadata.labels.get(label, "")
-    return int(text) if text.isdecimal() else 0
-
-
-def _stamp(line: bytes) -> bytes:
-    return line[:40].partition(b" ")[0]
+forward_attributes(__name__)

@@ -1,164 +1,155 @@
-"""The logs of attempts on a cluster: those of pods, read from the API server while the pod is there, or of jobs."""
+"""Finds the launches of an attempt on a cluster: in pods that still exist, and in the archive."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import aclosing
-from typing import TYPE_CHECKING
+import datetime as dt
+from collections.abc import Callable, Sequence
+from functools import partial
 
-import msgspec
 from flyteidl2.core.execution_pb2 import LogContext
 
-from wingbeat.control import LogLine
-from wingbeat.kubernetes import ApiError, Client, Resource, Unreachable
-from wingbeat.resources import ActionId
-from wingbeat.server.kubernetes.joblogs import JobLogs, own_lines, parse_line
+from wingbeat._aliases import forward_attributes
+from wingbeat.database import Records
+from wingbeat.kubernetes import ApiError, Client, Gone, Unreachable, list_page
+from wingbeat.logs import AttemptLogs, Log, LogUnavailable
+from wingbeat.logs.archive import JobLogs
+from wingbeat.logs.base import EPOCH
+from wingbeat.logs.folder import attempt_ended
+from wingbeat.logs.launches import Launch, LaunchesLog
+from wingbeat.logs.pods import PODS as PODS
+from wingbeat.logs.pods import ContainerLog
+from wingbeat.logs.shared import SharedLog, log_number
+from wingbeat.plugins.operators.pods import rank, telling
+from wingbeat.plugins.pod import LABEL_GENERATION, LABEL_HELPER, LABEL_POOL, Pod, decode_pod, label_value, primary_of
+from wingbeat.plugins.pod.launches import Launched
+from wingbeat.plugins.pod.nodes import node_lost
+from wingbeat.resources import ActionId, AttemptRecord
+from wingbeat.storage import StorageUnavailable
 
-if TYPE_CHECKING:
-    from wingbeat.plugins.pod import Pod
-
-PODS = Resource("", "v1", "pods")
-BATCH = 200
-NOT_STARTED_POLL = 0.5
-"""Seconds between two tries to read the log of a container that has not started."""
-SILENCE_SECONDS = 3600.0
+LIST_SECONDS = 5.0
+"""After this, a log is served from the pods or the archive alone."""
+CLOCK_SKEW = dt.timedelta(minutes=5)
 
 
-class _List(msgspec.Struct):
-    items: list[msgspec.Raw]
+class PodLogs(AttemptLogs):
+    """Of the pods of one namespace. With `records`, a followed log goes on across relaunches, and a missing one is
+    reported."""
 
-
-_items = msgspec.json.Decoder(_List)
-
-
-class PodLogs:
-    """Of the pods of one namespace. Once a pod is gone, `jobs` has its log."""
-
-    def __init__(self, client: Client, namespace: str, jobs: JobLogs) -> None:
+    def __init__(self, client: Client, namespace: str, jobs: JobLogs, records: Records | None = None) -> None:
         self._client = client
         self._namespace = namespace
         self._jobs = jobs
+        self._records = records
         self.shared_place: Callable[[ActionId, int], str] = lambda id, attempt: ""
-        """The pod that an attempt shares with others, where that is known; else it is searched for."""
+        """The pod that an attempt shares with others, where that is known before its record says so."""
 
     async def available(self, id: ActionId, attempt: int) -> bool:
-        return (
-            await self._pod(id, attempt) is not None
-            or await self._jobs.available(id, attempt)
-            or await self._shared(id, attempt) is not None
+        return bool(await self._launches(id, attempt, pending=True))
+
+    def open(self, id: ActionId, attempt: int) -> Log:
+        ended = partial(attempt_ended, self._records, id, attempt) if self._records else None
+        return LaunchesLog(partial(self._launches, id, attempt), ended)
+
+    async def _launches(self, id: ActionId, attempt: int, *, pending: bool = False) -> list[Launch]:
+        """With `pending`, also those whose container has not started."""
+        attempts = await self._records.attempts(id) if self._records else []
+        record = next((each for each in attempts if each.attempt == attempt), None)
+        last = record.pod if record else None
+        (pods, api_problem), (launches, storage_problem) = await asyncio.gather(
+            self._pods(id, attempt, last.name if last else ""), self._archived(id, attempt)
         )
-
-    async def read(self, id: ActionId, attempt: int, *, follow: bool) -> AsyncIterator[LogLine]:
-        """Every line of the primary container, oldest first; with `follow` also those to come, until it has ended."""
-        served = False
-        while (pod := await self._pod(id, attempt)) is not None:
-            try:
-                async for line in self._lines(pod, follow=follow):
-                    served = True
-                    yield line
-                break
-            except ApiError as error:
-                # 400: the container waits to start.
-                if error.status != 400 or not follow or pod.finished:
-                    break
-            except Unreachable:
-                break
-            await asyncio.sleep(NOT_STARTED_POLL)
-        if served:
-            return
-        if await self._jobs.available(id, attempt):
-            async for line in self._jobs.read(id, attempt):
-                yield line
-            return
-        if pod is None and (pod := await self._shared(id, attempt)) is not None:
-            with contextlib.suppress(ApiError, Unreachable):
-                async for line in self._own_lines(pod, id, attempt, follow=follow):
-                    yield line
-
-    async def _lines(self, pod: Pod, *, follow: bool) -> AsyncGenerator[LogLine, None]:
-        container = pod.metadata.annotations.get("primary_container_name", "")
-        query = {"timestamps": "true", **({"container": container} if container else {})}
-        if follow:
-            query["follow"] = "true"
-        path = PODS.path(self._namespace, pod.metadata.name, "log")
-        lines = self._client.lines(path, query, silence=SILENCE_SECONDS)
-        async with aclosing(lines) as each:
-            async for line in each:
-                yield parse_line(line)
-
-    async def _own_lines(self, pod: Pod, id: ActionId, attempt: int, *, follow: bool) -> AsyncGenerator[LogLine, None]:
-        """Those of one action out of a pod that it shares."""
-        from wingbeat.plugins.shared_pods import SharedLines, log_number
-
-        own = SharedLines(log_number(id, attempt))
-        async with aclosing(self._lines(pod, follow=follow)) as lines:
-            async for line in lines:
-                for part in own_lines(own, line):
-                    yield part
-                if own.over:
-                    return
-
-    async def _shared(self, id: ActionId, attempt: int) -> Pod | None:
-        """The pod that the attempt shares, or has shared, with others."""
-        from wingbeat.plugins.pod import LABEL_POOL
-
-        place = self.shared_place(id, attempt)
-        pods = await self._listed(f"{LABEL_POOL},project={id.project},domain={id.domain}")
-        if place:
-            return next((pod for pod in pods if pod.metadata.name == place), None)
         for pod in pods:
-            with contextlib.suppress(ApiError, Unreachable):
-                async with aclosing(self._own_lines(pod, id, attempt, follow=False)) as lines:
-                    async for _ in lines:
-                        return pod
-        return None
+            if pending or started_container(pod):
+                self._add(launches, pod, id, attempt, record)
+        launches.sort(key=lambda launch: launch.started)
+        since = (record.started_at if record else None) or EPOCH
+        relaunched = any(label_number(pod, LABEL_GENERATION) >= attempt for pod in pods)
+        if storage_problem and (relaunched or not pods) and (last or not self._records):
+            launches.insert(0, Launch(since, "", (), f"the archive cannot be read: {storage_problem}"))
+        elif last and last.container_id and not any(each.pod in (last.name, "") for each in launches):
+            gone = "the pod was deleted, and the storage has no copy"
+            launches.append(Launch(last.created_at or since, last.name, (), api_problem or gone))
+            launches.sort(key=lambda launch: launch.started)
+        return launches
 
-    async def lines(
-        self, id: ActionId, attempt: int, *, follow: bool, last: int = 0
-    ) -> AsyncIterator[Sequence[LogLine]]:
-        """The same in batches; `last` begins that many lines before the end of what is there now."""
-        batch: list[LogLine] = []
-        async for line in self.read(id, attempt, follow=follow):
-            batch.append(line)
-            if follow or (not last and len(batch) >= BATCH):
-                yield batch
-                batch = []
-            elif last and len(batch) > last:
-                del batch[0]
-        if batch:
-            yield batch
+    def _add(self, launches: list[Launch], pod: Pod, id: ActionId, attempt: int, record: AttemptRecord | None) -> None:
+        """A pod whose log is also archived is one launch with two copies."""
+        name, shared = pod.metadata.name, LABEL_POOL in pod.metadata.labels
+        started, ended = pod.metadata.creation_timestamp or EPOCH, pod.ended(started_container(pod))
+        live: Log = container_log(self._client, self._namespace, pod)
+        if shared:
+            began = record.started_at if record else None
+            live = SharedLog(live, log_number(id, attempt), began and began - CLOCK_SKEW)
+            started = max([started, began or EPOCH, *(each.started for each in launches if each.pod != name)])
+        copies = [live]
+        for archived in [each for each in launches if each.pod == name and (shared or each.started == started)][-1:]:
+            launches.remove(archived)
+            # The archive of a terminating pod lacks what it is still printing.
+            final = pod.metadata.deletion_timestamp is None and (ended or shared)
+            copies = [*archived.copies, live] if final else [live, *archived.copies]
+        launches.append(Launch(started, name, copies, ended=ended))
 
-    async def _pod(self, id: ActionId, attempt: int) -> Pod | None:
-        """The pod of the attempt; of a job that has several, the one that the task runs in."""
-        from wingbeat.plugins.operators import telling
-        from wingbeat.plugins.pod.names import label_value
-
-        labels = {
-            "project": id.project,
-            "domain": id.domain,
-            "run": label_value(id.run),
-            "action": label_value(id.action),
-        }
-        selector = ",".join(f"{name}={value}" for name, value in labels.items()) + f",attempt={attempt}"
-        return telling(await self._listed(selector))
-
-    async def _listed(self, selector: str) -> list[Pod]:
-        from wingbeat.plugins.pod import decode_pod
-
+    async def _archived(self, id: ActionId, attempt: int) -> tuple[list[Launch], str]:
         try:
-            body = await self._client.request("GET", PODS.path(self._namespace), query={"labelSelector": selector})
-        except (ApiError, Unreachable):
-            return []
-        return list(map(decode_pod, _items.decode(body).items))
+            async with asyncio.timeout(LIST_SECONDS):
+                return await self._jobs.launches(id, attempt), ""
+        except (StorageUnavailable, TimeoutError) as error:
+            return [], str(error) or "the storage does not respond"
+
+    async def _pods(self, id: ActionId, attempt: int, recorded: str) -> tuple[list[Pod], str]:
+        """Those with the task's own log, oldest first, or why they cannot be listed."""
+        scope = f"project={id.project},domain={id.domain}"
+        own = f"{scope},run={label_value(id.run)},action={label_value(id.action)},attempt={attempt}"
+        try:
+            async with asyncio.timeout(LIST_SECONDS):
+                found = await self._list(own)
+                pods = [pod for pod in found if has_task_log(pod)] or list(filter(None, [telling(found)]))
+                if not found and (place := self.shared_place(id, attempt) or recorded):
+                    pods = await self._list(f"{LABEL_POOL},{scope}", f"metadata.name={place}")
+                elif not found and self._records is None:
+                    pods = await self._search(await self._list(f"{LABEL_POOL},{scope}"), log_number(id, attempt))
+        except (ApiError, Gone, Unreachable, TimeoutError) as error:
+            return [], str(error) or "the API server does not respond"
+        return sorted(pods, key=lambda pod: label_number(pod, LABEL_GENERATION)), ""
+
+    async def _list(self, labels: str, fields: str = "") -> list[Pod]:
+        page = await list_page(self._client, PODS.path(self._namespace), labels=labels, fields=fields, limit=0)
+        return list(map(decode_pod, page.items))
+
+    async def _search(self, pods: list[Pod], number: int) -> list[Pod]:
+        for pod in pods:
+            log = SharedLog(container_log(self._client, self._namespace, pod), number)
+            with contextlib.suppress(LogUnavailable):
+                if [line async for line in log.read(tail=1)]:
+                    return [pod]
+        return []
+
+
+def started_container(pod: Pod) -> str:
+    """The one with the task's log; empty if it has not started."""
+    statuses, primary = pod.status.container_statuses, primary_of(pod)
+    own = [each for each in statuses if each.name == primary] or statuses
+    return next((each.name for each in own if each.state.running or each.ended), "")
+
+
+def container_log(client: Client, namespace: str, pod: Pod) -> ContainerLog:
+    return ContainerLog(client, namespace, pod.metadata.name, started_container(pod), lost=node_lost(pod))
+
+
+def has_task_log(pod: Pod) -> bool:
+    """Of a job's pods, only the one of rank 0 that runs the task."""
+    return LABEL_HELPER not in pod.metadata.labels and rank(pod.metadata.labels) == 0
+
+
+def label_number(found: Launched, label: str) -> int:
+    text = found.metadata.labels.get(label, "")
+    return int(text) if text.isdecimal() else 0
 
 
 def log_context(pods: Sequence[Pod], namespace: str) -> LogContext | None:
     """By which Flyte's control plane finds the log of an attempt that has these pods."""
-    from wingbeat.plugins.operators import telling
-    from wingbeat.plugins.pod import primary_of
-
     own = telling(pods)
     if own is None:
         return None
@@ -176,3 +167,6 @@ def log_context(pods: Sequence[Pod], namespace: str) -> LogContext | None:
                 if each.state.terminated is not None and each.state.terminated.finished_at is not None:
                     container.process.container_end_time.FromDatetime(each.state.terminated.finished_at)
     return context
+
+
+forward_attributes(__name__)

@@ -10,8 +10,10 @@ from wingbeat.apps.service import AppServing
 from wingbeat.control.tenancy.cluster_secrets import ClusterKeeper
 from wingbeat.control.upstream.remote_cache import RemoteCatalog
 from wingbeat.control.upstream.reporting import EventsReceiver
+from wingbeat.database import Records
 from wingbeat.engine import utc_now
 from wingbeat.kubernetes import Client, ClusterSecrets, load_credentials
+from wingbeat.logs.archive import JobLogs
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
@@ -19,7 +21,6 @@ from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, buck
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import authorization_server, cluster_apps
 from wingbeat.server.kubernetes.coexistence import serve_conflict
-from wingbeat.server.kubernetes.joblogs import JobLogs
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PodLogs
 from wingbeat.server.kubernetes.shared_keys import ensure_keys
@@ -74,10 +75,10 @@ class _OnKubernetes(Assembly):
     def _wire_engine(self) -> None:
         self.controller = self.engine.controller
         if self.settings.archive_logs:
-            cluster = self.engine.plugin.cluster
-            archive = LogArchive(cluster, self.job_logs, self.database if self.has_control_plane else None)
-            cluster.pods.before_delete = archive.before_delete
-            self._stack.push_async_callback(archive.close)
+            database = self.database if self.has_control_plane else None
+            archive = LogArchive(self.engine.plugin.cluster, self.job_logs, database)
+            archive.attach()
+            self.supervisor.start("log archive", archive.run, leader_only=True)
 
     async def build_apps(self) -> AppServing:
         parts = self.settings, self.client, self.database, self.control
@@ -109,7 +110,7 @@ class ClusterServer(_OnKubernetes):
             self.signing_key = self.access.workloads.key
             self.access.workloads.checks = workload_checks(self.database, self.client, namespace)
             log.warning("runners of every project can use all Secrets and service accounts", namespace=namespace)
-        self.logs = PodLogs(self.client, namespace, self.job_logs)
+        self.logs = PodLogs(self.client, namespace, self.job_logs, Records(self.database))
         self._secrets = ClusterSecrets(self.client, namespace)
         self.control_options = {"secrets": ClusterKeeper(self._secrets)}
         if self.settings.database_actions:

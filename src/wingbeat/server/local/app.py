@@ -22,6 +22,7 @@ from wingbeat.database import Records
 from wingbeat.engine import read_state
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
+from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine, Queue, delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
@@ -43,7 +44,7 @@ from wingbeat.server.runtime import (
     run_until_told,
 )
 from wingbeat.server.web.gate import seen_from_here
-from wingbeat.server.wiring import NAMESPACE, LogFolder, TaskSecrets, storage_variables
+from wingbeat.server.wiring import NAMESPACE, TaskSecrets, storage_variables
 from wingbeat.storage import COPYING_SCRIPT, access_variables
 from wingbeat.stores import SqlStore
 

@@ -6,11 +6,10 @@ import asyncio
 import datetime as dt
 import re
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
-from typing import Protocol, runtime_checkable
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.control import LogLine, LogSource
+from wingbeat.logs import LogLine, LogSource, open_log
 from wingbeat.resources import ActionId
 from wingbeat.server.pages.markup import Html, join, tag
 
@@ -25,14 +24,6 @@ _TERMINAL_CODES = re.compile(
     r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])|\x9b[0-?]*[ -/]*[@-~]"
 )
 """Escape sequences: colours and cursor moves (CSI), titles and links (OSC and its like), the short ones."""
-
-
-@runtime_checkable
-class BatchSource(Protocol):
-    """A source that need not hand out a long log from its start, nor line by line."""
-
-    def lines(self, id: ActionId, attempt: int, *, follow: bool, last: int = 0) -> AsyncIterator[Sequence[LogLine]]:
-        """As `LogSource.read`, in batches; `last` begins that many lines before the end of what is there now."""
 
 
 def clean(text: str) -> str:
@@ -67,19 +58,6 @@ async def _yielding(lines: AsyncIterator[LogLine]) -> AsyncIterator[LogLine]:
             await asyncio.sleep(0)
 
 
-async def _end_of(
-    source: LogSource, id: ActionId, attempt: int, limit: int, *, follow: bool
-) -> AsyncGenerator[LogLine, None]:
-    """The last lines (of a source that can only start at the beginning: all), and with `follow` those to come."""
-    if not isinstance(source, BatchSource):
-        async for line in _yielding(source.read(id, attempt, follow=follow)):
-            yield line
-        return
-    async for batch in source.lines(id, attempt, follow=follow, last=limit):
-        for line in batch:
-            yield line
-
-
 async def raw(source: LogSource, id: ActionId, attempt: int) -> AsyncGenerator[bytes, None]:
     """The whole log as text, in pieces."""
     batch: list[str] = []
@@ -95,7 +73,7 @@ class Tail:
     """Follows a log into a bounded buffer, so that a fast log and a slow reader cost no memory."""
 
     def __init__(self, source: LogSource, id: ActionId, attempt: int, limit: int = SHOWN_LINES) -> None:
-        self._lines = _end_of(source, id, attempt, limit, follow=True)
+        self._lines = _yielding(open_log(source, id, attempt).follow(tail=limit))
         self._buffer: deque[LogLine] = deque(maxlen=limit)
         self._arrived = asyncio.Event()
         self._left_out = 0

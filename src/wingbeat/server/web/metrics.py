@@ -36,14 +36,14 @@ class Figures:
         yield GaugeMetricFamily(
             "wingbeat_engine_queue_depth", "Actions queued for a reconcile.", value=controller.queue_depth
         )
-        yield CounterMetricFamily(
-            "wingbeat_reconciles", "Reconciles since start-up.", value=controller.reconciles
-        )
+        yield CounterMetricFamily("wingbeat_reconciles", "Reconciles since start-up.", value=controller.reconciles)
         yield GaugeMetricFamily(
             "wingbeat_requests_in_flight", "Requests and streams in flight.", value=self._application.in_flight
         )
 
 
-def publish(controller: Controller | Callable[[], Controller], application: Application, registry: CollectorRegistry) -> None:
+def publish(
+    controller: Controller | Callable[[], Controller], application: Application, registry: CollectorRegistry
+) -> None:
     """Have `registry` serve the figures of this server."""
     registry.register(Figures(controller, application))

@@ -1,4 +1,4 @@
-"""The log of one action out of that of the pod which it shares. Pure.
+"""The log of one action out of that of the pod which it shares.
 
 The worker marks what its actions print, as for `SharedLog` in machine/zygote.py. What has no mark (of subprocesses and
 C libraries) belongs to whatever runs at that moment.
@@ -6,11 +6,14 @@ C libraries) belongs to whatever runs at that moment.
 
 from __future__ import annotations
 
+import datetime as dt
 import hashlib
 import re
+from contextlib import aclosing
 
 import msgspec
 
+from wingbeat.logs.base import Lines, Log, LogLine, last
 from wingbeat.resources import ActionId
 
 TOKEN = "wingbeat"
@@ -65,3 +68,31 @@ class SharedLines:
         else:
             lines.append(Line(said, system=verb == "note", complete=verb != "part"))
         return lines
+
+
+def own_lines(own: SharedLines, line: LogLine) -> list[LogLine]:
+    """One action's part of a line of a shared pod."""
+    parts = own.take(line.text)
+    return [LogLine(line.timestamp, "system" if part.system else "user", part.text, part.complete) for part in parts]
+
+
+class SharedLog(Log):
+    """One attempt's part of a pod's log. Reading always begins at `start`, which must be before the attempt's."""
+
+    def __init__(self, pod: Log, number: int, start: dt.datetime | None = None) -> None:
+        self._pod, self._number, self._start = pod, number, start
+
+    def read(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        return last(self._own(self._pod.read(since=self._start)), tail)
+
+    def follow(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        return self._own(self._pod.follow(since=self._start))
+
+    async def _own(self, lines: Lines) -> Lines:
+        own = SharedLines(self._number)
+        async with aclosing(lines):
+            async for line in lines:
+                for part in own_lines(own, line):
+                    yield part
+                if own.over:
+                    return

@@ -1,4 +1,4 @@
-"""Seeks and searches in the log files of `machine.logs`, in either direction."""
+"""Seeks and searches in the log files of `logs.files`, in either direction."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from itertools import accumulate
 from typing import BinaryIO
 
-from wingbeat.control import LogLine
-from wingbeat.machine.logs import BLOCK, log_files
+from wingbeat.logs.base import LogLine
+from wingbeat.logs.files import BLOCK, log_files
 
 _OFFSET_BITS = 36
 """A position is the number of the log's piece, followed by this many bits of byte offset."""

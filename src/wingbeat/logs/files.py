@@ -11,27 +11,19 @@ import asyncio
 import contextlib
 import datetime as dt
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO
 
-from wingbeat.machine.forkserver.output import MAX_LINE
+from wingbeat.logs.base import Lines, LogLine
 
+MAX_LINE = 16 * 1024
+"""The size at which `machine/forkserver/output.py` cuts a line into pieces."""
 BLOCK = 1 << 18
 MAX_JOINED = 4 << 20
 """Bytes. Pieces are joined into one line up to this length."""
 POLL_SECONDS = 0.1
 FIRST_POLL_SECONDS = 0.02
-
-
-class LogLine(NamedTuple):
-    timestamp: dt.datetime
-    originator: str
-    """`user` or `system`."""
-    text: str
-    """Without its end of line."""
-    complete: bool = True
-    """False for a piece of a line that goes on with the next one."""
 
 
 def log_files(path: str | Path) -> list[Path]:
@@ -101,7 +93,7 @@ def tail_log(path: str | Path, count: int, *, most_bytes: int = BLOCK) -> list[L
 
 async def follow_log(
     path: str | Path, done: Callable[[], Awaitable[object]], *, tail: int | None = None, poll: float = POLL_SECONDS
-) -> AsyncIterator[LogLine]:
+) -> Lines:
     """Every line, or about the last `tail` ones, and new ones as they come. `done()` is awaited once; when it returns,
     the process has ended, what is in the log is yielded to its end, and the iterator ends. The file need not be there
     yet."""

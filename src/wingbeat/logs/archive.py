@@ -1,0 +1,127 @@
+"""Logs in the storage: those of pods, and of jobs that ran in an outside service.
+
+Below `logs/<org>/<project>/<domain>/<run>/<action>/`, with lines as a kubelet gives them:
+
+- `<attempt>/<start>-g<generation>.<pod>.log`: one launch
+- `<attempt>.<pod>.log`: another pod of a job, such as a worker
+- `<attempt>.log`: a job of an outside service, or the last launch as earlier releases archived it
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime as dt
+import re
+from collections.abc import Sequence
+
+from wingbeat.execution.credentials import redact
+from wingbeat.logs.base import EPOCH, Lines, Log, LogLine, LogUnavailable, last
+from wingbeat.logs.launches import Launch, LaunchesLog
+from wingbeat.logs.shared import MARK, SharedLines, log_number, own_lines
+from wingbeat.resources import ActionId, RunId
+from wingbeat.storage import ObjectMissing, Storage, StorageUnavailable
+
+_SYSTEM, _PIECE = "\x1ewingbeat-system ", "\x1ewingbeat-piece "
+"""Before the text of a system line, and of a line that the next one continues."""
+_START = "%Y%m%dT%H%M%SZ"
+_LAUNCH = re.compile(r"(\d{8}T\d{6}Z)-g\d+\.(.+)\.log")
+
+
+class JobLogs:
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+
+    def _uri(self, id: ActionId, attempt: int, pod: str = "") -> str:
+        return f"{self._folder(id)}/{id.action}/{attempt}{f'.{pod}' if pod else ''}.log"
+
+    def _folder(self, run: RunId | ActionId) -> str:
+        return self._storage.join("logs", run.org, run.project, run.domain, run.run)
+
+    async def put(self, id: ActionId, attempt: int, data: bytes, pod: str = "") -> None:
+        await self._storage.put(self._uri(id, attempt, pod), data)
+
+    async def put_launch(
+        self, id: ActionId, attempt: int, data: bytes, *, pod: str, started: dt.datetime, generation: int = 0
+    ) -> None:
+        name = f"{started.astimezone(dt.UTC):{_START}}-g{generation:03}.{pod}.log"
+        await self._storage.put(f"{self._folder(id)}/{id.action}/{attempt}/{name}", data)
+
+    async def append(self, id: ActionId, attempt: int, data: bytes, pod: str = "") -> None:
+        """Does nothing if the log was pruned."""
+        with contextlib.suppress(ObjectMissing):
+            await self.put(id, attempt, await self._storage.get(self._uri(id, attempt, pod)) + data, pod)
+
+    async def keep(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]]) -> None:
+        await self.put(id, attempt, b"".join(format_line(LogLine(at, "user", text)) + b"\n" for at, text in lines))
+
+    async def size(self, run: RunId) -> int:
+        """Bytes of all job logs of a run."""
+        return sum([(await self._storage.head(uri)).size for uri in await self._storage.list(self._folder(run))])
+
+    async def remove(self, run: RunId) -> None:
+        await self._storage.delete_prefix(self._folder(run))
+
+    async def launches(self, id: ActionId, attempt: int) -> list[Launch]:
+        """The archived ones, in order. Raises StorageUnavailable."""
+        found: list[Launch] = []
+        for uri in await self._storage.list(f"{self._folder(id)}/{id.action}"):
+            *_, folder, name = uri.split("/")
+            if folder == id.action and name == f"{attempt}.log":
+                found.insert(0, Launch(EPOCH, "", [ArchivedLog(self._storage, uri, log_number(id, attempt))]))
+            elif folder == str(attempt) and (match := _LAUNCH.fullmatch(name)):
+                started = dt.datetime.strptime(match[1], _START).replace(tzinfo=dt.UTC)
+                found.append(Launch(started, match[2], [ArchivedLog(self._storage, uri)]))
+        return found
+
+    async def available(self, id: ActionId, attempt: int) -> bool:
+        return bool(await self.launches(id, attempt))
+
+    def read(self, id: ActionId, attempt: int) -> Lines:
+        """Every line, oldest first; none where there is no log."""
+        return LaunchesLog(lambda: self.launches(id, attempt)).read()
+
+
+class ArchivedLog(Log):
+    """With `number`, the object may hold the marked lines of a shared pod, as earlier releases stored them."""
+
+    def __init__(self, storage: Storage, uri: str, number: int | None = None) -> None:
+        self._storage, self._uri, self._number = storage, uri, number
+
+    async def read(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        try:
+            data = await self._storage.get(self._uri)
+        except (ObjectMissing, StorageUnavailable) as error:
+            raise LogUnavailable(str(error), gone=isinstance(error, ObjectMissing)) from error
+        records = data.removesuffix(b"\n").split(b"\n") if data else []
+        if self._number is not None and records and MARK.encode() in records[0]:
+            async for line in last(_unshared(records, SharedLines(self._number)), tail):
+                yield line
+            return
+        for record in records[0 if tail is None else max(len(records) - tail, 0) :]:
+            at, _, text, _ = parse_line(record)
+            if text.startswith(_SYSTEM):
+                yield LogLine(at, "system", text.removeprefix(_SYSTEM))
+            else:
+                yield LogLine(at, "user", text.removeprefix(_PIECE), not text.startswith(_PIECE))
+
+
+async def _unshared(records: list[bytes], own: SharedLines) -> Lines:
+    for record in records:
+        for line in own_lines(own, parse_line(record)):
+            yield line
+
+
+def parse_line(line: bytes) -> LogLine:
+    """A line as the kubelet gives it: a time with nanoseconds, a blank, the text."""
+    stamp, _, text = redact(line.decode(errors="replace")).partition(" ")
+    try:
+        at = dt.datetime.fromisoformat(stamp[:26].rstrip("Z") + "+00:00")
+    except ValueError:
+        return LogLine(EPOCH, "user", f"{stamp} {text}")
+    return LogLine(at, "user", text)
+
+
+def format_line(line: LogLine) -> bytes:
+    """As `ArchivedLog` reads it, without the newline."""
+    kind = _SYSTEM if line.originator == "system" else "" if line.complete else _PIECE
+    return f"{line.timestamp.astimezone(dt.UTC):%Y-%m-%dT%H:%M:%S.%fZ} {kind}{line.text}".encode(errors="replace")

@@ -1,0 +1,88 @@
+"""The logs of attempts on one machine."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import shutil
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import islice
+from pathlib import Path
+
+from wingbeat.database import RecordNotFound, Records
+from wingbeat.logs.base import Lines, Log, Page, PageRequest
+from wingbeat.logs.files import follow_log, tail_log, write_output
+from wingbeat.logs.seek import scan
+from wingbeat.logs.sources import AttemptLogs
+from wingbeat.resources import ActionId, RunId
+
+ENDED_POLL = 0.25
+"""Seconds between two checks of whether a followed attempt has ended."""
+
+
+class FileLog(Log):
+    """`ended` returns when nothing more is written. A `tail` covers at most the last `files.BLOCK` bytes."""
+
+    def __init__(self, path: str | Path, ended: Callable[[], Awaitable[object]]) -> None:
+        self._path, self._ended = str(path), ended
+
+    def read(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        return follow_log(self._path, lambda: asyncio.sleep(0), tail=tail)
+
+    def follow(self, *, tail: int | None = None, since: dt.datetime | None = None) -> Lines:
+        return follow_log(self._path, self._ended, tail=tail)
+
+    async def page(self, request: PageRequest) -> Page:
+        entries = scan(self._path, request.search, request.start, request.before)
+        found = await asyncio.to_thread(lambda: list(islice(entries, request.limit + 1)))
+        page = found[: request.limit]
+        return Page(page[::-1] if request.start is None else page, len(found) > request.limit)
+
+
+async def attempt_ended(records: Records, id: ActionId, attempt: int) -> bool:
+    try:
+        record = await records.get(id)
+    except RecordNotFound:
+        return True
+    return record.phase.terminal or record.attempts > attempt
+
+
+class LogFolder(AttemptLogs):
+    """The log files of attempts, in a tree by identity."""
+
+    def __init__(self, root: Path, records: Records) -> None:
+        self._root = root
+        self._records = records
+
+    def path(self, id: ActionId, attempt: int) -> str:
+        return f"{self._root}/{id.org}/{id.project}/{id.domain}/{id.run}/{id.action}/{attempt}.log"
+
+    async def keep(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]]) -> None:
+        """The log of an attempt that was no process here."""
+        await asyncio.to_thread(write_output, self.path(id, attempt), lines)
+
+    async def tail(self, path: str, count: int) -> list[str]:
+        """The last lines of the process's own output."""
+        lines = await asyncio.to_thread(tail_log, path, count)
+        return [line.text for line in lines if line.originator == "user"]
+
+    async def available(self, id: ActionId, attempt: int) -> bool:
+        return Path(self.path(id, attempt)).exists()
+
+    def open(self, id: ActionId, attempt: int) -> FileLog:
+        async def ended() -> None:
+            while not await attempt_ended(self._records, id, attempt):  # noqa: ASYNC110 (one row; no event fits)
+                await asyncio.sleep(ENDED_POLL)
+
+        return FileLog(self.path(id, attempt), ended)
+
+    def _folder(self, run: RunId) -> Path:
+        return self._root / run.org / run.project / run.domain / run.run
+
+    async def size(self, run: RunId) -> int:
+        """Bytes of all logs of a run."""
+        files = lambda: sum(path.stat().st_size for path in self._folder(run).rglob("*.log"))  # noqa: E731
+        return await asyncio.to_thread(files)
+
+    async def remove(self, run: RunId) -> None:
+        await asyncio.to_thread(shutil.rmtree, self._folder(run), ignore_errors=True)
