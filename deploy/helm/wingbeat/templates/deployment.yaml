@@ -13,6 +13,7 @@
 {{- $pods := (printf "%s%s%s%s" $podSecret $podAccount $podSecurity $podValues) }}
 {{- $settings := (ternary "" (toRawJson .Values.settings) (not .Values.settings)) }}
 {{- $certificate := (and (and $auth (not .Values.ingress.enabled)) .Values.tlsSecret) }}
+{{- $databaseFile := (and (and $serve .Values.databaseSecret) (not (contains "\"name\":\"WINGBEAT_DATABASE\"" (toRawJson .Values.env)))) }}
 {{- $env := (toRawJson .Values.env) }}
 {{- $ingressUrl := (ternary "" (printf "https://%s" .Values.ingress.host) (not .Values.ingress.enabled)) }}
 {{- $endpoint := (or .Values.endpoint (ternary "" (printf "http://wingbeat.%s:8090" .Release.Namespace) (not $serve))) }}
@@ -208,6 +209,12 @@ spec:
               value: "true"
             {{- end }}
             {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_DATABASE_FILE\"" $env)) }}
+            {{- if $databaseFile }}
+            - name: "WINGBEAT_DATABASE_FILE"
+              value: "/etc/wingbeat-database/url"
+            {{- end }}
+            {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_REQUIRE_POSTGRESQL\"" $env)) }}
             {{- if (and $serve .Values.databaseSecret) }}
             - name: "WINGBEAT_REQUIRE_POSTGRESQL"
@@ -350,6 +357,10 @@ spec:
             - name: "tls"
               mountPath: "/etc/wingbeat-tls"
             {{- end }}
+            {{- if $databaseFile }}
+            - name: "database-url"
+              mountPath: "/etc/wingbeat-database"
+            {{- end }}
             {{- if .Values.flyte.configMap }}
             - name: "flyte"
               mountPath: "/etc/flyte"
@@ -381,6 +392,11 @@ spec:
         - name: "tls"
           secret:
             secretName: {{ toJson .Values.tlsSecret }}
+        {{- end }}
+        {{- if $databaseFile }}
+        - name: "database-url"
+          secret:
+            secretName: {{ toJson .Values.databaseSecret }}
         {{- end }}
         {{- if .Values.flyte.configMap }}
         - name: "flyte"

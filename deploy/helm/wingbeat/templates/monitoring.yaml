@@ -53,6 +53,14 @@ spec:
             namespace: {{ toJson .Release.Namespace }}
           annotations:
             summary: "Another executor writes our TaskActions."
+        - alert: "WingbeatDependencyDown"
+          expr: {{ toJson (printf "wingbeat_dependency_up{%s} == 0" $job) }}
+          for: "2m"
+          labels:
+            severity: "critical"
+            namespace: {{ toJson .Release.Namespace }}
+          annotations:
+            summary: "The bucket or the API server is unavailable; the dependency label says which."
         - alert: "WingbeatReplicaDown"
           expr: {{ toJson (printf "up{%s} == 0" $job) }}
           for: "5m"
