@@ -14,10 +14,11 @@ from flyteidl2.app.app_definition_pb2 import (
 )
 from flyteidl2.core.literals_pb2 import KeyValuePair
 from flyteidl2.core.security_pb2 import Identity, Secret
-from flyteidl2.core.tasks_pb2 import Container, ContainerPort, K8sPod, Resources
+from flyteidl2.core.tasks_pb2 import Container, ContainerPort, ExtendedResources, K8sPod, Resources
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.json_format import ParseDict
 from google.protobuf.struct_pb2 import Struct
+from tests.plugins.pod import test_build as tasks
 
 from wingbeat.apps import AppId
 from wingbeat.apps.knative.objects import owner, replaced, service, stopped
@@ -25,6 +26,8 @@ from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.specs import revision
 from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.execution import Contract
+from wingbeat.execution.fields import Mode, review
+from wingbeat.plugins.pod import PodSettings
 
 APP = AppId("local", "shop", "development", "web")
 ENTRY = Resources.ResourceEntry
@@ -131,6 +134,56 @@ def test_gpus_are_asked_for_as_the_cluster_calls_them(convert):
     }
 
 
+PLATFORM = PodSettings(
+    default_env_from_secrets=["bucket-access"],
+    default_env_from_configmaps=["region"],
+    default_labels={"cost-center": "ml"},
+    default_node_selector={"pool": "users"},
+    default_tolerations=[{"key": "users", "operator": "Exists"}],
+    default_security_context={"allowPrivilegeEscalation": False},
+    resource_tolerations={"amd.com/gpu": [{"key": "amd", "operator": "Exists"}]},
+)
+
+
+@pytest.mark.parametrize(
+    ("accelerator", "resource"),
+    [
+        ({"device": "A100"}, "nvidia.com/gpu"),
+        ({"device": "A100", "partitionSize": "1g.5gb"}, "nvidia.com/gpu"),
+        ({"device": "MI300X", "deviceClass": "AMD_GPU"}, "amd.com/gpu"),
+    ],
+)
+def test_an_app_gets_the_credentials_placement_gpu_and_shared_memory_of_a_task(convert, accelerator, resource):
+    memory = {"mountName": "shm", "mountPath": "/dev/shm", "sizeLimit": "8Gi"}
+    extended = ParseDict({"gpuAccelerator": accelerator, "sharedMemory": memory}, ExtendedResources())
+    asked = Resources(requests=[ENTRY(name=Resources.GPU, value="1")])
+    spec = Spec(container=container(resources=asked), extended_resources=extended)
+    task = tasks.template()
+    task.container.resources.CopyFrom(asked)
+    task.extended_resources.CopyFrom(extended)
+    app, pod = convert(spec, on=TemplateSettings(pods=PLATFORM)).template, tasks.build(task, PLATFORM)
+    for name in ("nodeSelector", "tolerations", "affinity", "volumes"):
+        assert app["spec"][name] == pod["spec"][name]
+    (ours,), (theirs,) = app["spec"]["containers"], pod["spec"]["containers"]
+    for name in ("envFrom", "securityContext", "volumeMounts"):
+        assert ours[name] == theirs[name]
+    assert ours["resources"]["limits"] == {resource: "1"}
+    assert app["metadata"]["labels"]["cost-center"] == "ml"
+    assert not review(spec, Mode.KNATIVE), "nothing is reported as ignored"
+
+
+def test_the_pods_security_context_moves_to_the_containers_as_far_as_it_can(convert):
+    context = {"runAsUser": 1000, "runAsNonRoot": True, "fsGroup": 2000, "fsGroupChangePolicy": "Always"}
+    body = {"containers": [{"name": "app"}, {"name": "proxy", "securityContext": {"runAsUser": 101}}]}
+    on = TemplateSettings(pods=PodSettings(default_pod_security_context=context))
+    spec = convert(Spec(pod=K8sPod(pod_spec=ParseDict(body, Struct()))), on=on).template["spec"]
+    assert [each["securityContext"] for each in spec["containers"]] == [
+        {"runAsUser": 1000, "runAsNonRoot": True},
+        {"runAsUser": 101, "runAsNonRoot": True},
+    ]
+    assert spec["securityContext"] == {"fsGroup": 2000}
+
+
 def test_secrets_are_marked_for_flytes_webhook(convert):
     context = SecurityContext(secrets=[Secret(key="password")])
     metadata = convert(security_context=context, on=TemplateSettings(secrets_webhook=True)).template["metadata"]
@@ -191,6 +244,7 @@ def test_a_change_of_a_side_car_is_a_new_deployment_and_another_version_of_the_s
         ),
         ({"autoscaling": AutoscalingConfig(scaledown_period=Duration(seconds=7200))}, "scale-down delay of 7200 s"),
         ({"autoscaling": AutoscalingConfig(replicas=Replicas(min=0, max=0))}, "at least one must be allowed"),
+        ({"extended_resources": {"shared_memory": {"mount_name": "shm"}}}, "the app 'web' .* a mount path"),
         ({"container": container(ports=[ContainerPort(container_port=8013)])}, "port 8013, which Knative reserves"),
         ({"container": container(env=[KeyValuePair(key="PORT", value="1")])}, "the environment variable PORT"),
         ({"container": container(resources=Resources(requests=[ENTRY(name=1, value="a lot")]))}, "'a lot' is not"),

@@ -246,6 +246,30 @@ def test_a_task_may_say_itself_that_it_can_be_interrupted_and_the_run_overrules_
     assert "tolerations" not in build(task, settings, interruptible=False)["spec"]
 
 
+@pytest.mark.parametrize(
+    ("attempt", "max_attempts", "generation", "after", "on_spot"),
+    [
+        (1, 1, 0, 3, True),  # no retries
+        (2, 3, 1, 3, True),
+        (3, 3, 2, 3, False),  # the last retry
+        (1, 1, 2, 3, True),
+        (1, 1, 3, 3, False),  # preempted three times
+        (2, 3, 3, 3, True),  # one of these launches was a retry
+        (3, 3, 9, 0, True),  # turned off
+    ],
+)
+def test_the_last_try_of_an_interruptible_task_runs_on_demand(attempt, max_attempts, generation, after, on_spot):
+    settings = PodSettings(
+        interruptible_node_selector={"spot": "yes"},
+        non_interruptible_node_selector_requirement=DEFAULT,
+        on_demand_after_relaunches=after,
+    )
+    launch = context(template(), attempt=attempt, generation=generation, interruptible=True)
+    launch.max_attempts = max_attempts
+    spec = build_pod(launch, settings, CONTRACT, namespace="flyte")["spec"]
+    assert ("nodeSelector" in spec, "affinity" in spec) == (on_spot, not on_spot)
+
+
 def test_a_requirement_goes_into_every_alternative_of_an_affinity_r20_23() -> None:
     terms = [{"matchExpressions": [DEFAULT]}, {"matchExpressions": [LARGE]}]
     affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}

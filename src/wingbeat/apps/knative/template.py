@@ -15,7 +15,18 @@ import msgspec
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
-from wingbeat.plugins.pod import LABEL_SECRETS, NO_WEBHOOK, from_template, plain, renamed, secret_annotations
+from wingbeat.plugins.pod import (
+    LABEL_SECRETS,
+    NO_WEBHOOK,
+    PodSettings,
+    accelerator_class,
+    apply_platform,
+    from_template,
+    plain,
+    renamed,
+    secret_annotations,
+)
+from wingbeat.plugins.protocol import PermanentPluginError
 
 Json = dict[str, Any]
 
@@ -27,6 +38,8 @@ FIRST_BYTE_SECONDS = 300
 """An answer has to begin within this time, unless the template says otherwise."""
 RESERVED_PORTS = frozenset([8008, 8012, 8013, 8022, 9090, 9091])
 RESERVED_VARIABLES = frozenset(["PORT", "K_SERVICE", "K_CONFIGURATION", "K_REVISION"])
+_CONTAINER_SECURITY = ("runAsUser", "runAsGroup", "runAsNonRoot", "seccompProfile")
+"""Fields of a pod's security context that containers have too."""
 
 
 class TemplateSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,6 +49,7 @@ class TemplateSettings(msgspec.Struct, frozen=True, kw_only=True):
     """What the cluster calls a GPU."""
     secrets_webhook: bool = False
     """A webhook in the cluster puts secrets into pods that carry Flyte's annotations for it."""
+    pods: PodSettings = PodSettings()
 
 
 class Templates:
@@ -60,8 +74,17 @@ class Templates:
             annotations = {**dict(spec.pod.metadata.annotations), **annotations}
         else:
             pod = _single(revision, spec.container)
+        extended, pods = spec.extended_resources, self._settings.pods
+        other_class = extended.gpu_accelerator.device_class
+        gpu = accelerator_class(extended, pods).resource_name if other_class else self._settings.gpu
         for container in pod["containers"]:
-            _with_gpu(container, self._settings.gpu)
+            _with_gpu(container, gpu)
+        primary = spec.pod.primary_container_name or CONTAINER
+        try:
+            pod, labels = apply_platform(pod, labels, pods, primary=primary, extended=extended)
+        except PermanentPluginError as error:
+            raise InvalidRequest(f"the app {app.name!r} cannot run as a pod: {error.message}") from None
+        _secure_containers(pod)
         account = spec.security_context.run_as.k8s_service_account or self._settings.default_service_account
         if account:
             pod["serviceAccountName"] = account
@@ -107,7 +130,7 @@ def _single(revision: Revision, container: Any) -> Json:
             if (found := from_template(getattr(container.resources, part)))
         },
     }
-    return {"containers": [{name: value for name, value in own.items() if value}], "enableServiceLinks": False}
+    return {"containers": [{name: value for name, value in own.items() if value}]}
 
 
 def _probe(path: str) -> Json:
@@ -124,7 +147,6 @@ def _pod(revision: Revision, pod: Any) -> Json:
         if words:
             own[name] = list(words)
     own["env"] = _variables(revision, own.get("env") or [])
-    body.setdefault("enableServiceLinks", False)
     return body
 
 
@@ -149,6 +171,17 @@ def _with_gpu(container: Json, gpu: str) -> None:
         container["resources"] = {**asked, **({"requests": requests} if requests else {}), "limits": limits}
         if not limits:
             del container["resources"]["limits"]
+
+
+def _secure_containers(pod: Json) -> None:
+    """Move what we can from the pod's security context to its containers, where Knative needs no feature flag."""
+    context = dict(pod.pop("securityContext", None) or {})
+    context.pop("fsGroupChangePolicy", None)  # Knative never accepts it, and it only speeds up mounts.
+    if moved := {name: context.pop(name) for name in _CONTAINER_SECURITY if name in context}:
+        for container in [*pod["containers"], *(pod.get("initContainers") or [])]:
+            container["securityContext"] = moved | (container.get("securityContext") or {})
+    if context:
+        pod["securityContext"] = context
 
 
 def _check_port(revision: Revision) -> None:

@@ -68,7 +68,6 @@ _ONE_NAMESPACE = "everything runs in the server's namespace; remove it, or use a
 _NO_KUBERNETES = "it applies only on Kubernetes"
 _ANY_GPU = "any NVIDIA GPU is assigned, as a whole"
 _NO_IDENTITY = "no such credentials are provided; use a secret or a Kubernetes service account"
-_NOT_PODS = Mode.MACHINE | Mode.KNATIVE
 _NAMED_POOL = _other_than("default")
 
 
@@ -105,19 +104,19 @@ RULES = (
     ),
     Rule("core.Container.architecture", 10, "architecture {}", "select nodes with a pod template"),
     # Devices
-    Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=_NOT_PODS),
-    Rule("core.GPUAccelerator.partition_size", 3, "accelerator partition {}", _ANY_GPU, modes=_NOT_PODS),
-    Rule("core.GPUAccelerator.device_class", 4, "device class {}", _ANY_GPU, modes=_NOT_PODS),
+    Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=Mode.MACHINE),
+    Rule("core.GPUAccelerator.partition_size", 3, "accelerator partition {}", _ANY_GPU, modes=Mode.MACHINE),
+    Rule("core.GPUAccelerator.device_class", 4, "device class {}", _ANY_GPU, modes=Mode.MACHINE),
     Rule(
         "core.GPUAccelerator.device_class",
         4,
         "device class {}",
         "pods cannot request it; choose another accelerator in flyte.Resources",
         refuse=True,
-        modes=Mode.PODS,
+        modes=_KUBERNETES,
         when=_new_value("core.GPUAccelerator.DeviceClass"),
     ),
-    Rule("core.SharedMemory.size_limit", 3, "shared memory size {}", "/dev/shm is not resized", modes=_NOT_PODS),
+    Rule("core.SharedMemory.size_limit", 3, "shared memory size {}", "/dev/shm is not resized", modes=Mode.MACHINE),
     Rule("core.TaskTemplate.custom", 5, "the interconnect", "nodes communicate over TCP", when=_has_interconnect),
     # Identity
     Rule("core.Identity.iam_role", 1, "IAM role {}", _NO_IDENTITY),

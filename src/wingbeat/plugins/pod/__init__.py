@@ -4,6 +4,7 @@ from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_MA
 from wingbeat.plugins.pod.classify import Verdict, classify, disruption
 from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin, NotYet, primary_of, refused
 from wingbeat.plugins.pod.names import label_value, legal_name, service_name
+from wingbeat.plugins.pod.platform import accelerator_class, apply_platform
 from wingbeat.plugins.pod.plugin import PodPlugin
 from wingbeat.plugins.pod.pods import (
     LABEL_ACTION,
@@ -43,7 +44,9 @@ __all__ = [
     "PodSettings",
     "Role",
     "Verdict",
+    "accelerator_class",
     "annotated_secrets",
+    "apply_platform",
     "build_pod",
     "classify",
     "decode_pod",

@@ -11,11 +11,10 @@ from wingbeat.execution.variables import argument_variables
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.container import data_config
 from wingbeat.plugins.pod.copilot import add_copilot
-from wingbeat.plugins.pod.merge import with_template
 from wingbeat.plugins.pod.names import container_name, label_value, pod_name
-from wingbeat.plugins.pod.placement import place, place_accelerator
+from wingbeat.plugins.pod.platform import accelerator_class, apply_platform
 from wingbeat.plugins.pod.pods import LABEL_ACTION
-from wingbeat.plugins.pod.resources import BAD_SPECIFICATION, amount, primary, renamed, secondary, with_defaults
+from wingbeat.plugins.pod.resources import primary, renamed, secondary, with_defaults
 from wingbeat.plugins.pod.roles import Role, cast
 from wingbeat.plugins.pod.secrets import LABEL_SECRETS, NO_WEBHOOK, secret_annotations
 from wingbeat.plugins.pod.settings import Json, PodSettings
@@ -58,34 +57,33 @@ def build_pod(
         extended = extended if role.extended is None else role.extended
         interruptible = interruptible if role.interruptible is None else role.interruptible
     spec = found.spec
-    kind = settings.accelerator(_device_class(extended))
+    kind = accelerator_class(extended, settings)
     settings = with_defaults(settings, task_defaults(action.metadata.annotations), kind.resource_name)
     environment = _environment(context, contract)
     variables = argument_variables(context, namespace=namespace)
     own = next(container for container in spec["containers"] if container["name"] == found.primary)
     for container in [*spec["containers"], *(spec.get("initContainers") or [])]:
         _fill(container, variables, environment, settings, kind.resource_name, primary_one=container is own)
-    _finish_primary(own, settings)
+    _probe_debugger(own)
     _fill_pod(spec, template, settings)
-    place(spec, settings, interruptible=interruptible)
     secrets = [] if secrets_follow else list(context.template.security_context.secrets)
-    labels = _labels(context, found, settings, marked=bool(secrets))
     annotations = _annotations(context, found, settings, secrets)
     if pod_template is not None:
-        spec = with_template(spec, pod_template.get("spec") or {}, found.primary)
-        about = pod_template.get("metadata") or {}
-        labels = {**(about.get("labels") or {}), **labels}
-        annotations = {**(about.get("annotations") or {}), **annotations}
+        annotations = {**((pod_template.get("metadata") or {}).get("annotations") or {}), **annotations}
+    spec, labels = apply_platform(
+        spec,
+        _labels(context, found, marked=bool(secrets)),
+        settings,
+        primary=found.primary,
+        extended=extended,
+        interruptible=interruptible and not _falls_back(context, settings),
+        pod_template=pod_template,
+    )
     for container in [*spec["containers"], *(spec.get("initContainers") or [])]:
         given = {entry["name"] for entry in container["env"]}
         container["env"] += [
             {"name": key, "value": value} for key, value in default_variables(contract).items() if key not in given
         ]
-    spec.setdefault("enableServiceLinks", False)
-    if extended.HasField("gpu_accelerator"):
-        place_accelerator(spec, labels, extended.gpu_accelerator, kind, settings)
-    if extended.HasField("shared_memory"):
-        _share_memory(spec, extended.shared_memory, found.primary)
     owner = {
         "apiVersion": API_VERSION,
         "kind": KIND,
@@ -108,9 +106,12 @@ def build_pod(
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
-def _device_class(extended: Any) -> str:
-    accelerator = extended.gpu_accelerator
-    return str(type(accelerator).DeviceClass.Name(accelerator.device_class))
+def _falls_back(context: TaskExecutionContext, settings: PodSettings) -> bool:
+    """Whether an interruptible task runs on demand: on its last retry, or after repeated system failures."""
+    if not settings.on_demand_after_relaunches:
+        return False
+    relaunches = context.generation - (context.attempt - 1)
+    return 1 < context.max_attempts <= context.attempt or relaunches >= settings.on_demand_after_relaunches
 
 
 # -- containers ------------------------------------------------------------------------------------------------------
@@ -154,20 +155,12 @@ def _fill(
     entries |= {name: {"name": name, "value": value} for name, value in environment.items()}
     entries["_F_PN"] = {"name": "_F_PN", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}
     container["env"] = list(entries.values())
-    sources = [{"secretRef": {"name": name, "optional": True}} for name in settings.default_env_from_secrets]
-    sources += [{"configMapRef": {"name": name, "optional": True}} for name in settings.default_env_from_configmaps]
-    if sources:
-        container["envFrom"] = [*(container.get("envFrom") or []), *sources]
     asked = container.get("resources") or {}
     requests, limits = (renamed(asked.get(part) or {}, accelerator) for part in ("requests", "limits"))
     container["resources"] = {**asked, **(primary if primary_one else secondary)(requests, limits, settings)}
 
 
-def _finish_primary(container: Json, settings: PodSettings) -> None:
-    if settings.image_pull_policy:
-        container.setdefault("imagePullPolicy", settings.image_pull_policy)
-    if settings.default_security_context is not None:
-        container.setdefault("securityContext", settings.default_security_context)
+def _probe_debugger(container: Json) -> None:
     if any(entry["name"] == _DEBUGGED and entry.get("value", "").lower() == "true" for entry in container["env"]):
         container["readinessProbe"] = {
             "httpGet": {"path": "/healthz", "port": _DEBUGGER_PORT},
@@ -185,7 +178,6 @@ def _fill_pod(spec: Json, template: Any, settings: PodSettings) -> None:
         "restartPolicy": "Never",
         "serviceAccountName": template.security_context.run_as.k8s_service_account or settings.default_service_account,
         "schedulerName": settings.scheduler_name,
-        "securityContext": settings.default_pod_security_context,
         "dnsConfig": settings.default_pod_dns_config,
     }
     for name, value in defaults.items():
@@ -195,7 +187,7 @@ def _fill_pod(spec: Json, template: Any, settings: PodSettings) -> None:
         spec["hostNetwork"] = True
 
 
-def _labels(context: TaskExecutionContext, found: Target, settings: PodSettings, *, marked: bool) -> dict[str, str]:
+def _labels(context: TaskExecutionContext, found: Target, *, marked: bool) -> dict[str, str]:
     id = context.id
     task = context.template.id.name if context.template.HasField("id") else ""
     own = {
@@ -214,7 +206,7 @@ def _labels(context: TaskExecutionContext, found: Target, settings: PodSettings,
     if marked:
         own[LABEL_SECRETS] = "true"
     own = {name: value for name, value in own.items() if value}
-    return {**settings.default_labels, **found.labels, **context.action.metadata.labels, **own}
+    return {**found.labels, **context.action.metadata.labels, **own}
 
 
 def _annotations(
@@ -235,23 +227,3 @@ def _annotations(
         # With it Flyte's executor waits for this container alone, and not for the one that stores its outputs.
         annotations[PRIMARY] = found.primary
     return annotations
-
-
-def _share_memory(spec: Json, asked: Any, primary_name: str) -> None:
-    name, path = asked.mount_name, asked.mount_path
-    if not name or not path:
-        raise PermanentPluginError(BAD_SPECIFICATION, "the task's shared memory needs a mount name and a mount path")
-    if any(volume.get("name") == name for volume in spec.get("volumes") or []):
-        raise PermanentPluginError(
-            BAD_SPECIFICATION, f"the pod's volume {name!r} conflicts with the shared memory volume"
-        )
-    container = next(each for each in spec["containers"] if each["name"] == primary_name)
-    mounts = container.get("volumeMounts") or []
-    if any(mount.get("mountPath") == path for mount in mounts):
-        raise PermanentPluginError(BAD_SPECIFICATION, f"another volume is mounted at the shared memory path {path}")
-    memory: Json = {"medium": "Memory"}
-    if asked.size_limit:
-        amount("shared memory", asked.size_limit)
-        memory["sizeLimit"] = asked.size_limit
-    spec["volumes"] = [*(spec.get("volumes") or []), {"name": name, "emptyDir": memory}]
-    container["volumeMounts"] = [*mounts, {"name": name, "mountPath": path}]

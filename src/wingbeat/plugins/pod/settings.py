@@ -74,6 +74,8 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     """A requirement (`key`, `operator`, `values`) that interruptible pods have of their node; the next one is for the
     others."""
     non_interruptible_node_selector_requirement: Json | None = None
+    on_demand_after_relaunches: int = 3
+    """An interruptible task runs on regular nodes after so many relaunches, and on its last retry. 0: never."""
     default_tolerations: list[Json] = []
     interruptible_tolerations: list[Json] = []
     resource_tolerations: dict[str, list[Json]] = {}

@@ -80,6 +80,7 @@ def cluster_apps(
                     default_service_account=pods.default_service_account,
                     gpu=pods.accelerator("NVIDIA_GPU").resource_name,
                     secrets_webhook=pods.secrets_webhook,
+                    pods=pods,
                 )
             ),
         ),

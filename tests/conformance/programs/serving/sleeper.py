@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 
 from flyte.app import AppEnvironment, Scaling
 
-STORAGE = {name: value for name, value in os.environ.items() if name.startswith(("FLYTE_AWS_", "AWS_"))}
-sleeper = AppEnvironment(
-    name="sleeper", requires_auth=False, env_vars=STORAGE, scaling=Scaling(replicas=(0, 1), scaledown_after=6)
-)
+sleeper = AppEnvironment(name="sleeper", requires_auth=False, scaling=Scaling(replicas=(0, 1), scaledown_after=6))
 
 
 @sleeper.server
