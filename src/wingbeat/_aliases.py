@@ -52,6 +52,7 @@ _NAME_MOVES = (
     ("apps.local.envoy.plane", "apps.local.envoy.process", "TAKE_UP_SECONDS find_envoy"),
     ("apps.local.proxy.application", "_legacy.helpers", "BELIEVED"),
     ("apps.local.proxy.door", "apps.local.proxy.http1", "MAX_HEAD"),
+    ("apps.local.proxy.logins", "apps.access", "take_bearer take_session"),
     ("cli.cluster", "_legacy.commands", "cluster_options on_cluster pod_settings"),
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
     ("control.data.logs", "logs", "LogSource NoLogs"),

@@ -44,7 +44,7 @@ class Planes:
         self.internal = f"http://127.0.0.1:{self.ingress.internal_port}"
         self.path = f"{self.public}{HELLO_PATH}"
         """Of the app `hello`."""
-        self._sockets = sockets
+        self.sockets = sockets
         self._last: DataPlane | None = None
 
     def configure(self, **fields: Any) -> None:
@@ -57,7 +57,7 @@ class Planes:
         self._last = plane = self._kind(
             self.ingress,
             folder=self.folder,
-            runtime_dir=self._sockets,
+            runtime_dir=self.sockets,
             marker="tests",
             logger=structlog.get_logger(),
             **more,

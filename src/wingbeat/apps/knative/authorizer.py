@@ -10,13 +10,13 @@ from urllib.parse import unquote
 import msgspec
 
 from wingbeat.apps import keys, records, specs
+from wingbeat.apps.access import take_bearer, take_session
 from wingbeat.apps.addresses import find_owner
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.knative.ext_authz import Request
 from wingbeat.apps.knative.objects import GROUP, MANAGED, OWNER
 from wingbeat.apps.knative.routing import TARGET
 from wingbeat.apps.local.forward_auth import UNAVAILABLE, AuthRequest, AuthResponse
-from wingbeat.apps.local.proxy.logins import take_bearer, take_session
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE, NOBODY
 from wingbeat.apps.settings import AppSettings
 from wingbeat.database import Connection, Database, DatabaseUnavailable

@@ -59,7 +59,7 @@ local function sha256(text)
   return table.concat(state)
 end
 
--- Keys --
+-- Keys: the same decision as in apps/access.py --
 
 local function refuse(handle)
   local headers = {[":status"] = "401", ["www-authenticate"] = "Bearer", ["cache-control"] = "no-store"}
@@ -72,13 +72,19 @@ local function refuse(handle)
   end
 end
 
-local function without_cookie(cookies)
-  local kept, found = {}, nil
-  for cookie in cookies:gmatch("[^;]+") do
-    local value = cookie:match("^%s*" .. COOKIE:gsub("%-", "%%-") .. "=(.*)$")
-    if value then found = value else kept[#kept + 1] = cookie:match("^%s*(.*)$") end
+local function starts(text, prefix) return text:sub(1, #prefix) == prefix end
+
+-- Removes the cookies that begin with `start` from a request, and returns the remainder of each.
+local function take_cookies(headers, start)
+  local kept, taken = {}, {}
+  for index = 1, headers:getNumValues("cookie") do
+    for cookie in headers:getAtIndex("cookie", index - 1):gmatch("[^;%s][^;]*") do
+      if starts(cookie, start) then taken[#taken + 1] = cookie:sub(#start + 1) else kept[#kept + 1] = cookie end
+    end
   end
-  return found, table.concat(kept, "; ")
+  headers:remove("cookie")
+  if #kept > 0 then headers:add("cookie", table.concat(kept, "; ")) end
+  return taken
 end
 
 local function know(handle, name)
@@ -86,7 +92,7 @@ local function know(handle, name)
 end
 
 -- True when the request may go on. The app does not see the key, only its name.
-local function check(handle, keys, prefix)
+local function check(handle, keys, prefix, remembered)
   local headers = handle:headers()
   local key = (headers:get("authorization") or ""):match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(%S+)$")
   local name = key and keys[sha256(key)]
@@ -94,20 +100,17 @@ local function check(handle, keys, prefix)
     know(handle, name)
     headers:remove("authorization")
     if headers:get("x-wingbeat-remember") then
-      local cookie = COOKIE .. "=" .. key:gsub("[^%w]", function(c) return ("%%%02x"):format(c:byte()) end)
+      local cookie = COOKIE .. "=" .. key:gsub("[^%w_.~-]", function(c) return ("%%%02X"):format(c:byte()) end)
       cookie = cookie .. "; Path=" .. (prefix or "") .. "/; HttpOnly; SameSite=Lax"
       if headers:get("x-forwarded-proto") == "https" then cookie = cookie .. "; Secure" end
       handle:respond({[":status"] = "204", ["set-cookie"] = cookie}, "")
     end
     return true
   end
-  local value, rest = without_cookie(headers:get("cookie") or "")
-  if value then
-    value = value:gsub("%%(%x%x)", function(code) return string.char(tonumber(code, 16)) end)
-    name = keys[sha256(value)]
+  for _, value in ipairs(remembered) do
+    name = keys[sha256((value:gsub("%%(%x%x)", function(code) return string.char(tonumber(code, 16)) end)))]
     if name then
       know(handle, name)
-      if rest == "" then headers:remove("cookie") else headers:replace("cookie", rest) end
       return true
     end
   end
@@ -118,23 +121,10 @@ end
 
 local SESSION, SERVER = "@SESSION@=", "@SERVER@"
 
-local function starts(text, prefix) return text:sub(1, #prefix) == prefix end
-
 -- Removes the server's cookies from a request, and returns the app session among them.
 local function take_session(headers)
-  local kept, session = {}, nil
-  for index = 1, headers:getNumValues("cookie") do
-    for cookie in headers:getAtIndex("cookie", index - 1):gmatch("[^;%s][^;]*") do
-      if starts(cookie, SESSION) then
-        session = session or cookie:sub(#SESSION + 1)
-      elseif not starts(cookie, SERVER) then
-        kept[#kept + 1] = cookie
-      end
-    end
-  end
-  headers:remove("cookie")
-  if #kept > 0 then headers:add("cookie", table.concat(kept, "; ")) end
-  return session
+  take_cookies(headers, SERVER)
+  return take_cookies(headers, SESSION)[1]
 end
 
 -- An app's response must not replace the web UI's session.
@@ -247,7 +237,8 @@ function envoy_on_request(handle)
   if context:get("astray") then return lead_back(handle) end
   local keys, prefix, app, sticky = context:get("keys"), context:get("prefix"), context:get("app"), context:get("sticky")
   local session = app and take_session(handle:headers())
-  if keys and not check(handle, keys, prefix) then
+  local remembered = (keys or app) and take_cookies(handle:headers(), COOKIE .. "=")
+  if keys and not check(handle, keys, prefix, remembered) then
     if not app then return refuse(handle) end
     -- Envoy ignores errors in a script and forwards the request.
     if not pcall(ask_server, handle, app, keys, prefix, session) then return refuse(handle) end

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import random
 import re
 import secrets
@@ -15,16 +14,16 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, MutableMapping
 from ipaddress import ip_address, ip_network
 from typing import Any, TypeVar
-from urllib.parse import quote, unquote_to_bytes
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.apps import access
 from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
 from wingbeat.apps.local.forwarding import stripped_headers
 from wingbeat.apps.local.proxy.directory import Directory, Found, Refused
-from wingbeat.apps.local.proxy.logins import take_bearer, take_session, without_server_cookies
+from wingbeat.apps.local.proxy.logins import without_server_cookies
 from wingbeat.apps.local.proxy.upstream import BODYLESS_STATUSES, Headers, Http1, Http2, Reset, is_bodyless
-from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE, NOBODY, stopped_text
+from wingbeat.apps.local.wording import NOBODY, stopped_text
 
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Any]]
@@ -105,30 +104,38 @@ class Application:
         if found.prefix and path == found.prefix and is_page:
             target = f"{scope['scheme']}://{host}{found.prefix}/".encode() + query
             await exchange.say(301, "", (b"location", target))
-        user, session = b"", ""
-        if self._ingress.auth_socket:
-            headers, session = take_session(headers)
-        if self._public and route.requires_auth:
-            headers, user = await self._let_in(exchange, found, headers, is_page, scope["scheme"] == "https")
-            if not user:
-                headers, bearer = take_bearer(headers)
-                forwarded = sent.get(b"x-forwarded-for", b"").decode("latin-1").rpartition(",")[2].strip()
-                request = forward_auth.AuthRequest(
-                    app=f"{route.app.project}/{route.app.domain}/{route.app.name}",
-                    scheme=scope["scheme"],
-                    client=forwarded or scope["client"][0],
-                    host=host,
-                    target=path + query.decode("latin-1"),
-                    prefix=found.prefix,
-                    bearer=bearer,
-                    session=session,
-                    origin=sent.get(b"origin", b"").decode("latin-1"),
-                    accept="text/html" if is_page else "",
-                    keys="yes" if route.keys else "",
-                )
-                user = await self._ask_server(exchange, request)
-        if self._ingress.auth_socket:
-            headers, _ = take_bearer(headers)
+        decision = access.decide(
+            headers,
+            route.keys if self._public and route.requires_auth else None,
+            logins=bool(self._ingress.auth_socket),
+            encrypted=scope["scheme"] == "https",
+            prefix=found.prefix,
+        )
+        if isinstance(decision, forward_auth.AuthResponse):
+            await exchange.respond(decision)
+            return
+        headers = decision.headers
+        if isinstance(decision, access.CheckLogin):
+            forwarded = sent.get(b"x-forwarded-for", b"").decode("latin-1").rpartition(",")[2].strip()
+            request = forward_auth.AuthRequest(
+                app=f"{route.app.project}/{route.app.domain}/{route.app.name}",
+                scheme=scope["scheme"],
+                client=forwarded or scope["client"][0],
+                host=host,
+                target=path + query.decode("latin-1"),
+                prefix=found.prefix,
+                bearer=decision.bearer,
+                session=decision.session,
+                origin=sent.get(b"origin", b"").decode("latin-1"),
+                accept="text/html" if is_page else "",
+                keys="yes" if route.keys else "",
+            )
+            response = await forward_auth.ask(self._ingress.auth_socket, request)
+            if response.status != 200:
+                await exchange.respond(response)
+            user = response.headers["x-flyte-user"].encode()
+        else:
+            user = decision.user.encode()
         target = (path.removeprefix(found.prefix) or "/").encode("latin-1") + query
         limits = route.timeouts
         lasting = b"text/event-stream" in sent.get(b"accept", b"") or sent.get(b"content-type", b"").startswith(
@@ -146,42 +153,6 @@ class Application:
             await exchange.say(504, "The app did not respond in time.\n")
         finally:
             traffic.count(-1)
-
-    async def _ask_server(self, exchange: _Exchange, request: forward_auth.AuthRequest) -> bytes:
-        """The verified user. Raises Answered if there is none."""
-        response = await forward_auth.ask(self._ingress.auth_socket, request)
-        headers = dict(_end_to_end([(name.encode(), value.encode()) for name, value in response.headers.items()]))
-        if response.status != 200:
-            kind = headers.pop(b"content-type", b"text/plain")
-            await exchange.say(response.status, response.text, *headers.items(), kind=kind)
-        return headers[b"x-flyte-user"]
-
-    async def _let_in(
-        self, exchange: _Exchange, found: Found, headers: Headers, is_page: bool, encrypted: bool
-    ) -> tuple[Headers, bytes]:
-        """The headers without the key, and its name, for who has brought one."""
-        accepted = {hashlib.sha256(key.encode()).digest(): name.encode() for key, name in found.route.keys.items()}
-        sent = dict(headers)
-        bearer = re.fullmatch(rb"(?i:bearer) +(\S+)", sent.get(b"authorization", b""))
-        if bearer and (name := accepted.get(hashlib.sha256(bearer[1]).digest())):
-            if b"x-wingbeat-remember" in sent:
-                cookie = f"{KEY_COOKIE}={quote(bearer[1], safe='')}; Path={found.prefix}/; HttpOnly; SameSite=Lax"
-                await exchange.say(204, "", (b"set-cookie", (cookie + "; Secure" * encrypted).encode()))
-            return [item for item in headers if item[0] != b"authorization"], name
-        cookies = [part.strip() for name, value in headers if name == b"cookie" for part in value.split(b";")]
-        own = [part for part in cookies if part.startswith(KEY_COOKIE.encode() + b"=")]
-        value = unquote_to_bytes(own[-1].partition(b"=")[2]) if own else b""
-        if name := accepted.get(hashlib.sha256(value).digest()):
-            others = b"; ".join(part for part in cookies if part not in own)
-            kept = [item for item in headers if item[0] != b"cookie"]
-            return kept + ([(b"cookie", others)] if others else []), name
-        if self._ingress.auth_socket:
-            return headers, b""
-        challenge = [(b"www-authenticate", b"Bearer"), (b"cache-control", b"no-store")]
-        if is_page:
-            await exchange.say(401, KEY_PAGE, *challenge, kind=b"text/html; charset=utf-8")
-        await exchange.say(401, KEY_NEEDED, *challenge)
-        return [], b""
 
     def _headers(self, scope: Scope, headers: Headers, found: Found, user: bytes) -> Headers:
         sent = dict(headers)
@@ -327,6 +298,12 @@ class _Exchange:
         await self._send({"type": "http.response.start", "status": status, "headers": all_headers})
         await self._send({"type": "http.response.body", "body": body})
         raise Answered
+
+    async def respond(self, response: forward_auth.AuthResponse) -> None:
+        """Raises Answered."""
+        headers = dict(_end_to_end([(name.encode(), value.encode()) for name, value in response.headers.items()]))
+        kind = headers.pop(b"content-type", b"text/plain")
+        await self.say(response.status, response.text, *headers.items(), kind=kind)
 
     def known_as(self, headers: Headers) -> str:
         """What a client that comes again is known by: 16 hex digits, which a new one gets with its answer."""

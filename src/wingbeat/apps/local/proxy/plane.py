@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.apps import access
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.activator import MAX_HELD
 from wingbeat.apps.local.certificates import CertificateError, Certificates
@@ -55,7 +56,8 @@ class ProxyDataPlane:
         self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         text = msgspec.json.encode(self._ingress, enc_hook=str)
-        source = b"".join(path.read_bytes() for path in sorted(Path(__file__).parent.glob("*.py")))
+        files = [*sorted(Path(__file__).parent.glob("*.py")), Path(access.__file__)]
+        source = b"".join(path.read_bytes() for path in files)
         self._configuration = hashlib.sha256(text + source).hexdigest()
         try:
             self._certify()

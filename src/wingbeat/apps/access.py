@@ -1,0 +1,107 @@
+"""Who may reach an app, and which credentials the app must not see. Pure.
+
+The fallback proxy and the cluster's gateway call `decide`. `local/envoy/filter.lua` makes the same decision inside
+Envoy, where it works without a server; tests/dataplane/test_decision.py runs one table of cases against both.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from urllib.parse import quote, unquote_to_bytes
+
+import msgspec
+
+from wingbeat.apps.local.forward_auth import APP_COOKIE, SERVER_COOKIES, AuthResponse
+from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE
+
+Headers = list[tuple[bytes, bytes]]
+"""With lowercase names."""
+_APP, _KEY = f"{APP_COOKIE}=".encode(), f"{KEY_COOKIE}=".encode()
+
+
+class Admit(msgspec.Struct, frozen=True):
+    headers: Headers
+    """The request's headers without Wingbeat's credentials."""
+    user: str = ""
+    """The name of the app key; empty for an app that needs none."""
+
+
+class CheckLogin(msgspec.Struct, frozen=True):
+    """There is no valid app key. Forward `headers` only if the server accepts `bearer` or `session`."""
+
+    headers: Headers
+    bearer: str
+    session: str
+
+
+def decide(
+    headers: Headers, keys: Mapping[str, str] | None, *, logins: bool, encrypted: bool, prefix: str = ""
+) -> Admit | CheckLogin | AuthResponse:
+    """`keys` maps the app's keys to their names, and is None if it needs no authentication. `logins` says whether the
+    server has users. `prefix` is the path that the app is served under. An `AuthResponse` goes to the client."""
+    if keys is None and not logins:
+        return Admit(headers)
+    sent = dict(headers)
+    presented = _bearer(headers)
+    headers, remembered = _take_cookies(headers, _KEY)
+    session = bearer = ""
+    if logins:
+        headers, session = take_session(headers)
+        headers, bearer = take_bearer(headers)
+    if keys is None:
+        return Admit(headers)
+    # Comparing digests keeps the time of a lookup independent of the keys.
+    names = {_digest(key.encode()): name for key, name in keys.items()}
+    if name := names.get(_digest(presented)):
+        if b"x-wingbeat-remember" in sent:
+            cookie = f"{KEY_COOKIE}={quote(presented, safe='')}; Path={prefix}/; HttpOnly; SameSite=Lax"
+            return AuthResponse(204, headers={"set-cookie": cookie + "; Secure" * encrypted})
+        return Admit(_without(headers, b"authorization"), name)
+    # A browser sends one cookie for each matching path, and any of them may be stale.
+    for value in remembered:
+        if name := names.get(_digest(unquote_to_bytes(value))):
+            return Admit(headers, name)
+    if logins:
+        return CheckLogin(headers, bearer, session)
+    page = b"text/html" in sent.get(b"accept", b"")
+    kind, text = ("text/html; charset=utf-8", KEY_PAGE) if page else ("text/plain", KEY_NEEDED)
+    return AuthResponse(401, text, {"www-authenticate": "Bearer", "cache-control": "no-store", "content-type": kind})
+
+
+def take_session(headers: Headers) -> tuple[Headers, str]:
+    """The request headers without the server's cookies, and the app session among those."""
+    headers, sessions = _take_cookies(headers, _APP)
+    headers, _ = _take_cookies(headers, SERVER_COOKIES.encode())
+    return headers, sessions[0].strip().decode("latin-1") if sessions else ""
+
+
+def take_bearer(headers: Headers) -> tuple[Headers, str]:
+    """The same for a credential of the server. An app's own bearer token stays."""
+    token = _bearer(headers)
+    if not re.match(rb"wb[a-z]_.", token):
+        return headers, ""
+    return _without(headers, b"authorization"), token.decode("latin-1")
+
+
+def _bearer(headers: Headers) -> bytes:
+    joined = b",".join(value for name, value in headers if name == b"authorization")
+    found = re.fullmatch(rb"(?i:bearer) +(\S+)", joined)
+    return found[1] if found else b""
+
+
+def _take_cookies(headers: Headers, start: bytes) -> tuple[Headers, list[bytes]]:
+    """The headers without the cookies that begin with `start`, and the remainder of each."""
+    cookies = [part.strip() for name, value in headers if name == b"cookie" for part in value.split(b";")]
+    others = b"; ".join(part for part in cookies if part and not part.startswith(start))
+    taken = [part.removeprefix(start) for part in cookies if part.startswith(start)]
+    return _without(headers, b"cookie") + ([(b"cookie", others)] if others else []), taken
+
+
+def _without(headers: Headers, name: bytes) -> Headers:
+    return [item for item in headers if item[0] != name]
+
+
+def _digest(key: bytes) -> bytes:
+    return hashlib.sha256(key).digest()
