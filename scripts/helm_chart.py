@@ -55,12 +55,30 @@ Authentication is off. Anyone who can reach the Service can run code in namespac
 
 Once the Service has its external address, set `publicUrl` to it. Until then, clients there are refused.
 {{- end }}
+{{- if and .Values.appsUrl (not .Values.auth) (not .Values.appsGateway) }}
+
+Knative publishes apps by its own settings. Unless those produce host names below {{ .Values.appsUrl }}, set
+`appsGateway=true`.
+{{- end }}
 {{- if and .Values.databaseSecret (lookup "v1" "PersistentVolumeClaim" $ns "wingbeat") }}
 
 WARNING: this chart does not copy users and runs from SQLite on the volume `wingbeat` to PostgreSQL. If you have not
 moved them, remove `databaseSecret` and follow "Move from SQLite" in docs/kubernetes/high-availability.md.
 {{- end }}
 """
+# Only an installation from before the app gateway reads Knative's ConfigMap, so others need no permission for that.
+KOURIER_CHECK = """\
+{{- $ns := .Release.Namespace }}
+{{- if and .Release.IsUpgrade (not (lookup "v1" "Service" $ns "wingbeat-apps")) }}
+{{- if contains "apps-auth" (toJson (lookup "v1" "Service" $ns "wingbeat")) }}
+{{- $kourier := lookup "v1" "ConfigMap" "knative-serving" "config-kourier" }}
+{{- $ours := dig "data" "extauthz-host" "" $kourier | replace ":" "." | hasPrefix (printf "wingbeat.%s." $ns) }}
+{{- if and $ours (ne "true" (dig "data" "extauthz-failure-mode-allow" "" $kourier)) }}
+{{- fail (print "Kourier asks Wingbeat about every request in the cluster, so this upgrade would interrupt all "
+  "Knative services. First follow 'Upgrade from the Kourier authorization check' in docs/kubernetes/apps.md") }}
+{{- end }}
+{{- end }}
+{{- end }}"""
 
 
 def _values(section: Any, indent: str = "") -> Iterator[str]:
@@ -89,6 +107,7 @@ def files() -> dict[str, str]:
     lines["checks"] = [
         f"{{{{- if {when.helm} }}}}{{{{ fail {json.dumps(why)} }}}}{{{{ end }}}}" for when, why in REFUSED
     ]
+    lines["checks"].append(KOURIER_CHECK)
     sources = {name: let.declare("\n".join(each)) for name, each in lines.items()}
     return {
         "Chart.yaml": yaml.safe_dump(CHART, sort_keys=False),

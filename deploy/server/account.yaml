@@ -172,6 +172,17 @@ rules:
   verbs:
   - list
   - watch
+  - patch
+  - delete
+- apiGroups:
+  - networking.internal.knative.dev
+  resources:
+  - ingresses
+  verbs:
+  - list
+  - watch
+  - create
+  - patch
   - delete
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -185,39 +196,6 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: wingbeat
-subjects:
-- kind: ServiceAccount
-  name: wingbeat
-  namespace: flyte
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: wingbeat.flyte
-  namespace: knative-serving
-  labels:
-    app: wingbeat
-rules:
-- apiGroups:
-  - ''
-  resources:
-  - configmaps
-  resourceNames:
-  - config-kourier
-  verbs:
-  - get
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: wingbeat.flyte
-  namespace: knative-serving
-  labels:
-    app: wingbeat
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: wingbeat.flyte
 subjects:
 - kind: ServiceAccount
   name: wingbeat

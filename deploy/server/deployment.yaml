@@ -101,6 +101,8 @@ spec:
           value: 'true'
         - name: WINGBEAT_AUTH
           value: 'true'
+        - name: WINGBEAT_APPS_GATEWAY_PORT
+          value: '8093'
         - name: WINGBEAT_APPS_AUTH_PORT
           value: '8092'
         - name: WINGBEAT_DATABASE
@@ -114,6 +116,8 @@ spec:
           containerPort: 8090
         - name: data
           containerPort: 8091
+        - name: apps
+          containerPort: 8093
         - name: apps-auth
           containerPort: 8092
         - name: webhook
@@ -183,3 +187,18 @@ spec:
   - name: apps-auth
     port: 8092
     targetPort: apps-auth
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: wingbeat-apps
+  namespace: flyte
+  labels:
+    app: wingbeat
+spec:
+  selector:
+    app: wingbeat
+  ports:
+  - name: h2c
+    port: 80
+    targetPort: 8093

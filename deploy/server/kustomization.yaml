@@ -3,6 +3,5 @@ kind: Kustomization
 resources:
 - account.yaml
 - webhook.yaml
-- knative.yaml
 - deployment.yaml
 - network.yaml

@@ -22,8 +22,6 @@ spec:
     from:
     - podSelector: {}
   - ports:
+    - port: 8093
+  - ports:
     - port: 8092
-    from:
-    - namespaceSelector:
-        matchLabels:
-          kubernetes.io/metadata.name: kourier-system

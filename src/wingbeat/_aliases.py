@@ -35,6 +35,11 @@ _MOVES = (
     ("plugins.reusable", "sdk", "worker"),
 )
 ALIASES = {f"wingbeat.{old}.{name}": f"wingbeat.{new}.{name}" for old, new, names in _MOVES for name in names.split()}
+ALIASES |= {
+    "wingbeat.apps.knative.authorizer": "wingbeat._legacy.kourier_authorizer",
+    "wingbeat.apps.knative.kourier": "wingbeat._legacy.kourier",
+    "wingbeat.apps.knative.kourier_config": "wingbeat._legacy.kourier_config",
+}
 ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}
 ALIASES |= {
     "wingbeat.machine.logs": "wingbeat.logs.files",
@@ -47,6 +52,8 @@ ALIASES |= {
 _NAME_MOVES = (
     # from, to, names; `*` is every public name
     ("apps.knative.logs", "_legacy.logs", "SILENCE_SECONDS"),
+    ("apps.knative.backend", "apps.knative.parts", "T"),
+    ("apps.knative.objects", "_legacy.kourier_server", "ingress_class"),
     ("apps.knative.template", "_legacy.helpers", "SECRET_LIMIT"),
     ("apps.local.envoy.plane", "apps.local.envoy.process", "ENVIRONMENT FIRST_LOOK LAST_LOOK START_SECONDS"),
     ("apps.local.envoy.plane", "apps.local.envoy.process", "TAKE_UP_SECONDS find_envoy"),
@@ -72,6 +79,8 @@ _NAME_MOVES = (
     ("server.kubernetes.cluster", "server.runtime", "run_until_told"),
     ("server.kubernetes.cluster_apps", "_legacy.cluster", "ClusterSettings"),
     ("server.kubernetes.log_archive", "_legacy.logs", "FOLLOW_BYTES"),
+    ("server.kubernetes.cluster_apps", "_legacy.kourier_server", "authorization_server"),
+    ("server.kubernetes.manifests", "_legacy.manifests", "MAX_REQUEST_SECONDS knative_settings"),
     ("server.kubernetes.manifests", "_legacy.manifests", "manifests back_end with_pod_settings webhook"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.common", "CONTROLLER DATA_PORT HEALTH_PORT PORT WEBHOOK"),
     ("server.kubernetes.manifests", "server.kubernetes.chart.common", "WEBHOOK_PATH WEBHOOK_PORT"),

@@ -30,11 +30,28 @@ def test_a_setting_for_pods_that_does_not_exist(cli: Cli, golden: Golden) -> Non
     golden("unknown-pod-setting", cli("controller", *NEEDED, "--pods", pods), {"home": cli.home})
 
 
-def test_the_manifests_of_the_whole_back_end_tell_knative_what_apps_need(cli: Cli) -> None:
+def test_the_manifests_for_apps_touch_no_other_namespace(cli: Cli) -> None:
     result = cli("manifests", "--serve", "--apps-url", "http://apps.example.com", "--image", "wingbeat:1", *NEEDED)
-    made = {each["metadata"]["name"]: each for each in yaml.safe_load_all(result.out) if each["kind"] == "ConfigMap"}
-    assert made["config-domain"]["data"] == {"apps.example.com": ""}
-    assert made["config-network"]["data"]["domain-template"] == "{{.Name}}.{{.Domain}}"
+    made = [each["metadata"] for each in yaml.safe_load_all(result.out)]
+    assert {each.get("namespace", "flyte") for each in made} == {"flyte"}
+    assert "wingbeat-apps" in {each["name"] for each in made}
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--apps-gateway-port", "8093"), "needs --apps-url"),
+        (("--apps-url", "https://apps.example.com", "--apps-tls-secret", "tls"), "needs --apps-gateway-port"),
+        (("--apps-upstream", "kourier"), "is not HOST:PORT"),
+    ],
+)
+def test_serve_refuses_an_incomplete_app_gateway(cli: Cli, options: tuple[str, ...], words: str) -> None:
+    cluster = {"name": "one", "cluster": {"server": "https://127.0.0.1:1"}}
+    context = {"name": "one", "context": {"cluster": "one", "user": "one"}}
+    config = {"clusters": [cluster], "contexts": [context], "users": [{"name": "one", "user": {"token": "t"}}]}
+    (cli.home / "config").write_text(yaml.safe_dump(config))
+    result = cli("serve", *NEEDED, "--kubeconfig", cli.home / "config", "--context", "one", *options)
+    assert result.code == 2 and words in result.err
 
 
 @pytest.mark.parametrize(

@@ -39,6 +39,7 @@ POD_SETTINGS = {
     "default-env-from-secrets": ["bucket-access"],
     "default-pod-template-name": "tests",
 }
+KOURIER_INTERNAL = "10.96.0.200"
 NOT_ON_CLUSTERS = {
     "test_apps": "no name service knows the addresses of apps here",
     "test_app_clients": "no name service knows the addresses of apps here",
@@ -109,6 +110,10 @@ def serving(server: Any, shared: pathlib.Path, images: pathlib.Path | None = Non
             "data-port": _free_port(address),
             "apps-auth": "on",
             "apps-auth-port": _free_port(address),
+            "apps-gateway-port": _free_port(address),
+            "apps-url": "https://apps.example.com",
+            "apps-tls-secret": "apps-tls",
+            "apps-upstream": f"{KOURIER_INTERNAL}:80",
             "kubeconfig": api.kubeconfig,
             "pods": server.data / "pods.yaml",
         }
@@ -129,6 +134,7 @@ def serving(server: Any, shared: pathlib.Path, images: pathlib.Path | None = Non
             time.sleep(0.1)
         server.api, server.node, server.pods = api, node, partial(_pods, api)
         server.url_for_pods, server.authorizer = endpoint, f"{address}:{options['apps-auth-port']}"
+        server.app_gateway = address, options["apps-gateway-port"]
         yield server
         server.close()
 

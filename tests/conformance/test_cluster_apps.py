@@ -6,27 +6,89 @@ python scripts/knative_server.py build all
 import contextlib
 import json
 import pathlib
+import ssl
+import subprocess
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from socket import create_connection
 
 import base_image
 import httpx
 import pytest
-from cluster import NAMESPACE
+from cluster import KOURIER_INTERNAL, NAMESPACE
+from kubernetes_server import build
+from websockets.sync.client import connect
+from wingbeat.apps.knative.kourier_config import kourier_settings
 
 from wingbeat.apps.conditions import IDLE
+from wingbeat.apps.knative.objects import KOURIER, PRIVATE, VISIBILITY
+from wingbeat.apps.local.certificates import Certificates
+from wingbeat.apps.local.dataplane import Ingress
 
 SERVING = pathlib.Path(__file__).parent / "programs" / "serving"
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=serving.knative.dev%2Fservice%3Dsleeper-default-development"
 PATIENCE_SECONDS = 180
 
 
+def create(server, path, name, **body):
+    server.api.request("POST", path, {**body, "metadata": {"name": name, **body.get("metadata", {})}})
+
+
+def kubectl(server, *arguments):
+    command = [build(("kubectl",)) / "kubectl", f"--kubeconfig={server.api.kubeconfig}", f"--cache-dir={server.home}"]
+    return subprocess.run([*command, *arguments], check=True, capture_output=True, text=True).stdout
+
+
+def configure(server, name, data):
+    patch = json.dumps({"data": data})
+    kubectl(server, "patch", "configmap", name, "-n", "knative-serving", "--type", "merge", "-p", patch)
+
+
 @pytest.fixture(scope="module")
-def gateway(server):
+def kourier(server):
+    """Its address. It starts with the check of earlier releases, because only turning that off needs no restart."""
     from knative_node import serving
 
-    with serving(server.api, server.node, server.home / "knative", server.authorizer) as url:
-        yield url
+    core, (address, port) = f"/api/v1/namespaces/{NAMESPACE}", server.app_gateway
+    (server.home / "tls").mkdir()
+    names = Ingress(port=443, internal_port=0, base_domain="apps.example.com", authority=True)
+    chain, key = Certificates(server.home / "tls").current(names, ())
+    create(server, f"{core}/secrets", "apps-tls", stringData={"tls.crt": chain, "tls.key": key})
+    create(
+        server, f"{core}/services", "wingbeat-apps", spec={"ports": [{"name": "h2c", "port": 80, "targetPort": port}]}
+    )
+    create(
+        server,
+        f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices",
+        "wingbeat-apps",
+        metadata={"labels": {"kubernetes.io/service-name": "wingbeat-apps"}},
+        addressType="IPv4",
+        endpoints=[{"addresses": [address], "conditions": {"ready": True}}],
+        ports=[{"name": "h2c", "port": port}],
+    )
+    old = kourier_settings(server.authorizer)
+    with serving(server.api, server.node, server.home / "knative", KOURIER_INTERNAL, old) as found:
+        yield found
+
+
+@pytest.fixture
+def gateway(server, kourier):
+    """Kourier with its default settings."""
+    configure(server, "config-kourier", dict.fromkeys(kourier_settings("")))
+    return kourier
+
+
+def request(method, gateway, host, **options):
+    with httpx.Client(verify=False, timeout=PATIENCE_SECONDS) as client:
+        headers = {"host": host, **options.pop("headers", {})}
+        url = f"https://{gateway}:8443"
+        return client.request(method, url, headers=headers, extensions={"sni_hostname": host}, **options)
+
+
+def is_unrouted(gateway, host):
+    """On the plain port, which redirects the host names that it knows."""
+    return httpx.get(f"http://{gateway}:8080", headers={"host": host}).status_code == 404
 
 
 @pytest.fixture
@@ -54,7 +116,7 @@ def test_an_app_is_served_sleeps_wakes_stops_starts_and_goes_a17_57(server, gate
         return json.loads(server.api.request("GET", PODS))["items"]
 
     def get():
-        return httpx.get(gateway, headers={"Host": host}, timeout=PATIENCE_SECONDS)
+        return request("GET", gateway, host)
 
     def flyte(*command):
         return server.flyte(*command, cwd=SERVING, timeout=300)
@@ -73,19 +135,28 @@ def test_an_app_is_served_sleeps_wakes_stops_starts_and_goes_a17_57(server, gate
     with step("stop"):
         flyte("update", "app", "sleeper", "--deactivate", "--wait")
         until(lambda: not pods())
-        assert get().status_code == 404
+        assert is_unrouted(gateway, host)
     with step("start again"):
         flyte("update", "app", "sleeper", "--activate", "--wait")
         assert get().text == "awake"
     with step("delete"):
         flyte("delete", "app", "sleeper")
         until(lambda: not pods())
-        assert get().status_code == 404
+        until(lambda: is_unrouted(gateway, host))
 
 
 ECHO = """
-import http.server, json, os, signal, time
+import base64, hashlib, http.server, json, os, signal, time
 class Echo(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        "A WebSocket that answers the client's first frame, of one byte."
+        key = self.headers["sec-websocket-key"] + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+        self.wfile.write(b"HTTP/1.1 101 OK\\r\\nUpgrade: websocket\\r\\nConnection: Upgrade\\r\\n")
+        self.wfile.write(b"Sec-WebSocket-Accept: ")
+        self.wfile.write(base64.b64encode(hashlib.sha1(key.encode()).digest()) + b"\\r\\n\\r\\n")
+        self.rfile.read(7)
+        self.wfile.write(b"\\x81\\x04here")
+        self.rfile.read(1)
     def do_POST(self):
         time.sleep(float(self.headers.get("sleep", 0)))
         size = len(self.rfile.read(int(self.headers.get("content-length", 0))))
@@ -97,6 +168,18 @@ class Echo(http.server.BaseHTTPRequestHandler):
 signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 http.server.ThreadingHTTPServer(("", 8080), Echo).serve_forever()
 """
+
+
+LISTENERS = (
+    "python3",
+    "-c",
+    """
+import json, urllib.request
+dump = json.load(urllib.request.urlopen("http://127.0.0.1:9901/config_dump?resource=dynamic_listeners"))
+print([each["active_state"] for each in dump["configs"]])
+""",
+)
+"""Prints the listeners of Kourier's Envoy."""
 
 
 def call(server, path, **body):
@@ -124,27 +207,91 @@ def echo(server, name, project="default", **spec):
 
 
 def post(gateway, host, content=b"", **headers):
-    return httpx.post(gateway, content=content, headers={"host": host, **headers}, timeout=PATIENCE_SECONDS)
+    return request("POST", gateway, host, content=content, headers=headers)
 
 
-def test_kourier_enforces_keys_on_every_public_name_and_finds_a_long_name(server, gateway):
+def test_the_gateway_enforces_keys_on_every_public_name_and_finds_a_long_name(server, gateway):
     name, project = "n" * 30, "a_project_whose_name_is_rather_long"
     call(server, "flyteidl2.project.ProjectService/CreateProject", project={"id": project})
     bearer = {"authorization": "Bearer " + call(server, "wingbeat/apps/add-key", key="phone")["key"]}
     with echo(server, name, project, ingress={"cname": "shop.example.org"}) as own:
         for host in (own, "shop.example.org"):
-            until(lambda host=host: post(gateway, host, **bearer).status_code not in (404, 503))
+            assert httpx.get(f"http://{gateway}:8080", headers={"host": host}).is_redirect
             assert post(gateway, host).status_code == 401
             assert post(gateway, host, authorization="Bearer wbk_wrong").status_code == 401
             seen = post(gateway, host, b"\xff" * 3_000_000, **bearer, **{"x-flyte-user": "someone"}).json()
             assert (seen["x-flyte-user"], seen["size"], "authorization" in seen) == ("phone", 3_000_000, False)
+            assert (seen["host"], seen["x-forwarded-proto"]) == (host, "https")
         internal = httpx.URL(seen["pattern"].format(app_fqdn=name)).host
         assert server.api.request("GET", f"/api/v1/namespaces/{NAMESPACE}/services/{internal.partition('.')[0]}")
-        until(lambda: post(gateway.replace(":8080", ":8081"), internal).status_code == 200)
-        assert post(gateway, internal).status_code == 404
+        until(lambda: httpx.post(f"http://{gateway}:8081", headers={"host": internal}).status_code == 200)
+        assert is_unrouted(gateway, internal)
         call(server, "wingbeat/apps/remove-key", key="phone")
         assert post(gateway, own, **bearer).status_code == 401
-    until(lambda: post(gateway, "shop.example.org").status_code == 404)
+    until(lambda: is_unrouted(gateway, "shop.example.org"))
+
+
+def test_a_websocket_outlives_the_request_timeout(server, gateway):
+    spec = {"timeouts": {"requestTimeout": "2s"}, "securityContext": {"allowAnonymous": True}}
+    with echo(server, "chat", **spec) as host:
+        unverified = ssl.create_default_context()
+        unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
+        with connect(f"wss://{host}", sock=create_connection((gateway, 8443)), ssl=unverified) as socket:
+            assert [post(gateway, host, sleep="30").status_code for _ in range(2)] == [504, 504]
+            socket.send("?")
+            assert socket.recv(PATIENCE_SECONDS) == "here"
+
+
+def test_an_old_installation_migrates_with_no_app_open_and_no_neighbour_refused(server, kourier):
+    """From Knative's own public route under Kourier's check, without the guide's first step."""
+    statuses, done = {"neighbour": set(), "app": set()}, threading.Event()
+
+    def watch():
+        with httpx.Client(timeout=PATIENCE_SECONDS) as client:
+            while not done.wait(0.05):
+                statuses["neighbour"].add(client.post(f"http://{kourier}:8081", headers=neighbour).status_code)
+                statuses["app"].add(client.post(f"http://{kourier}:8080", headers={"host": host}).status_code)
+
+    def plain():
+        return httpx.post(f"http://{kourier}:8080", headers={"host": host}).status_code
+
+    container = {"image": base_image.NAME, "command": ["python3", "-c", ECHO]}
+    container["env"] = [{"name": "INTERNAL_APP_ENDPOINT_PATTERN", "value": "none"}]
+    template = {
+        "metadata": {"annotations": {"autoscaling.knative.dev/min-scale": "1"}},
+        "spec": {"containers": [container]},
+    }
+    theirs = {"apiVersion": "serving.knative.dev/v1", "kind": "Service", "spec": {"template": template}}
+    about = {"annotations": KOURIER, "labels": {VISIBILITY: PRIVATE}}
+    create(server, "/apis/serving.knative.dev/v1/namespaces/default/services", "other", metadata=about, **theirs)
+    neighbour = {"host": "other.default.svc.cluster.local"}
+    configure(server, "config-kourier", kourier_settings(server.authorizer))
+    configure(server, "config-domain", {"apps.example.com": ""})
+    configure(server, "config-network", {"domain-template": "{{.Name}}.{{.Domain}}"})
+    with echo(server, "old") as host, ThreadPoolExecutor(1) as pool:
+        until(lambda: httpx.post(f"http://{kourier}:8081", headers=neighbour).is_success)
+        kubectl(server, "delete", "kingress", "-n", NAMESPACE, f"app.{host}")
+        until(lambda: plain() == 404)
+        kubectl(server, "label", "ksvc", "-n", NAMESPACE, host.partition(".")[0], f"{VISIBILITY}-")
+        until(lambda: plain() != 404)
+        watcher = pool.submit(watch)
+        try:
+            until(lambda: statuses["app"])
+            key = call(server, "wingbeat/apps/add-key", key="old")["key"]  # Applies the app, as a server's start does.
+            until(lambda: plain() == 301)
+            until(lambda: post(kourier, host, authorization=f"Bearer {key}").is_success)
+            configure(server, "config-kourier", dict.fromkeys(kourier_settings("")))
+            configure(server, "config-domain", {"apps.example.com": None})
+            until(
+                lambda: "ext_authz" not in kubectl(server, "exec", "-n", "kourier-system", "gateway", "--", *LISTENERS)
+            )
+            assert post(kourier, host).status_code == 401
+        finally:
+            done.set()
+            watcher.result()
+    kubectl(server, "delete", "ksvc", "-n", "default", "other")
+    assert statuses["neighbour"] == {200}
+    assert 503 in statuses["app"] and statuses["app"] <= {503, 404, 301}
 
 
 def test_a_burst_scales_to_the_maximum_and_back_to_the_minimum_a17_56_a17_58_a17_59(server, gateway):

@@ -83,6 +83,12 @@ def test_the_decision(case: Case) -> None:
     assert found == (case.status, case.result)
 
 
+def outcome(response: httpx.Response) -> tuple[int, dict[str, str]]:
+    """In the form of the table, for a proxy in front of `mirror`."""
+    headers = response.json()["headers"] if response.status_code == 200 else response.headers
+    return response.status_code, {name: headers[name] for name in (*SHOWN, "set-cookie") if name in headers}
+
+
 async def log_in(request: AuthRequest) -> AuthResponse:
     """Accepts any credential that reaches the server, and returns it as the user's name."""
     user = request.bearer or request.session
@@ -101,6 +107,5 @@ async def test_each_proxy_makes_the_same_decisions(planes: Planes, logins: bool)
             await plane.set_routes([route(HELLO, requires_auth=case.protected, keys=KEYS)])
             async with httpx.AsyncClient() as client:
                 response = await client.get(planes.public, headers=[("host", HELLO_HOST), *case.sent])
-            headers = response.json()["headers"] if response.status_code == 200 else response.headers
-            found[name] = response.status_code, {key: headers[key] for key in (*SHOWN, "set-cookie") if key in headers}
+            found[name] = outcome(response)
     assert found == {name: (case.status, case.result) for name, case in cases.items()}

@@ -49,6 +49,7 @@ CASES = {
         "storageSecret": "123",
         "restrictedTasks": True,
         "appsUrl": "https://apps.test",
+        "appsTlsSecret": "apps-tls",
         "ingress": {
             "enabled": True,
             "host": "a.test",
@@ -76,8 +77,7 @@ def manifests(folder, values, namespace="ml"):
 
 
 def objects(text):
-    found = {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
-    return {key: each for key, each in found.items() if not key[1].startswith("config-")}  # Knative's own
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -104,6 +104,7 @@ def test_helm_and_the_cli_print_the_same_valid_objects(case, tmp_path, api_serve
         ({"replicas": 2}, "need PostgreSQL"),
         ({"replica": 2}, "replica"),
         ({"webhookPort": 8090}, "webhookPort"),
+        ({"appsUrl": "http://apps.test", "appsTlsSecret": "tls"}, "starts with https://"),
         ({"mode": "both"}, "mode"),
         ({"mode": "controller"}, "needs `endpoint`"),
         ({"ingress": {"enabled": True}}, "ingress.host"),

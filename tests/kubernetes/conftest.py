@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 from wingbeat.kubernetes import Client
-from wingbeat.server.kubernetes.manifests import knative_settings
 
 from .flyte import Flyte
 from .knative import DOMAIN
@@ -40,11 +39,29 @@ def knative_resources(api_server: ApiServer, tmp_path_factory: pytest.TempPathFa
     if program is None:
         yield False
         return
-    config = {
-        each["metadata"]["name"].removeprefix("config-"): each["data"] for each in knative_settings(f"http://{DOMAIN}")
+    config = {  # Feature flags and limits are Knative's defaults.
+        "network": {"domain-template": "{{.Name}}.{{.Domain}}"},
+        "domain": {DOMAIN: ""},
+        "autoscaler": {"allow-zero-initial-scale": "true"},
     }
     with Webhook(api_server, tmp_path_factory.mktemp("knative"), program, config):
         yield True
+
+
+@pytest.fixture(scope="session")
+def knative_controller(
+    api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory, knative_resources: bool
+) -> Iterator[None]:
+    """One for all: the next one would wait a minute for the lease of the one before."""
+    from knative_server import built, start
+
+    program = built("controller")
+    if program is None or not knative_resources:
+        pytest.skip("Knative is not built here: python scripts/knative_server.py build")
+    process = start(program, api_server, tmp_path_factory.mktemp("controller") / "log")
+    yield
+    process.kill()
+    process.wait()
 
 
 @pytest.fixture

@@ -22,12 +22,9 @@ from kubernetes_node import Node
 from kubernetes_server import ApiServer
 from kubernetes_services import services
 
-from wingbeat.apps.knative.kourier import kourier_settings
 from wingbeat.apps.local.envoy.plane import find_envoy
-from wingbeat.server.kubernetes.manifests import knative_settings
 
 GATEWAY = "kourier-system"
-DOMAIN = "apps.example.com"
 QUEUE = "dev.local/queue:1"
 START_SECONDS = 180.0
 SETTINGS: dict[str, dict[str, str]] = {
@@ -38,32 +35,27 @@ SETTINGS: dict[str, dict[str, str]] = {
 
 
 @contextlib.contextmanager
-def serving(api: ApiServer, node: Node, folder: Path, authorizer: str) -> Iterator[str]:
-    """The URL of Kourier's gateway, which knows apps by the `Host` of a request."""
+def serving(
+    api: ApiServer, node: Node, folder: Path, internal_address: str, kourier_settings: dict[str, str]
+) -> Iterator[str]:
+    """The address of Kourier's gateway. `internal_address` becomes the cluster IP of its internal Service."""
     programs = build(("webhook", "controller", *SERVING))
     folder.mkdir()
     node.load(_queue_image(programs / "queue", folder))
     define(api)
-    config = {each["metadata"]["name"].removeprefix("config-"): each["data"] for each in _settings()}
-    for name, data in SETTINGS.items():
-        config[name] = config.get(name, {}) | data
     with contextlib.ExitStack() as stack:
-        stack.enter_context(services(api, node))  # A DomainMapping forwards to the gateway's own Service.
-        stack.enter_context(Webhook(api, folder, programs / "webhook", config))
+        stack.enter_context(services(api, node))
+        stack.enter_context(Webhook(api, folder, programs / "webhook", SETTINGS))
         controller = start(programs / "controller", api, folder / "controller.log")
         stack.callback(controller.wait)
         stack.callback(controller.kill)
         pods = _Pods(api, programs, folder)
-        pods.services(authorizer)
+        pods.services(internal_address, kourier_settings)
         autoscaler = pods.run("autoscaler", {"app": "autoscaler"}, port=8080)
         names = {f"autoscaler.{NAMESPACE}.svc.cluster.local": autoscaler}
         pods.run("activator", {"app": "activator"}, port=8012, names=names)
         kourier = pods.run("kourier", {"app": "net-kourier-controller"}, KOURIER_GATEWAY_NAMESPACE=GATEWAY)
-        yield f"http://{pods.gateway(kourier)}:8080"
-
-
-def _settings() -> list[Any]:
-    return knative_settings(f"http://{DOMAIN}")
+        yield pods.gateway(kourier)
 
 
 def _by_name(objects: list[Any]) -> dict[str, Any]:
@@ -85,11 +77,12 @@ class _Pods:
         self._programs = programs
         self._folder = folder
 
-    def services(self, authorizer: str) -> None:
+    def services(self, internal_address: str, kourier_settings: dict[str, str]) -> None:
         """Those by which Knative and Kourier find the addresses of activators and gateways."""
         self._create("/api/v1/namespaces", {"metadata": {"name": GATEWAY}})
         found = _by_name(SERVING_RELEASE.objects("Service") + KOURIER_RELEASE.objects("Service", "ConfigMap"))
-        found["config-kourier"]["data"] = kourier_settings(authorizer)
+        found["config-kourier"]["data"] = kourier_settings
+        found["kourier-internal"]["spec"]["clusterIP"] = internal_address
         for name in ("activator-service", "kourier", "kourier-internal", "config-kourier"):
             each = found[name]
             self._create(f"/api/v1/namespaces/{each['metadata']['namespace']}/{each['kind'].lower()}s", each)
@@ -171,6 +164,3 @@ class _Pods:
                 raise RuntimeError(said) from error
             return False
         return True
-
-
-__all__ = ["DOMAIN", "serving"]

@@ -1,20 +1,25 @@
-"""`serve --auth` with apps. The test asks as Kourier does; conformance/test_cluster_apps.py has the real one."""
+"""`serve --auth` with the app gateway. The test calls it as Kourier does; conformance/test_cluster_apps.py has the real
+Kourier."""
 
 import asyncio
-import json
-import re
+import sys
+from pathlib import Path
 
 import httpx
 import pytest
 from tests.server.support import crash_every_loop
 
-from wingbeat.apps.knative import kourier, objects
+from wingbeat.apps.knative import ingress, objects
 from wingbeat.apps.knative.ext_authz import SERVICE, CheckRequest, CheckResponse
 from wingbeat.auth.owner import owner_headers
 from wingbeat.server.kubernetes.manifests import webhook
 
 from .installing import on_loopback
 from .test_assembly import logged, running, spans  # noqa: F401
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "dataplane"))
+
+import dataplane_support
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(400)]
@@ -26,9 +31,10 @@ LABEL = "web-default-development"
 async def test_requires_auth_after_a_crash_of_every_loop(
     knative_resources, running, client, namespace, tmp_path, unused_tcp_port_factory
 ):
-    ports = {name: unused_tcp_port_factory() for name in ("port", "data_port", "apps_auth_port", "webhook_port")}
+    names = ("port", "data_port", "apps_auth_port", "apps_gateway_port", "webhook_port")
+    ports = {name: unused_tcp_port_factory() for name in names}
     endpoint, data = f"http://127.0.0.1:{ports['port']}", tmp_path / "data"
-    settings = {**ports, "endpoint": endpoint, "data_dir": data, "auth": True}
+    settings = {**ports, "endpoint": endpoint, "data_dir": data, "auth": True, "apps_url": "https://apps.example.com"}
     settings["connectors"] = f"http://127.0.0.1:{unused_tcp_port_factory()}"
     for each in on_loopback(webhook("wingbeat", namespace), ports["webhook_port"]):
         if each["kind"] == "MutatingWebhookConfiguration":
@@ -39,71 +45,71 @@ async def test_requires_auth_after_a_crash_of_every_loop(
     async def call(path, **body):
         return (await http.post(f"{endpoint}/{path}", json=body, headers=owner_headers(data))).json()
 
-    async def deploy():
-        spec = {"container": {"image": "dev.local/web:1"}, "ingress": {"cname": "shop.example.com"}}
-        return await call("flyteidl2.app.AppService/Create", app={"metadata": {"id": WEB}, "spec": spec})
+    async def get(key="", path="/", **headers):
+        sent = {"host": "shop.example.com", "x-forwarded-proto": "https"}
+        sent |= {name.replace("_", "-"): value for name, value in headers.items()}
+        http.cookies.clear()
+        url = f"http://127.0.0.1:{ports['apps_gateway_port']}{path}"
+        return await http.get(url, headers=sent | ({"authorization": f"Bearer {key}"} if key else {}))
 
-    async def ask(key="", path="/", route=(), **headers):
-        """The status, and the headers that are set or (empty) removed."""
-        labels = {objects.MANAGED: "true", objects.OWNER: LABEL, f"{objects.GROUP}/routeNamespace": namespace}
-        headers |= {":authority": "shop.example.com", ":path": path, "x-forwarded-proto": "https"}
+    async def old_check(route):
+        """The status for a Kourier that still has the settings of earlier releases."""
         request = CheckRequest()
-        for name, value in (headers | ({"authorization": f"Bearer {key}"} if key else {})).items():
-            request.attributes.request.http.headers.add(key=name.replace("_", "-"), value=value)
-        for name, value in {**labels, "visibility": "ExternalIP", **dict(route)}.items():
+        for name, value in route.items():
             request.attributes.context_extensions.add(key=name, value=value)
         url, kind = f"http://127.0.0.1:{ports['apps_auth_port']}/{SERVICE}/Check", {"content-type": "application/proto"}
         response = await http.post(url, content=request.SerializeToString(), headers=kind)
         answer = CheckResponse.FromString(response.raise_for_status().content)
-        changes = {h.header.key: h.header.value for h in (*answer.ok_response.headers, *answer.denied_response.headers)}
-        status = answer.denied_response.status.code if answer.status.code else 200
-        return status, changes | dict.fromkeys(answer.ok_response.headers_to_remove, "")
+        return answer.denied_response.status.code if answer.status.code else 200
 
-    async with running("serve", **settings) as (pid, log), httpx.AsyncClient(timeout=60) as http:
+    async with (
+        dataplane_support.running(dataplane_support.mirror) as upstream,
+        running("serve", **settings, apps_upstream=f"127.0.0.1:{upstream}") as (pid, log),
+        httpx.AsyncClient(timeout=60) as http,
+    ):
         await logged(log, "working")
-        config = {"metadata": {"name": "config-kourier"}}
-        await client.request("POST", kourier.CONFIG.rpartition("/")[0], body=config)
-        advice = re.search(r"patch configmap config-kourier -p '(.*)'", (await deploy())["message"])
-        await client.request("PUT", kourier.CONFIG, body=config | json.loads(advice[1]))
-        assert "not enforced" not in str((await deploy())["app"]["status"])
+        spec = {"container": {"image": "dev.local/web:1"}, "ingress": {"cname": "shop.example.com"}}
+        deployed = await call("flyteidl2.app.AppService/Create", app={"metadata": {"id": WEB}, "spec": spec})
+        assert "not enforced" not in str(deployed["app"]["status"])
 
         loops, _ = await asyncio.to_thread(crash_every_loop, pid, log)
         assert loops >= {"Knative watch", "app status", "app records", "connector discovery", "webhook certificate"}
-        assert loops >= {"stream authentication", "certificate renewal"}
+        assert loops >= {"stream authentication", "certificate renewal", "app gateway"}
 
         await call("flyteidl2.project.ProjectService/CreateProject", project={"id": "other"})
         ada = (await call("wingbeat/users/add", name="ada", roles={"default": "viewer"}))["key"]
         eve = (await call("wingbeat/users/add", name="eve", roles={"other": "admin"}))["key"]
-        assert [(await ask(key))[0] for key in ("", "wbk_wrong", eve)] == [401, 401, 403]
-        admitted = {"x-flyte-user": "ada", "authorization": "", "cookie": "theme=dark"}
-        assert await ask(ada, cookie="__Host-wingbeat-session=s; theme=dark") == (200, admitted)
+        assert [(await get(key)).status_code for key in ("", "wbk_wrong", eve)] == [401, 401, 403]
+        seen = (await get(ada, cookie="__Host-wingbeat-session=s; theme=dark")).json()["headers"]
+        assert (seen["x-flyte-user"], seen["cookie"], "authorization" in seen) == ("ada", "theme=dark", False)
+        assert "appsTlsSecret" in (await get(ada, x_forwarded_proto="http")).text
 
-        status, login = await ask(path="/page", accept="text/html")
+        login = await get(path="/page", accept="text/html")
         session = (await http.post(f"{endpoint}/login", data={"key": ada})).headers.get_list("set-cookie")[0]
-        link = endpoint + httpx.URL(login["location"]).raw_path.decode()
+        link = endpoint + httpx.URL(login.headers["location"]).raw_path.decode()
         back = (await http.get(link, headers={"cookie": session})).headers["refresh"]
-        _, done = await ask(path=back.removeprefix("0; url=https://shop.example.com"), cookie=login["set-cookie"])
-        assert (status, done["location"]) == (303, "/page")
-        assert (await ask(cookie=done["set-cookie"]))[1]["x-flyte-user"] == "ada"
+        done = await get(path=back.removeprefix("0; url=https://shop.example.com"), cookie=login.headers["set-cookie"])
+        assert (login.status_code, done.headers["location"]) == (303, "/page")
+        assert (await get(cookie=done.headers["set-cookie"])).json()["headers"]["x-flyte-user"] == "ada"
         await call("wingbeat/users/revoke", name="ada")
-        assert (await ask(cookie=done["set-cookie"]))[0] == 401
+        assert (await get(cookie=done.headers["set-cookie"])).status_code == 401
 
         phone = (await call("wingbeat/apps/add-key", **WEB, key="phone"))["key"]
-        cookie = (await ask(phone, x_wingbeat_remember="1"))[1]["set-cookie"].partition(";")[0]
-        assert await ask(cookie=cookie) == (200, {"x-flyte-user": "phone", "cookie": ""})
+        assert (await get(phone)).json()["headers"]["x-flyte-user"] == "phone"
         await call("wingbeat/apps/remove-key", **WEB, key="phone")
-        assert (await ask(phone))[0] == 401
+        assert (await get(phone)).status_code == 401
 
-        inside = {"visibility": "ClusterLocal"}
-        assert await ask(route=inside) == (200, {"x-flyte-user": ""})
-        assert await ask(route=inside, k_original_host="shop.example.com") == (200, {})
-        assert (await ask(route=inside, k_original_host="mapped-by-hand.example.com"))[0] == 401
-        assert await ask(route={f"{objects.GROUP}/routeNamespace": "another-team"}) == (200, {})
-        assert (await ask(route={objects.OWNER: "deleted"}))[0] == 404
+        ours = {objects.MANAGED: "true", objects.OWNER: LABEL, f"{objects.GROUP}/routeNamespace": namespace}
+        assert await old_check(ours | {"visibility": "ExternalIP"}) == 503
+        assert await old_check(ours | {"visibility": "ClusterLocal"}) == 200
+        assert await old_check(ours | {"visibility": "ExternalIP", f"{objects.GROUP}/routeNamespace": "other"}) == 200
+        assert await old_check({}) == 200
+        assert "extauthz-host" in log.read_text()
 
-    await client.request("DELETE", kourier.CONFIG)
+    settings["apps_gateway_port"] = 0
     async with running("serve", **settings), httpx.AsyncClient(timeout=60) as http, asyncio.timeout(60):
         while "not published" not in str(await call("wingbeat/apps/show", **WEB)):
             await asyncio.sleep(0.1)
         service = objects.decode(await client.request("GET", objects.SERVICES.path(namespace, LABEL)))
         assert service.metadata.labels[objects.VISIBILITY] == objects.PRIVATE
+        assert objects.parse(await client.request("GET", ingress.INGRESSES.path(namespace)))["items"] == []

@@ -104,7 +104,10 @@ async def test_a_service_of_somebody_else_is_not_overwritten(client: Client, nam
 @pytest.mark.parametrize(
     ("template", "words"),
     [
-        ({"timeoutSeconds": 4000}, "is 4000 s; this cluster allows up to 3600 s"),
+        (
+            {"timeoutSeconds": 4000},
+            "(?s)is 4000 s; this cluster allows up to 600 s.*--type merge .*timeout-seconds.: .4000",
+        ),
         (
             {"containers": [{"image": "example/x:1"}, {"image": "example/y:1"}]},
             "the cluster rejected the app 'hello'.*containers",

@@ -19,11 +19,10 @@ async def test_a_cluster_takes_the_folder_as_it_is(client: Client, kubeconfig: P
     programs = built(("kube-apiserver", "kubectl"))
     if programs is None:
         pytest.skip("no kubectl is here: python scripts/kubernetes_server.py build")
-    for namespace in ("flyte", "knative-serving"):  # a dry run makes none for what comes after it
-        try:
-            await client.request("POST", "/api/v1/namespaces", body={"metadata": {"name": namespace}})
-        except ApiError as error:
-            assert error.reason == "AlreadyExists"
+    try:
+        await client.request("POST", "/api/v1/namespaces", body={"metadata": {"name": "flyte"}})
+    except ApiError as error:
+        assert error.reason == "AlreadyExists"
     command = [programs / "kubectl", "apply", "--kubeconfig", kubeconfig, "-k", DEPLOY / name]
     done = subprocess.run([*command, "--dry-run=server", "--validate=strict"], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import pytest
@@ -23,9 +23,6 @@ from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.kubernetes import ApiError, Client, Resource
 
 from .knative import DOMAIN, MERGE, SINCE
-
-if TYPE_CHECKING:
-    from kubernetes_server import ApiServer
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(300)]
 
@@ -72,24 +69,8 @@ async def play(client: Client, namespace: str) -> None:
         await asyncio.sleep(0.2)
 
 
-@pytest.fixture(scope="module")
-def controller(
-    api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory, knative_resources: bool
-) -> Iterator[None]:
-    """One for all: the next one would wait a minute for the lease of the one before."""
-    from knative_server import built, start
-
-    program = built("controller")
-    if program is None or not knative_resources:
-        pytest.skip("Knative is not built here: python scripts/knative_server.py build")
-    process = start(program, api_server, tmp_path_factory.mktemp("controller") / "log")
-    yield
-    process.kill()
-    process.wait()
-
-
 @pytest.fixture
-async def backend(client: Client, namespace: str, controller: None) -> AsyncIterator[KnativeBackend]:
+async def backend(client: Client, namespace: str, knative_controller: None) -> AsyncIterator[KnativeBackend]:
     player = asyncio.create_task(play(client, namespace))
     made = KnativeBackend(client, namespace)
     try:

@@ -136,7 +136,8 @@ async def test_an_app_is_served_stopped_started_and_deleted(
         assert "stopped" in await flyte_command("stop", "greeter", apps=True)
         assert "running" in await flyte_command("start", "greeter", apps=True)
         assert (await http.get("/")).json() == "hello"
-        assert f"http://greeter-default-development.{DOMAIN}" in await flyte_command(apps=True)
+        row = (await flyte_command(apps=True)).splitlines()[1].split()
+        assert row[-3:] == ["n/a", "n/a", f"http://greeter-default-development.{DOMAIN}"], "requests are not counted"
     assert "greeter" in await flyte_command("get", "app")
     await flyte_command("delete", "app", "greeter")
     assert "greeter" not in await flyte_command("get", "app")

@@ -105,3 +105,7 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: as `auth`.
+appsGateway: null
+# serve: a kubernetes.io/tls Secret for all host names of apps.
+appsTlsSecret: ""

@@ -61,6 +61,8 @@ class AppView(msgspec.Struct, frozen=True, kw_only=True):
     """It asks for authentication..."""
     asks_for_key: bool
     """... and gets it on this server."""
+    counts_requests: bool = True
+    """False where `requests` and `last_wake` are unknown."""
 
 
 def state_of(condition: Condition | None) -> str:
@@ -117,4 +119,5 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView
         created_by=record.created_by,
         wants_auth=wants_auth,
         asks_for_key=wants_auth and settings.requires_auth,
+        counts_requests=settings.cluster is None,
     )

@@ -211,6 +211,11 @@ def unprotected(spec: Any, settings: AppSettings) -> bool:
     return not (spec.security_context.allow_anonymous or spec.ingress.private or settings.requires_auth)
 
 
+def speaks_h2c(app: AppId, spec: Any) -> bool:
+    """For a spec that a cluster has accepted."""
+    return any(name == "h2c" for _, name in _container(app, spec, on_cluster=True).ports)
+
+
 def custom_domain(ingress: Any) -> str:
     """The host name of its own that the app asks for; empty for none."""
     return str(ingress.cname.lower().rstrip("."))

@@ -173,8 +173,7 @@ def _table(server: Server, found: list[Json]) -> str:
             app["state"],
             str(app["replicas"]),
             _revision(app),
-            f"{app['requests']:,}",
-            _ago(app["last_wake"]),
+            *((f"{app['requests']:,}", _ago(app["last_wake"])) if app.get("counts_requests", True) else ("n/a", "n/a")),
             app["url"],
         )
         for app in found

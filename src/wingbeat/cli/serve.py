@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from urllib.parse import urlsplit
 
 import click
 
@@ -21,4 +22,11 @@ def serve(**values: Any) -> None:
 
         with checking("--apps-url"):
             Addresses.below(settings.apps_url)
+        if settings.apps_gateway_port and not settings.apps_url:
+            raise click.UsageError("--apps-gateway-port needs --apps-url, such as https://apps.example.com")
+        if settings.apps_tls_secret and not (settings.apps_gateway_port and settings.apps_url.startswith("https:")):
+            raise click.UsageError("--apps-tls-secret needs --apps-gateway-port, and an --apps-url with https://")
+        with checking("--apps-upstream"):
+            if settings.apps_upstream and not urlsplit(f"//{settings.apps_upstream}").port:
+                raise ValueError(f"{settings.apps_upstream!r} is not HOST:PORT")
         run_until_told(ClusterServer(settings).run)

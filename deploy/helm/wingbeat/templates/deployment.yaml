@@ -3,6 +3,7 @@
 {{- $name := (ternary "wingbeat-controller" "wingbeat" (not $serve)) }}
 {{- $auth := (and $serve .Values.auth) }}
 {{- $appsAuth := (and $auth .Values.appsUrl) }}
+{{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway $auth (not (eq (toRawJson .Values.appsGateway) "null")))) }}
 {{- $disk := (and $serve (or (not .Values.databaseSecret) .Values.persistence.keep)) }}
 {{- $replicas := (int (ternary .Values.replicas (ternary 2 1 (not $disk)) (not (eq (toRawJson .Values.replicas) "null")))) }}
 {{- $taskAccount := (or .Values.taskServiceAccount.name (ternary "" "wingbeat-tasks" (not .Values.taskServiceAccount.annotations))) }}
@@ -167,6 +168,12 @@ spec:
               value: {{ toJson .Values.appsUrl }}
             {{- end }}
             {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_APPS_TLS_SECRET\"" $env)) }}
+            {{- if .Values.appsTlsSecret }}
+            - name: "WINGBEAT_APPS_TLS_SECRET"
+              value: {{ toJson .Values.appsTlsSecret }}
+            {{- end }}
+            {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_PODS\"" $env)) }}
             {{- if $pods }}
             - name: "WINGBEAT_PODS"
@@ -257,6 +264,12 @@ spec:
               value: "8081"
             {{- end }}
             {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_APPS_GATEWAY_PORT\"" $env)) }}
+            {{- if $gateway }}
+            - name: "WINGBEAT_APPS_GATEWAY_PORT"
+              value: "8093"
+            {{- end }}
+            {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_APPS_AUTH_PORT\"" $env)) }}
             {{- if $appsAuth }}
             - name: "WINGBEAT_APPS_AUTH_PORT"
@@ -294,6 +307,10 @@ spec:
             {{- if $serve }}
             - name: "data"
               containerPort: 8091
+            {{- end }}
+            {{- if $gateway }}
+            - name: "apps"
+              containerPort: 8093
             {{- end }}
             {{- if $appsAuth }}
             - name: "apps-auth"

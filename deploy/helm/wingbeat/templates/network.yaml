@@ -3,6 +3,7 @@
 {{- $name := (ternary "wingbeat-controller" "wingbeat" (not $serve)) }}
 {{- $auth := (and $serve .Values.auth) }}
 {{- $appsAuth := (and $auth .Values.appsUrl) }}
+{{- $gateway := (and (and $serve .Values.appsUrl) (ternary .Values.appsGateway $auth (not (eq (toRawJson .Values.appsGateway) "null")))) }}
 {{- if $serve }}
 ---
 apiVersion: "v1"
@@ -54,6 +55,23 @@ spec:
       port: 8091
       targetPort: "data"
   type: {{ toJson .Values.service.type }}
+{{- end }}
+{{- if $gateway }}
+---
+apiVersion: "v1"
+kind: "Service"
+metadata:
+  name: "wingbeat-apps"
+  namespace: {{ toJson .Release.Namespace }}
+  labels:
+    app: {{ toJson $name }}
+spec:
+  selector:
+    app: {{ toJson $name }}
+  ports:
+    - name: "h2c"
+      port: 80
+      targetPort: 8093
 {{- end }}
 {{- if .Values.ingress.enabled }}
 ---
@@ -138,12 +156,12 @@ spec:
       from: {{ toJson .Values.networkPolicy.clients }}
       {{- end }}
     {{- end }}
+    {{- if $gateway }}
+    - ports:
+        - port: 8093
+    {{- end }}
     {{- if $appsAuth }}
     - ports:
         - port: 8092
-      from:
-        - namespaceSelector:
-            matchLabels:
-              kubernetes.io/metadata.name: "kourier-system"
     {{- end }}
 {{- end }}

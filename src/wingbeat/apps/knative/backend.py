@@ -7,13 +7,13 @@ change is lost. Knative is asked before anything is accepted, so its refusals re
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from typing import Any, Generic, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from typing import Any, TypeVar
 
 import msgspec
 import structlog
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import (
     AppId,
     BackendUnavailable,
@@ -24,12 +24,14 @@ from wingbeat.apps.backend import (
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import logs, objects, routing, sight
+from wingbeat.apps.knative import ingress, logs, objects, routing, sight
 from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
+from wingbeat.apps.knative.parts import Parts
+from wingbeat.apps.knative.refusals import maximum_timeout, refusal
+from wingbeat.apps.knative.scale_down import ScaleDown
 from wingbeat.apps.knative.template import Json
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
-from wingbeat.kubernetes.cache import CachedObject
 from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.pod import Pod, decode_pod
 from wingbeat.supervisor import supervise
@@ -41,26 +43,38 @@ TRIES = 10
 SYNC_SECONDS = 20.0
 LEAVE_SECONDS = 8.0
 """How long a stop waits for Knative to have taken note of it."""
-_WRAPPED = re.compile(r'^admission webhook "[^"]*" denied the request: (validation failed: )?')
-_TIMEOUT = re.compile(r"expected 0 <= (\d+) <= (\d+): .*timeoutSeconds")
-
-T = TypeVar("T", bound=CachedObject)
+STREAM_SECONDS = 7 * 24 * 3600
+"""The longest life of a stream behind the gateway, if the cluster allows that much."""
+_Result = TypeVar("_Result")
 
 
 class KnativeBackend:
     """See `AppBackend`. All apps are in one namespace. Does not own the client.
 
-    `ingress_problem` tells what keeps the ingress from enforcing `requires_auth`, if anything."""
+    `ingress_problem` tells what keeps the ingress from enforcing `requires_auth`, if anything. Without a `gateway`,
+    Knative publishes apps by its own settings."""
 
     def __init__(
-        self, client: Client, namespace: str, ingress_problem: Callable[[], Awaitable[str]] | None = None
+        self,
+        client: Client,
+        namespace: str,
+        ingress_problem: Callable[[], Awaitable[str]] | None = None,
+        *,
+        gateway: ingress.Gateway | None = None,
     ) -> None:
+        self._gateway = gateway
+        self._ingresses = ingress.IngressStatus(client, namespace, self._part_changed)
+        self._scale_down = ScaleDown(client, namespace)
+        self._idle: set[str] = set()
+        """Stopped Services whose revisions are scaled down in place. Knative may still create one."""
         self._ingress_problem = ingress_problem
         self._client = client
         self._namespace = namespace
         self._apps: dict[AppId, Object] = {}
-        self._revisions = _Parts(client, REVISIONS.path(namespace), objects.decode, self._part_changed)
-        self._pods = _Parts(client, PODS.path(namespace), decode_pod, self._part_changed)
+        self._revisions = Parts(
+            client, REVISIONS.path(namespace), objects.decode, self._part_changed, self._revision_changed
+        )
+        self._pods = Parts(client, PODS.path(namespace), decode_pod, self._part_changed, self._scale_down.pod_changed)
         self._services = ObjectCache(
             client,
             SERVICES.path(namespace),
@@ -81,7 +95,8 @@ class KnativeBackend:
 
     async def start(self) -> None:
         try:
-            await self._client.request("GET", SERVICES.path(self._namespace), query={"limit": "1"})
+            for kind in (SERVICES, *([ingress.INGRESSES] if self._gateway else [])):
+                await self._client.request("GET", kind.path(self._namespace), query={"limit": "1"})
         except ApiError as error:
             if error.status == 404:
                 raise BackendUnavailable(
@@ -91,14 +106,17 @@ class KnativeBackend:
             raise BackendUnavailable(f"apps cannot be served: {error}; see: wingbeat manifests --help") from error
         except Unreachable as error:
             raise BackendUnavailable(f"apps are temporarily unavailable: {error}") from error
+        caches: list[ObjectCache[Any]] = [self._services, self._revisions.cache, self._pods.cache]
+        caches += [self._ingresses.cache] if self._gateway else []
         if not self._tasks:
-            caches = (self._services, self._revisions.cache, self._pods.cache)
             self._tasks = [supervise("Knative watch", cache.run) for cache in caches]
-        synced = [self._services.synced, self._revisions.cache.synced, self._pods.cache.synced]
+            self._tasks += (
+                [supervise("Knative ingress retries", self._ingresses.retry_conflicts)] if self._gateway else []
+            )
         try:
             async with asyncio.timeout(SYNC_SECONDS):
-                for each in synced:
-                    await each.wait()
+                for cache in caches:
+                    await cache.synced.wait()
         except TimeoutError:
             raise BackendUnavailable(
                 "apps are temporarily unavailable: the watch cache has not synced with the cluster"
@@ -109,24 +127,26 @@ class KnativeBackend:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._scale_down.close()
         self._tasks = []
 
     # - what shall be -
 
     async def check(self, revision: Revision) -> None:
         """Has the cluster judge the Service without keeping it."""
-        named = msgspec.structs.replace(revision, label=f"check-{revision.deployment_id}", number=1)
-        body = objects.service(named, self._namespace, [])
         try:
-            await self._client.request("POST", SERVICES.path(self._namespace), query={"dryRun": "All"}, body=body)
-            for mapping in routing.mappings(named):
-                await self._check_mapping(mapping)
+            await self._dry_run(revision)
+            if self._gateway:
+                ingress.check_hosts(revision)
+            else:
+                for mapping in routing.mappings(_placeholder(revision)):
+                    await self._check_mapping(mapping)
             if problem := await self._unenforced(revision):
                 raise NotNow(problem)
         except ApiError as error:
             if error.status not in (400, 403, 422):
                 raise NotNow(f"the app {revision.app.name!r} cannot be served now: {error}") from error
-            raise InvalidRequest(_refusal(revision, error)) from error
+            raise InvalidRequest(refusal(revision, error)) from error
         except Unreachable as error:
             raise NotNow(f"the app {revision.app.name!r} cannot be served now: {error}") from error
 
@@ -169,25 +189,70 @@ class KnativeBackend:
 
     async def _apply(self, revision: Revision) -> None:
         self._refused.pop(revision.app, None)
-        wanted = objects.service(revision, self._namespace, self._traffic(revision))
+        self._idle.discard(revision.label)
+        gateway, traffic = self._gateway, self._traffic(revision)
+        if gateway or not revision.public:
+            await self._withdraw(revision)
+        if gateway:
+            template = objects.with_stream_timeout(revision.template, revision, await self._stream_seconds(revision))
+            revision = msgspec.structs.replace(revision, template=template)
+        wanted = objects.service(revision, self._namespace, traffic, gateway=bool(gateway))
+        pinned = {each.get("revisionName") for each in traffic}
+        await self._scale_down.restore([it for it in self._revisions.of(revision.label) if it.metadata.name in pinned])
         try:
-            await self._retrying(lambda: self._write(revision, wanted))
+            uid = await self._retrying(lambda: self._write(revision, wanted))
         except ApiError as error:
             if error.status not in (400, 403, 422):
                 raise
-            # Asked again it would say the same.
-            self._refuse(revision, _refusal(revision, error))
-        if revision.app not in self._refused:
-            aliases = routing.aliases(revision, self._traffic(revision))
-            await self._route(revision.app, revision.label, routing.mappings(revision), aliases)
+            # Asked again it would say the same. An older revision keeps serving, and needs its addresses.
+            self._refuse(revision, refusal(revision, error))
+            uid = old.metadata.uid if (old := self._apps.get(revision.app)) and not old.stopped else ""
+        if not uid:
+            return
+        self._ingresses.expect(revision.label, gateway.hosts(revision) if gateway else [])
+        await self._route(
+            revision.app,
+            revision.label,
+            [] if gateway else routing.mappings(revision),
+            routing.aliases(revision, traffic, gateway=bool(gateway)),
+            gateway.ingresses(revision, self._namespace, uid) if gateway else [],
+        )
 
-    async def _route(self, app: AppId, service: str, mappings: list[Json], aliases: list[Json]) -> None:
+    async def _withdraw(self, revision: Revision) -> None:
+        """Remove Knative's own public routes first, so that they go even if the new template is refused."""
+        old = self._apps.get(revision.app)
+        if old is not None and objects.VISIBILITY not in old.metadata.labels:
+            await routing.reconcile(self._client, self._namespace, routing.MAPPINGS, old.metadata.name, [])
+            await self._patch(old.metadata.name, {"metadata": {"labels": {objects.VISIBILITY: objects.PRIVATE}}})
+
+    async def _dry_run(self, revision: Revision) -> None:
+        body = objects.service(_placeholder(revision), self._namespace, [], gateway=bool(self._gateway))
+        await self._client.request("POST", SERVICES.path(self._namespace), query={"dryRun": "All"}, body=body)
+
+    async def _stream_seconds(self, revision: Revision) -> int:
+        """Knative's refusal names its limit, which saves us a permission to read its ConfigMaps."""
+        template = objects.with_stream_timeout(revision.template, revision, STREAM_SECONDS)
+        try:
+            await self._dry_run(msgspec.structs.replace(revision, template=template))
+        except ApiError as error:
+            if error.status not in (400, 403, 422):
+                raise
+            return maximum_timeout(error) or STREAM_SECONDS
+        return STREAM_SECONDS
+
+    async def _route(
+        self, app: AppId, service: str, mappings: list[Json], aliases: list[Json], ingresses: list[Json]
+    ) -> None:
         self._unrouted.pop(app, None)
-        for kind, wanted in ((routing.MAPPINGS, mappings), (routing.ROUTES, aliases)):
+        for kind, wanted, label in (
+            (routing.MAPPINGS, mappings, routing.TARGET),
+            (routing.ROUTES, aliases, routing.TARGET),
+            (ingress.INGRESSES, ingresses, ingress.LABEL),
+        ):
             try:
-                await routing.reconcile(self._client, self._namespace, kind, service, wanted)
+                await routing.reconcile(self._client, self._namespace, kind, service, wanted, label=label)
             except ApiError as error:
-                if not wanted or error.status == 409:
+                if not wanted or error.status == 409 or error.status >= 500:
                     raise NotNow(f"the app's {kind.plural} cannot be updated: {error}") from error
                 self._unrouted.setdefault(app, []).append(f"its {kind.plural} cannot be created: {error}")
         if mappings and self._mappings is None:
@@ -197,23 +262,29 @@ class KnativeBackend:
             )
             self._tasks.append(supervise("Knative watch", self._mappings.run))
 
-    async def _write(self, revision: Revision, wanted: Json) -> None:
+    async def _write(self, revision: Revision, wanted: Json) -> str:
+        """Returns the Service's uid, or nothing if it is somebody else's."""
         name = revision.label
         try:
             old = objects.parse(await self._client.request("GET", self._path(name)))
         except ApiError as error:
             if error.status != 404:
                 raise
-            await self._client.request("POST", SERVICES.path(self._namespace), body=wanted)
-            return
+            created = await self._client.request("POST", SERVICES.path(self._namespace), body=wanted)
+            return objects.decode(created).metadata.uid
         if objects.owner(old["metadata"].get("annotations") or {}) != revision.app:
             self._refuse(
                 revision, f"Service {name!r} already exists in the cluster and does not belong to this app; delete it"
             )
-            return
+            return ""
         body = objects.replaced(old, wanted)
         if body is not None:
             await self._client.request("PUT", self._path(name), body=body)
+        return str(old["metadata"]["uid"])
+
+    async def _unroute(self, app: AppId, service: str) -> None:
+        self._ingresses.expect(service, [])
+        await self._route(app, service, [], [], [])
 
     def _refuse(self, revision: Revision, why: str) -> None:
         status = RevisionStatus(number=revision.number, phase=RevisionPhase.FAILED, reason="Refused", message=why)
@@ -242,7 +313,7 @@ class KnativeBackend:
         self._refused.pop(app, None)
         for old in await self._find(app):
             name = old.metadata.name
-            await self._route(app, name, [], [])  # A DomainMapping would publish even a private Service.
+            await self._unroute(app, name)  # A DomainMapping would publish even a private Service.
             if old.stopped:
                 continue
             # Before the patch: after it the newest one is that without replicas.
@@ -252,7 +323,10 @@ class KnativeBackend:
             except ApiError as error:
                 if objects.INITIAL not in str(error) and "initial" not in str(error):
                     raise
-                await self._patch(name, objects.stopped(zero_at_once=False))
+                self._idle.add(name)
+                await self._scale_down.idle(self._revisions.of(name))
+                await self._patch(name, {"metadata": objects.stopped()["metadata"]})
+                continue
             if serving:
                 await self._left(app, serving)
                 await self._remove(REVISIONS.path(self._namespace, serving))
@@ -276,7 +350,8 @@ class KnativeBackend:
     async def delete(self, app: AppId) -> None:
         self._refused.pop(app, None)
         for old in await self._find(app):
-            await self._route(app, old.metadata.name, [], [])
+            await self._unroute(app, old.metadata.name)
+            self._idle.discard(old.metadata.name)
             self._deleted.add(old.metadata.uid)
             await self._remove(self._path(old.metadata.name), uid=old.metadata.uid)
         self._apps.pop(app, None)
@@ -292,8 +367,10 @@ class KnativeBackend:
         name = service.metadata.name
         seen = sight.see(app, service, self._revisions.of(name), self._pods.of(name))
         notes = [*self._unrouted.get(app, ()), *routing.unready(self._mappings.items() if self._mappings else (), name)]
-        if notes and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
-            newest = msgspec.structs.replace(seen.revisions[-1], message="; ".join(notes))
+        waiting, more = self._ingresses.problems(name)
+        if (notes := notes + more) and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
+            phase = RevisionPhase.DEPLOYING if waiting else RevisionPhase.READY
+            newest = msgspec.structs.replace(seen.revisions[-1], phase=phase, message="; ".join(notes))
             seen = msgspec.structs.replace(seen, revisions=(*seen.revisions[:-1], newest))
         if refused is not None:
             others = tuple(each for each in seen.revisions if each.number != refused.number)
@@ -349,6 +426,10 @@ class KnativeBackend:
             del self._apps[app]
         self._tell(app)
 
+    def _revision_changed(self, old: Object | None, new: Object | None) -> None:
+        if old is None and new is not None and new.metadata.labels[OWNER] in self._idle:
+            self._scale_down.idle_soon([new])
+
     def _mapping_changed(self, old: Object | None, new: Object | None) -> None:
         if mapping := new or old:
             self._part_changed(mapping.metadata.labels.get(routing.TARGET, ""))
@@ -385,59 +466,20 @@ class KnativeBackend:
             if error.status not in (404, 409):  # it, or the one that was meant, is gone
                 raise
 
-    async def _retrying(self, write: Callable[[], Coroutine[Any, Any, object]]) -> None:
+    async def _retrying(self, write: Callable[[], Coroutine[Any, Any, _Result]]) -> _Result:
         """Knative writes too: what was made from an old state is made again."""
-        for left in reversed(range(TRIES)):
+        for _ in range(TRIES - 1):
             try:
-                await write()
-                return
+                return await write()
             except ApiError as error:
-                if error.status != 409 or not left:
+                if error.status != 409:
                     raise
+        return await write()
 
 
-class _Parts(Generic[T]):
-    """Objects that belong to Services, by the name of those."""
-
-    def __init__(
-        self, client: Client, path: str, decode: Callable[[msgspec.Raw], T], changed: Callable[[str], None]
-    ) -> None:
-        self._by_owner: dict[str, dict[str, T]] = {}
-        self._tell = changed
-        self.cache = ObjectCache(client, path, decode, labels=OWNER, changed=self._changed)
-
-    def of(self, service: str) -> list[T]:
-        return list(self._by_owner.get(service, {}).values())
-
-    def _changed(self, old: T | None, new: T | None) -> None:
-        for each in (old, new):
-            if each is not None:
-                about: Any = each.metadata
-                owner = about.labels.get(OWNER, "")
-                parts = self._by_owner.setdefault(owner, {})
-                if each is new:
-                    parts[about.name] = each
-                else:
-                    parts.pop(about.name, None)
-                if not parts:
-                    del self._by_owner[owner]
-        if some := new or old:
-            metadata: Any = some.metadata
-            self._tell(metadata.labels.get(OWNER, ""))
-
-    def __iter__(self) -> Iterator[T]:
-        return self.cache.items()
+def _placeholder(revision: Revision) -> Revision:
+    """For dry runs, under a name that no Service has."""
+    return msgspec.structs.replace(revision, label=f"check-{revision.deployment_id}", number=1)
 
 
-def _refusal(revision: Revision, error: ApiError) -> str:
-    """Knative's words, without those of its machinery."""
-    text = _WRAPPED.sub("", error.message)
-    if match := _TIMEOUT.search(text):
-        return (
-            f"the request timeout of the app {revision.app.name!r} is {match[1]} s; this cluster allows up to "
-            f"{match[2]} s: lower it, or ask the cluster administrator to raise max-revision-timeout-seconds in "
-            "Knative's ConfigMap config-defaults. Then deploy it again: flyte deploy ..."
-        )
-    return (
-        f"the cluster rejected the app {revision.app.name!r}: {text}. Fix that, then deploy it again: flyte deploy ..."
-    )
+forward_attributes(__name__)

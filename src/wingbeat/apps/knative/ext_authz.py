@@ -14,6 +14,8 @@ from wingbeat.apps.local.forward_auth import AuthResponse
 
 SERVICE = "envoy.service.auth.v3.Authorization"
 PERMISSION_DENIED = 7
+ADDRESS = "x-wingbeat-address"
+"""Among the headers of an admitted request, this one goes to Envoy as dynamic metadata instead."""
 _MESSAGES = {
     # Each field has its number and type; `*` marks a repeated one. A map is a repeated pair on the wire.
     "Pair": {"key": (1, "string"), "value": (2, "string")},
@@ -28,7 +30,15 @@ _MESSAGES = {
     "Header": {"header": (1, "Pair")},
     "Denied": {"status": (1, "Status"), "headers": (2, "*Header"), "body": (3, "string")},
     "Ok": {"headers": (2, "*Header"), "headers_to_remove": (5, "*string")},
-    "CheckResponse": {"status": (1, "Status"), "denied_response": (2, "Denied"), "ok_response": (3, "Ok")},
+    "Value": {"string_value": (3, "string")},
+    "Field": {"key": (1, "string"), "value": (2, "Value")},
+    "Struct": {"fields": (1, "*Field")},
+    "CheckResponse": {
+        "status": (1, "Status"),
+        "denied_response": (2, "Denied"),
+        "ok_response": (3, "Ok"),
+        "dynamic_metadata": (4, "Struct"),
+    },
 }
 
 
@@ -85,10 +95,11 @@ class Authorization(ConnectASGIApplication[Any]):  # type: ignore[misc]
                 about.source.address.socket_address.address,
             )
         )
-        headers = [{"header": {"key": name, "value": value}} for name, value in answer.headers.items() if value]
+        changes = answer.headers if answer.status == 200 else answer.headers | {"cache-control": "no-store"}
+        headers = [{"header": {"key": k, "value": value}} for k, value in changes.items() if value and k != ADDRESS]
         if answer.status == 200:
-            removed = [name for name, value in answer.headers.items() if not value]
-            return CheckResponse(status={}, ok_response={"headers": headers, "headers_to_remove": removed})
-        headers.append({"header": {"key": "cache-control", "value": "no-store"}})
+            ok = {"headers": headers, "headers_to_remove": [name for name, value in changes.items() if not value]}
+            address = {"key": ADDRESS, "value": {"string_value": changes.get(ADDRESS, "")}}
+            return CheckResponse(status={}, ok_response=ok, dynamic_metadata={"fields": [address]})
         denied = {"status": {"code": answer.status}, "headers": headers, "body": answer.text}
         return CheckResponse(status={"code": PERMISSION_DENIED}, denied_response=denied)

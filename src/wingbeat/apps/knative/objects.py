@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Revision
 from wingbeat.apps.knative.template import AUTOSCALING, Json
 from wingbeat.kubernetes import Resource
@@ -38,6 +39,12 @@ PRIVATE = "cluster-local"
 OWNER = f"{GROUP}/service"
 """On Knative's revisions and their pods: the name of the Service."""
 INITIAL, LEAST = f"{AUTOSCALING}/initial-scale", f"{AUTOSCALING}/min-scale"
+KOURIER = {"networking.knative.dev/ingress.class": "kourier.ingress.networking.knative.dev"}
+"""The annotation that selects Kourier, whatever the cluster's default ingress is."""
+GRACE = "wingbeat.dev/grace-period"
+"""On a pod: the seconds that it has to terminate."""
+STARTED = "wingbeat.dev/started"
+"""On a template. It changes at a start, to make Knative create a revision if the stop left the template as it was."""
 MAX_SPEC = 200 * 1024
 """Bytes of text; all annotations together may have 256 KiB."""
 
@@ -47,14 +54,9 @@ def selector(app: AppId) -> str:
     return f"{MANAGED}=true,flyte.org/project={app.project},flyte.org/domain={app.domain},flyte.org/app-name={app.name}"
 
 
-def ingress_class(revision: Revision) -> dict[str, str]:
-    """Annotations that keep a protected app on Kourier. Another default ingress would not check its requests."""
-    protected = revision.requires_auth and revision.public
-    return {"networking.knative.dev/ingress.class": "kourier.ingress.networking.knative.dev"} if protected else {}
-
-
-def service(revision: Revision, namespace: str, traffic: list[Json]) -> Json:
-    """The Service of an app that shall run. `traffic` is empty where the newest revision gets everything."""
+def service(revision: Revision, namespace: str, traffic: list[Json], *, gateway: bool = False) -> Json:
+    """The Service of an app that shall run. `traffic` is empty where the newest revision gets everything. Behind the
+    `gateway`, every Service is cluster-local."""
     app = revision.app
     labels = {
         MANAGED: "true",
@@ -62,13 +64,13 @@ def service(revision: Revision, namespace: str, traffic: list[Json]) -> Json:
         "flyte.org/domain": app.domain,
         "flyte.org/app-name": app.name,
     }
-    if not revision.public:
+    if gateway or not revision.public:
         labels[VISIBILITY] = PRIVATE
     annotations = {
         SPEC_SHA: hashlib.sha256(revision.spec).hexdigest()[:16],
         APP_ID: str(app),
         APP_ORG: app.org,
-        **ingress_class(revision),
+        **(KOURIER if gateway else {}),
     }
     # For whoever reads it there; what counts is in the database.
     if len(text := base64.b64encode(revision.spec).decode()) <= MAX_SPEC:
@@ -88,6 +90,18 @@ def service(revision: Revision, namespace: str, traffic: list[Json]) -> Json:
     return made
 
 
+def with_stream_timeout(template: Json, revision: Revision, seconds: int) -> Json:
+    """The template for an app whose request timeout the gateway enforces. Knative's own timeouts also cut streams,
+    and it takes a WebSocket for a response that never starts."""
+    metadata, spec = template.get("metadata") or {}, template["spec"]
+    request = spec.get("timeoutSeconds", 0)
+    first_byte = spec.get("responseStartTimeoutSeconds", 0) if revision.timeouts.first_byte else 0
+    return {
+        "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), GRACE: str(request or "")}},
+        "spec": {**spec, "timeoutSeconds": max(request, seconds), "responseStartTimeoutSeconds": first_byte},
+    }
+
+
 def replaced(old: Json, new: Json) -> Json | None:
     """The body that makes of the Service `old` what `new` says; None where it is that already. What others have noted
     on it stays: Knative refuses a Service that has lost its creator."""
@@ -96,8 +110,15 @@ def replaced(old: Json, new: Json) -> Json | None:
     if annotations.get(APPLIED) == is_["annotations"][APPLIED] and STOPPED not in labels:
         return None
     kept = {name: value for name, value in labels.items() if name not in (STOPPED, VISIBILITY)}
+    before = old["spec"]["template"].get("metadata", {}).get("annotations") or {}
+    started = was.get("resourceVersion") if STOPPED in labels and INITIAL not in before else before.get(STARTED)
+    template = new["spec"]["template"]
+    if started:
+        marks = {**(template["metadata"].get("annotations") or {}), STARTED: started}
+        template = {**template, "metadata": {**template["metadata"], "annotations": marks}}
     return {
         **new,
+        "spec": {**new["spec"], "template": template},
         "metadata": {
             **was,
             "labels": {**kept, **is_["labels"]},
@@ -203,3 +224,6 @@ def decode(data: bytes | msgspec.Raw) -> Object:
 
 def parse(data: bytes) -> Any:
     return msgspec.json.decode(data)
+
+
+forward_attributes(__name__)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.knative import objects
-from wingbeat.apps.knative.objects import GROUP, MANAGED, PRIVATE, SERVICES, VISIBILITY, Object
+from wingbeat.apps.knative.objects import GROUP, KOURIER, MANAGED, PRIVATE, SERVICES, VISIBILITY, Object
 from wingbeat.apps.knative.template import Json
 from wingbeat.execution.discovery import alias_prefix
 from wingbeat.kubernetes import ApiError, Client, Resource
@@ -21,12 +21,12 @@ _UNCLAIMED = "another namespace has claimed it, or autocreate-cluster-domain-cla
 
 def mappings(revision: Revision) -> list[Json]:
     spec = {"ref": {"apiVersion": SERVICES.api_version, "kind": "Service", "name": revision.label}}
-    about = {"labels": {MANAGED: "true", TARGET: revision.label}, "annotations": objects.ingress_class(revision)}
+    about = {"labels": {MANAGED: "true", TARGET: revision.label}}
     head = {"apiVersion": MAPPINGS.api_version, "kind": "DomainMapping"}
     return [{**head, "metadata": {"name": host, **about}, "spec": spec} for host in revision.hosts if revision.public]
 
 
-def aliases(revision: Revision, traffic: list[Json]) -> list[Json]:
+def aliases(revision: Revision, traffic: list[Json], *, gateway: bool = False) -> list[Json]:
     """`traffic` is that of the Service."""
     prefix = alias_prefix(revision.app.project, revision.app.domain)
     if not prefix:
@@ -37,14 +37,16 @@ def aliases(revision: Revision, traffic: list[Json]) -> list[Json]:
         for each in traffic or [{"percent": 100}]
     ]
     labels = {MANAGED: "true", TARGET: revision.label, VISIBILITY: PRIVATE}
-    metadata = {"name": prefix + revision.app.name.lower(), "labels": labels}
+    metadata = {"name": prefix + revision.app.name.lower(), "labels": labels, "annotations": KOURIER if gateway else {}}
     return [{"apiVersion": ROUTES.api_version, "kind": "Route", "metadata": metadata, "spec": {"traffic": targets}}]
 
 
-async def reconcile(client: Client, namespace: str, kind: Resource, service: str, wanted: list[Json]) -> None:
+async def reconcile(
+    client: Client, namespace: str, kind: Resource, service: str, wanted: list[Json], *, label: str = TARGET
+) -> None:
     """Make `wanted` the Service's only objects of this kind. Raises ApiError, also for a name that others use."""
     try:
-        found = await client.request("GET", kind.path(namespace), query={"labelSelector": f"{TARGET}={service}"})
+        found = await client.request("GET", kind.path(namespace), query={"labelSelector": f"{label}={service}"})
     except ApiError as error:
         if wanted or error.status not in (403, 404):  # Apps that need neither kind work without the permission.
             raise

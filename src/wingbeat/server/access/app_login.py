@@ -1,4 +1,4 @@
-"""Admits the server's users to local apps with `requires_auth`. They need the viewer role in the app's project.
+"""Admits the server's users to apps with `requires_auth`. They need the viewer role in the app's project.
 
 Programs send their bearer token. A browser is redirected to the web UI and back with a short-lived ticket, which it
 exchanges for a cookie. That cookie opens only this app, and ends with the web UI's session.
@@ -40,11 +40,17 @@ class AppLogin:
     def __init__(self, url: str, guard: Guard, sessions: Sessions, signing_key: bytes) -> None:
         self._url, self._guard, self._sessions, self._key = url, guard, sessions, signing_key
 
-    async def check(self, ingress: Ingress, request: AuthRequest) -> AuthResponse:
-        """Decide on a request that has no valid app key."""
+    async def check(
+        self,
+        ingress: Ingress,
+        request: AuthRequest,
+        *,
+        tls_options: str = "--apps-certificate or --apps-trusted-proxies",
+    ) -> AuthResponse:
+        """Decide on a request that has no valid app key. `tls_options` are the settings that give apps TLS."""
         try:
             if request.scheme != "https" and not is_loopback(request.client):
-                refusal = "use an app key: logins need TLS, from --apps-certificate or --apps-trusted-proxies"
+                refusal = f"use an app key: logins need TLS, from {tls_options}"
                 return _challenge(request, refusal, "", "")
             if request.target.startswith(callback := request.prefix + CALLBACK):
                 return self._set_cookie(request, request.target.removeprefix(callback))

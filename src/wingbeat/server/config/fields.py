@@ -357,7 +357,16 @@ class ServeFields:
     require_postgresql: bool = Field(False, description="Refuse to start on SQLite, as replicas without a disk must.")
     metrics_port: Port = Field(0, description="Extra port for metrics, without authentication. 0: disabled.")
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
-    apps_auth_port: Port = Field(0, description="Port for Kourier's authorization checks. 0: disabled.")
+    apps_gateway_port: Port = Field(
+        0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."
+    )
+    apps_tls_secret: str = Field("", description="TLS Secret with which Kourier serves the gateway's host names.")
+    apps_upstream: str = Field(
+        "", description="HOST:PORT of Kourier's internal listener. Default: each app's cluster-local name."
+    )
+    apps_auth_port: Port = Field(
+        0, description="Port that keeps answering Kourier until an upgraded installation turns its check off. 0: none."
+    )
 
 
 class ControllerFields:

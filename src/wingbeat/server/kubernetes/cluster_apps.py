@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.apps.knative.authorizer import Authorizer
+from wingbeat.apps.knative import gateway
+from wingbeat.apps.knative.admission import Admission
 from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.ext_authz import Authorization
-from wingbeat.apps.knative.kourier import kourier_problem
+from wingbeat.apps.knative.ingress import Gateway
+from wingbeat.apps.knative.retired_check import RetiredCheck
 from wingbeat.apps.knative.template import Templates, TemplateSettings
-from wingbeat.apps.local.dataplane import Ingress
+from wingbeat.apps.local.dataplane import DataPlaneUnavailable, Ingress
 from wingbeat.apps.service import AppServing
 from wingbeat.apps.settings import Addresses, AppSettings
 from wingbeat.control import ControlPlane
@@ -21,7 +25,7 @@ from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.kubernetes import Client
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.kubernetes.cluster import SettingsSource
+from wingbeat.server.kubernetes.cluster import NotInstalled, SettingsSource
 from wingbeat.server.web.asgi import Application
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.http import HttpServer
@@ -29,15 +33,45 @@ from wingbeat.server.web.http import HttpServer
 if TYPE_CHECKING:
     from wingbeat.server.access.service import Access
 
+_NO_GATEWAY = (
+    "enable the app gateway (the chart's appsUrl and appsGateway, or --apps-url and --apps-gateway-port), or to leave "
+    "apps open with --apps-auth off"
+)
+_TLS_OPTIONS = "an https --apps-url and --apps-tls-secret (the chart's appsUrl and appsTlsSecret)"
 
-def authorization_server(settings: Settings, database: Database, apps: AppServing, access: Access | None) -> HttpServer:
-    """What Kourier calls, not started. It trusts the caller's account of a request, so it has a port of its own."""
-    addresses = apps.settings.addresses
-    ingress = Ingress(port=addresses.port, internal_port=0, base_domain=addresses.base_domain)
-    authorizer = Authorizer(database, apps.keys, apps.settings, partial(access.apps.check, ingress) if access else None)
-    gate = Gate(allow_remote=True, extra_hosts=["extAuthz"])  # Envoy sends the name of Kourier's cluster as the host.
-    application = Application([Authorization(authorizer.check)])
-    return HttpServer(application, host=settings.host, port=settings.apps_auth_port, gate=gate)
+
+@contextlib.asynccontextmanager
+async def app_listeners(
+    settings: Settings, database: Database, apps: AppServing, access: Access | None
+) -> AsyncIterator[None]:
+    """Run the app gateway, and the port that earlier releases told Kourier to call. Raises NotInstalled."""
+    async with contextlib.AsyncExitStack() as stack:
+        if settings.apps_auth_port:
+            retired = Application([Authorization(RetiredCheck(database, apps.settings).check)])
+            gate = Gate(allow_remote=True, extra_hosts=["extAuthz"])  # The name of Kourier's cluster is the host.
+            server = HttpServer(retired, host=settings.host, port=settings.apps_auth_port, gate=gate)
+            await server.start()
+            stack.push_async_callback(server.stop)
+        if settings.apps_gateway_port:
+            addresses = apps.settings.addresses
+            ingress = Ingress(port=addresses.port, internal_port=0, base_domain=addresses.base_domain)
+            login = partial(access.apps.check, ingress, tls_options=_TLS_OPTIONS) if access else None
+            admission = Admission(database, apps.keys, apps.settings, login, settings.apps_upstream)
+            check = HttpServer(Application([Authorization(admission.check)]))
+            _, check_port = await check.start()
+            stack.push_async_callback(check.stop)
+            folder = settings.data_dir / "apps" / "gateway"
+            try:
+                await stack.enter_async_context(
+                    gateway.running(folder, settings.host, settings.apps_gateway_port, check_port)
+                )
+            except DataPlaneUnavailable as error:
+                raise NotInstalled(f"the app gateway cannot serve port {settings.apps_gateway_port}: {error}") from None
+        yield
+
+
+async def _no_gateway() -> str:
+    return _NO_GATEWAY
 
 
 def cluster_apps(
@@ -54,11 +88,17 @@ def cluster_apps(
     Knative itself says."""
     settings = settings if isinstance(settings, Settings) else settings.model()
     pods = settings.pod_settings
-    problem = partial(kourier_problem, client, settings.namespace, settings.endpoint, settings.apps_auth_port)
+    addresses = Addresses.below(url)
+    if settings.apps_gateway_port:
+        backend = KnativeBackend(
+            client, settings.namespace, gateway=Gateway(addresses.base_domain, settings.apps_tls_secret)
+        )
+    else:
+        backend = KnativeBackend(client, settings.namespace, _no_gateway)
     own_urls = settings.endpoint, settings.public_url, settings.data_endpoint
     return AppServing(
         database,
-        KnativeBackend(client, settings.namespace, problem),
+        backend,
         control.projects,
         control.vault,
         AppSettings(
@@ -69,7 +109,7 @@ def cluster_apps(
                 signing_key=signing_key,
                 app_aliases=True,
             ),
-            addresses=Addresses.below(url),
+            addresses=addresses,
             raw_data_prefix=raw_data_prefix,
             user=process_user(),
             requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and settings.auth),

@@ -19,7 +19,7 @@ from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of, unless_stopped
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
-from wingbeat.server.kubernetes.cluster_apps import authorization_server, cluster_apps
+from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps
 from wingbeat.server.kubernetes.coexistence import serve_conflict
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PodLogs
@@ -85,10 +85,7 @@ class _OnKubernetes(Assembly):
         apps = cluster_apps(
             *parts, self.storage.raw_data_prefix, url=self.settings.apps_url, signing_key=self.signing_key
         )
-        if self.settings.apps_auth_port:
-            server = authorization_server(self.settings, self.database, apps, self.access)
-            await server.start()
-            self._stack.push_async_callback(server.stop)
+        await self._stack.enter_async_context(app_listeners(self.settings, self.database, apps, self.access))
         return apps
 
     async def wait(self, stop: asyncio.Event) -> None:

@@ -9,6 +9,7 @@ from wingbeat.server.kubernetes.chart.values import Json
 
 CONTROLLER, BACK_END, TASKS = "wingbeat-controller", "wingbeat", "wingbeat-tasks"
 HEALTH_PORT, PORT, DATA_PORT, APPS_AUTH_PORT = 8081, 8090, 8091, 8092
+APPS_SERVICE, GATEWAY_PORT = "wingbeat-apps", 8093
 WEBHOOK, WEBHOOK_PORT, WEBHOOK_PATH = "wingbeat-webhook", 9443, "/mutate--v1-pod"
 """Its service, and the Secret with its certificate."""
 KNATIVE = "knative-serving"
@@ -20,6 +21,8 @@ SERVE = let("serve", call("eq", value("mode"), "serve"))
 NAME = let("name", choose(SERVE, BACK_END, CONTROLLER))
 AUTH = let("auth", SERVE & value("auth"))
 APPS_AUTH = let("appsAuth", AUTH & value("appsUrl"))
+_GATEWAY_UNSET = call("eq", call("toRawJson", value("appsGateway")), "null")
+GATEWAY = let("gateway", SERVE & value("appsUrl") & choose(_GATEWAY_UNSET, AUTH, value("appsGateway")))
 DISK = let("disk", SERVE & (~value("databaseSecret") | value("persistence.keep")))
 _UNSET = call("eq", call("toRawJson", value("replicas")), "null")
 REPLICAS = let("replicas", call("int", choose(_UNSET, choose(DISK, 1, 2), value("replicas"))))

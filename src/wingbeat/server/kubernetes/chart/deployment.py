@@ -12,6 +12,8 @@ from wingbeat.server.kubernetes.chart.common import (
     AUTH,
     DATA_PORT,
     DISK,
+    GATEWAY,
+    GATEWAY_PORT,
     HEALTH_PORT,
     INGRESS,
     KEEP,
@@ -86,6 +88,7 @@ def _built_in_variables() -> list[Any]:
         "DATA_ENDPOINT": value("dataUrl") | choose(~AUTH, ingress),
         "CONNECTORS": call("join", ",", value("connectors")),
         "APPS_URL": value("appsUrl"),
+        "APPS_TLS_SECRET": value("appsTlsSecret"),
     }
     database = {"name": value("databaseSecret") | DATABASE_SECRET, "key": "url", "optional": ~value("databaseSecret")}
     return [
@@ -110,6 +113,7 @@ def _built_in_variables() -> list[Any]:
         _variable("TLS", f"{_TLS_FOLDER}/tls.crt", _CERTIFICATE),
         _variable("TLS_KEY", f"{_TLS_FOLDER}/tls.key", _CERTIFICATE),
         _variable("METRICS_PORT", str(HEALTH_PORT), SERVE & MONITORING),
+        _variable("APPS_GATEWAY_PORT", str(GATEWAY_PORT), GATEWAY),
         _variable("APPS_AUTH_PORT", str(APPS_AUTH_PORT), APPS_AUTH),
         When(SERVE, {"name": "WINGBEAT_DATABASE", "valueFrom": {"secretKeyRef": database}}),
     ]
@@ -162,6 +166,7 @@ def _container() -> Json:
         "ports": [
             When(SERVE, {"name": "http", "containerPort": PORT}),
             When(SERVE, {"name": "data", "containerPort": DATA_PORT}),
+            When(GATEWAY, {"name": "apps", "containerPort": GATEWAY_PORT}),
             When(APPS_AUTH, {"name": "apps-auth", "containerPort": APPS_AUTH_PORT}),
             When(~SERVE | MONITORING, {"name": "health", "containerPort": HEALTH_PORT}),
             {"name": "webhook", "containerPort": value("webhookPort")},

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from wingbeat.resources.crd import GROUP, PLURAL
-from wingbeat.server.kubernetes.chart.common import APPS_AUTH, KNATIVE, NAME, SERVE, TASK_ACCOUNT, resource
-from wingbeat.server.kubernetes.chart.template import NAMESPACE, When, optional, text, value
+from wingbeat.server.kubernetes.chart.common import NAME, SERVE, TASK_ACCOUNT, resource
+from wingbeat.server.kubernetes.chart.template import NAMESPACE, When, optional, value
 from wingbeat.server.kubernetes.chart.values import Json
 
 RBAC = "rbac.authorization.k8s.io"
@@ -52,7 +52,8 @@ APP_RULES: Rules = (
         ("services", "routes", "domainmappings"),
         ("get", "list", "watch", "create", "update", "patch", "delete"),
     ),
-    ("serving.knative.dev", ("revisions",), ("list", "watch", "delete")),
+    ("serving.knative.dev", ("revisions",), ("list", "watch", "patch", "delete")),
+    ("networking.internal.knative.dev", ("ingresses",), ("list", "watch", "create", "patch", "delete")),
 )
 """What it asks for besides where it serves apps."""
 
@@ -78,11 +79,8 @@ def accounts() -> list[Any]:
         *(When(SERVE, rule) for rule in _rules(SERVE_RULES[len(RULES) :])),
         *(When(value("appsUrl"), rule) for rule in _rules(APP_RULES)),
     ]
-    kourier = {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["config-kourier"], "verbs": ["get"]}
-    in_knative = {"name": text("wingbeat.%s", NAMESPACE), "namespace": KNATIVE}
     return [
         resource("v1", "ServiceAccount", {"annotations": optional("serviceAccount.annotations")}),
         When(TASK_ACCOUNT & value("taskServiceAccount.create"), resource("v1", "ServiceAccount", tasks)),
         *grant("Role", {"name": NAME}, rules),
-        *(When(APPS_AUTH, each) for each in grant("Role", in_knative, [kourier])),
     ]

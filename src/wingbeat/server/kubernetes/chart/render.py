@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.resources.crd import definition
-from wingbeat.server.kubernetes.chart.common import AUTH, DISK, INGRESS, KEEP, REPLICAS, SERVE
+from wingbeat.server.kubernetes.chart.common import AUTH, DISK, GATEWAY, INGRESS, KEEP, REPLICAS, SERVE
 from wingbeat.server.kubernetes.chart.deployment import deployment, free_settings
 from wingbeat.server.kubernetes.chart.monitoring import monitoring
 from wingbeat.server.kubernetes.chart.network import services, webhook
@@ -37,6 +37,10 @@ REFUSED = (
     (
         call("gt", call("int", value("webhookPort")), 8079) & call("gt", 8100, call("int", value("webhookPort"))),
         "`webhookPort` must be outside 8080 to 8099, where Wingbeat's other ports are",
+    ),
+    (
+        value("appsTlsSecret") & ~(GATEWAY & call("hasPrefix", "https:", value("appsUrl"))),
+        "`appsTlsSecret` needs an `appsUrl` that starts with https://, and `auth` or `appsGateway`",
     ),
     (INGRESS & ~value("ingress.host"), "set `ingress.host`"),
     (value("tlsSecret") & ~AUTH & ~INGRESS, "`tlsSecret` needs `auth` or an Ingress"),

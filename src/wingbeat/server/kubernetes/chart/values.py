@@ -139,3 +139,7 @@ class Values(_Section, frozen=True):
     tolerations: list[Json] = []
     affinity: Json = {}
     priority_class_name: Name = ""
+    apps_gateway: Annotated[
+        bool | None, _doc("serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: as `auth`.")
+    ] = None
+    apps_tls_secret: Annotated[Name, _doc("serve: a kubernetes.io/tls Secret for all host names of apps.")] = ""

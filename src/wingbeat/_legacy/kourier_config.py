@@ -1,4 +1,4 @@
-"""The settings for Kourier. `wingbeat manifests` imports them without the Kubernetes dependencies."""
+"""The settings for Kourier. The released manifest builders import them without the Kubernetes dependencies."""
 
 
 def kourier_settings(address: str) -> dict[str, str]:

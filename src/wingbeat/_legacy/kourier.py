@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from urllib.parse import urlsplit
 
-from wingbeat.apps.knative.kourier_config import kourier_settings
+from wingbeat._legacy.kourier_config import kourier_settings
 from wingbeat.kubernetes import ApiError, Client, Resource
 
 CONFIG = Resource("", "v1", "configmaps").path("knative-serving", "config-kourier")

@@ -1,0 +1,205 @@
+"""The gateway's check of each request: which app it is for, whether it may pass, and where it goes.
+
+It needs only the database and DNS, and outlasts outages of both. So every replica serves apps, whether or not it leads
+or can reach the API server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import time
+from collections.abc import Awaitable, Callable
+from urllib.parse import urlsplit
+
+import msgspec
+
+from wingbeat.apps import access, keys, records, specs
+from wingbeat.apps.addresses import find_owner
+from wingbeat.apps.backend import AppId, Timeouts
+from wingbeat.apps.knative.ext_authz import ADDRESS, Request
+from wingbeat.apps.knative.gateway import PROTOCOL
+from wingbeat.apps.local.forward_auth import UNAVAILABLE, AuthRequest, AuthResponse
+from wingbeat.apps.local.wording import NOBODY
+from wingbeat.apps.settings import AppSettings
+from wingbeat.database import Connection, Database, DatabaseUnavailable
+
+CACHE_SECONDS = 1.0
+"""How long a change goes unnoticed if its notification is lost."""
+DNS_SECONDS, DNS_WAIT_SECONDS = 30.0, 8.0
+"""How often an address is refreshed, and how long a request waits for the DNS record of a new app."""
+Login = Callable[[AuthRequest], Awaitable[AuthResponse]]
+
+
+class _Target(msgspec.Struct, frozen=True):
+    app: AppId
+    host: str
+    """The cluster-local name of the app, or of one of its tags."""
+    keys: dict[str, str] | None
+    h2c: bool
+    timeout: float
+
+
+class Admission:
+    """`login` decides on requests without an app key. `upstream` (HOST:PORT) replaces the apps' DNS names."""
+
+    def __init__(
+        self, db: Database, app_keys: keys.Keys, settings: AppSettings, login: Login | None, upstream: str = ""
+    ) -> None:
+        self._db, self._keys, self._settings, self._login = db, app_keys, settings, login
+        self._upstream = upstream
+        self._resolver = Resolver()
+        self._targets: dict[str, tuple[float, _Target]] = {}
+        self._changed_at = 0.0
+        for topic in (records.TOPIC, keys.TOPIC):
+            db.subscribe(topic, self._changed)
+
+    def _changed(self, _: object) -> None:
+        self._changed_at = time.monotonic()
+
+    async def check(self, request: Request) -> AuthResponse:
+        sent = request.headers
+        authority = sent.get(":authority", "")
+        try:
+            target = await self._target(authority.partition(":")[0].lower())
+        except DatabaseUnavailable:
+            return AuthResponse(503, UNAVAILABLE)
+        if target is None:
+            return AuthResponse(404, NOBODY)
+        scheme = "https" if sent.get("x-forwarded-proto") == "https" else "http"
+        headers = [(name.encode(), value.encode()) for name, value in sent.items()]
+        decision = access.decide(headers, target.keys, logins=self._login is not None, encrypted=scheme == "https")
+        if isinstance(decision, AuthResponse):
+            return decision
+        if isinstance(decision, access.CheckLogin):
+            assert self._login is not None
+            response = await self._login(_login_request(request, target, scheme, decision))
+            if response.status != 200:
+                return response
+            user = response.headers["x-flyte-user"]
+        else:
+            user = decision.user
+        try:
+            address = await self._resolver.address(self._upstream or target.host)
+        except OSError as error:
+            text = f"The app gateway cannot resolve {self._upstream or target.host}: {error}\n"
+            return AuthResponse(503, text, {"retry-after": "5"})
+        kept = {name.decode(): value.decode() for name, value in decision.headers}
+        changes = {name: kept.get(name, "") for name in ("authorization", "cookie") if kept.get(name) != sent.get(name)}
+        return AuthResponse(
+            200,
+            headers={
+                **changes,
+                "x-flyte-user": user,
+                ":authority": target.host,
+                "k-original-host": authority,  # Knative's sidecar turns it back into Host.
+                "x-envoy-upstream-rq-timeout-ms": "" if _is_stream(sent) else str(max(1, int(target.timeout * 1000))),
+                PROTOCOL: "h2c" if target.h2c and "upgrade" not in sent else "http1",
+                ADDRESS: address,
+            },
+        )
+
+    async def _target(self, host: str) -> _Target | None:
+        """While the database is unavailable, the last known target stays valid."""
+        now = time.monotonic()
+        read_at, known = self._targets.get(host, (0.0, None))
+        if read_at > max(self._changed_at, now - CACHE_SECONDS):
+            return known
+        try:
+            target = await self._read(host)
+        except DatabaseUnavailable:
+            if known is None:
+                raise
+            target, now = known, time.monotonic()
+        if target is None:
+            self._targets.pop(host, None)
+        else:
+            self._targets[host] = now, target
+        return target
+
+    async def _read(self, host: str) -> _Target | None:
+        base = self._settings.addresses.base_domain
+
+        def job(c: Connection) -> records.AppRecord | None:
+            app = find_owner(c, host, base)
+            return records.find(c, app) if app else None
+
+        record = await self._db.read(job)
+        if record is None or record.deleting or not record.running:
+            return None
+        spec = specs.parse(record.spec)
+        if spec.ingress.private:
+            return None
+        tags = {f"{share.tag}-{record.label}.{base}": f"{share.tag}-" for share in record.traffic if share.tag}
+        protected = self._settings.requires_auth and not spec.security_context.allow_anonymous
+        timeout = spec.timeouts.request_timeout.ToTimedelta().total_seconds()
+        return _Target(
+            record.id,
+            f"{tags.get(host, '')}{record.label}.{self._settings.contract.apps_namespace}.svc.cluster.local",
+            await self._keys.accepted(record.id) if protected else None,
+            specs.speaks_h2c(record.id, spec),
+            timeout or Timeouts().request,
+        )
+
+
+def _login_request(request: Request, target: _Target, scheme: str, decision: access.CheckLogin) -> AuthRequest:
+    sent = request.headers
+    return AuthRequest(
+        str(target.app),
+        scheme,
+        "the app gateway",  # The peer is Kourier, which by default passes on any X-Forwarded-For.
+        host=sent.get(":authority", ""),
+        target=sent.get(":path", "/"),
+        bearer=decision.bearer,
+        session=decision.session,
+        accept=sent.get("accept", ""),
+        origin=sent.get("origin", ""),
+        keys="yes" if target.keys else "",
+    )
+
+
+def _is_stream(headers: dict[str, str]) -> bool:
+    return (
+        "upgrade" in headers
+        or "text/event-stream" in headers.get("accept", "")
+        or headers.get("content-type", "").startswith("application/grpc")
+    )
+
+
+class Resolver:
+    """Looks a name up once, then refreshes it in the background and keeps the last address if that fails."""
+
+    def __init__(self) -> None:
+        self._addresses: dict[str, str] = {}
+        self._lookups: dict[str, tuple[float, asyncio.Task[OSError | None]]] = {}
+
+    async def address(self, name: str) -> str:
+        """IP:PORT for HOST or HOST:PORT. Raises OSError."""
+        began, lookup = self._lookups.get(name, (0.0, None))
+        if lookup is None or (
+            lookup.done() and (name not in self._addresses or time.monotonic() > began + DNS_SECONDS)
+        ):
+            lookup = asyncio.create_task(self._look_up(name))
+            self._lookups[name] = time.monotonic(), lookup
+        if name not in self._addresses and (error := await asyncio.shield(lookup)):
+            raise OSError(str(error))
+        return self._addresses[name]
+
+    async def _look_up(self, name: str) -> OSError | None:
+        parts, failure = urlsplit(f"//{name}"), OSError("no response from DNS")
+        host, port = parts.hostname or "", parts.port or 80
+        host += "." * host.endswith(".cluster.local")  # An absolute name skips the search domains.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(DNS_WAIT_SECONDS):
+                while True:
+                    try:
+                        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+                    except socket.gaierror as error:
+                        failure = error
+                        await asyncio.sleep(0.5)
+                    else:
+                        ip = str(found[0][4][0])
+                        self._addresses[name] = f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
+                        return None
+        return failure
