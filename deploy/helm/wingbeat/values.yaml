@@ -21,10 +21,6 @@ settings: {}
 pods: null
 # Run tasks and apps under Pod Security `restricted`, as Wingbeat always does.
 restrictedTasks: false
-# The user ID of restricted tasks and apps: 1000 in the SDK's images. 0: as Wingbeat.
-taskUser: 0
-# Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.
-podSecurityContext: null
 # controller: Flyte's configuration, which supplies defaults.
 flyte:
   # For example flyte-binary-config.
@@ -83,8 +79,6 @@ taskServiceAccount:
   name: ""
   # False if the account exists already.
   create: true
-# Where the API server calls the secrets webhook. Private GKE: 10250.
-webhookPort: 9443
 monitoring:
   # Create a PodMonitor and alert rules for the Prometheus Operator.
   enabled: false
@@ -95,8 +89,6 @@ resources: {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory":
 # A variable that the chart also sets is replaced.
 env: []
 envFrom: []
-initContainers: []
-extraContainers: []
 volumes: []
 volumeMounts: []
 podLabels: {}
@@ -105,6 +97,14 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+initContainers: []
+extraContainers: []
+# The user ID of restricted tasks and apps: 1000 in the SDK's images. 0: as Wingbeat.
+taskUser: 0
+# Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.
+podSecurityContext: null
+# Where the API server calls the secrets webhook. Private GKE: 10250.
+webhookPort: 9443
 # serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: as `auth`.
 appsGateway: null
 # serve: a kubernetes.io/tls Secret for all host names of apps.

@@ -89,12 +89,6 @@ class Values(_Section, frozen=True):
     restricted_tasks: Annotated[
         bool, _doc("Run tasks and apps under Pod Security `restricted`, as Wingbeat always does.")
     ] = False
-    task_user: Annotated[
-        int, Meta(ge=0), _doc("The user ID of restricted tasks and apps: 1000 in the SDK's images. 0: as Wingbeat.")
-    ] = 0
-    pod_security_context: Annotated[
-        Json | None, _doc("Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.")
-    ] = None
     flyte: Annotated[Flyte, _doc("controller: Flyte's configuration, which supplies defaults.")] = Flyte()
     crd: Annotated[bool, _doc("Install the TaskAction CRD. Never enable this in a cluster with Flyte.")] = False
     database_actions: Annotated[
@@ -120,17 +114,12 @@ class Values(_Section, frozen=True):
     disruption_budget: Annotated[bool, _doc("With several replicas, evict only one at a time.")] = True
     service_account: ServiceAccount = ServiceAccount()
     task_service_account: Annotated[TaskServiceAccount, _doc("The account of tasks and apps.")] = TaskServiceAccount()
-    webhook_port: Annotated[
-        int, Meta(ge=1024, le=65535), _doc("Where the API server calls the secrets webhook. Private GKE: 10250.")
-    ] = 9443
     monitoring: Monitoring = Monitoring()
     resources: Annotated[Json, _doc("The remaining values go into Wingbeat's own pods.")] = msgspec.field(
         default_factory=lambda: {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}
     )
     env: Annotated[list[Json], _doc("A variable that the chart also sets is replaced.")] = []
     env_from: list[Json] = []
-    init_containers: list[Json] = []
-    extra_containers: list[Json] = []
     volumes: list[Json] = []
     volume_mounts: list[Json] = []
     pod_labels: Strings = {}
@@ -139,6 +128,18 @@ class Values(_Section, frozen=True):
     tolerations: list[Json] = []
     affinity: Json = {}
     priority_class_name: Name = ""
+    init_containers: list[Json] = []
+    extra_containers: list[Json] = []
+    # New values go last, because positional callers depend on the order.
+    task_user: Annotated[
+        int, Meta(ge=0), _doc("The user ID of restricted tasks and apps: 1000 in the SDK's images. 0: as Wingbeat.")
+    ] = 0
+    pod_security_context: Annotated[
+        Json | None, _doc("Replaces user and group 65532, for Wingbeat and restricted tasks. OpenShift: {}.")
+    ] = None
+    webhook_port: Annotated[
+        int, Meta(ge=1024, le=65535), _doc("Where the API server calls the secrets webhook. Private GKE: 10250.")
+    ] = 9443
     apps_gateway: Annotated[
         bool | None, _doc("serve: route `appsUrl` through Wingbeat, which enforces requires_auth. Default: as `auth`.")
     ] = None
