@@ -38,6 +38,16 @@ def test_timeline_attempts_and_graph(page):
     expect(page.get_by_role("treeitem")).to_have_count(10)
 
 
+def test_an_attempt_in_a_pod_shows_its_node_and_requests(page):
+    """This server has no pods, so one is added to its response. tests/kubernetes/test_nodes.py checks a real one."""
+    pod = {"namespace": "ml", "name": "r-a0-0", "node": "worker-2", "requests": {"cpu": "1", "memory": "1Gi"}}
+    page.route("**/why?*", lambda route: route.fulfill(json=route.fetch().json() | {"pods": {"1": pod}}))
+    page.goto(FORECAST)
+    for text in ("worker-2", "cpu 1, memory 1Gi", "kubectl describe pod r-a0-0 -n ml"):
+        expect(region(page, "Pod")).to_contain_text(text)
+    page.unroute_all(behavior="wait")
+
+
 def test_keyboard_and_history(page):
     page.goto(FORECAST)
     tree, title = page.get_by_role("tree"), region(page, "Action").get_by_role("heading", level=2)

@@ -153,6 +153,9 @@ async def test_with_auth_pods_have_a_credential_until_the_run_ends(flyte_command
         while (await get_project(json={"id": "default"})).status_code != 401:
             await asyncio.sleep(0.2)
     assert "o0=42" in await asyncio.to_thread(flyte_command, "get", "io", "inside")
+    why = ["bash", "-c", f". user/activate && {sys.executable} -m wingbeat.cli why inside"]
+    done = await asyncio.to_thread(subprocess.run, why, cwd=tmp_path, capture_output=True, text=True)
+    assert "inside/a0" in done.stdout and "succeeded" in done.stdout, done.stderr
 
 
 async def test_a_task_of_a_connector_has_its_secret_and_its_log(

@@ -4,9 +4,11 @@ import asyncio
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import httpx
 import pytest
 from prometheus_client import REGISTRY
 from tests.pages.made import Maker, MemoryLogs
+from tests.support.cli import Cli
 
 from wingbeat.database import Records, open_database
 from wingbeat.server.web.bucket import BucketHealth
@@ -65,3 +67,17 @@ async def test_probes_write_once_and_report_an_outage(s3):
         assert ("mock" in dependencies.problems) is not bool(up)
     watching.cancel()
     assert s3.methods.count("PUT") == 1
+
+
+def test_a_server_stays_ready_without_its_bucket_and_probes_never_write(s3, tmp_path, unused_tcp_port):
+    cli = Cli(tmp_path)
+    variables = {"FLYTE_AWS_ENDPOINT": f"http://127.0.0.1:{s3.server_port}", "AWS_REGION": "us-east-1"}
+    variables |= {"FLYTE_AWS_ACCESS_KEY_ID": "a", "FLYTE_AWS_SECRET_ACCESS_KEY": "b"}
+    try:
+        started = cli("up", "--detach", "--port", str(unused_tcp_port), "--storage", "s3://bucket/prefix", **variables)
+        assert started.code == 0, started.err
+        s3.status, writes = 503, s3.methods.count("PUT")
+        assert [httpx.get(f"http://localhost:{unused_tcp_port}/readyz").status_code for _ in range(3)] == [200] * 3
+        assert s3.methods.count("PUT") == writes
+    finally:
+        cli("stop")
