@@ -85,6 +85,20 @@ def test_what_waits_for_the_machine_says_for_what():
 
 
 @pytest.mark.parametrize(
+    ("reasons", "why"),
+    [
+        ([Reason("node lost", at(9), True)], "node lost"),
+        ([Reason("an option is ignored", at(0), True)], ""),
+        ([Reason("system failure 1", at(9), True), Reason("running again", at(10))], ""),
+    ],
+)
+def test_a_running_action_shows_a_warning_until_another_event_follows(reasons, why):
+    spans = [PhaseSpan(ActionPhase.RUNNING, at(1))]
+    running = AttemptRecord(attempt=1, phase=ActionPhase.RUNNING, transitions=spans, reasons=reasons)
+    assert story(record("a0", ActionPhase.RUNNING), [running]).why == why
+
+
+@pytest.mark.parametrize(
     ("child", "next"), [(ActionPhase.PAUSED, "wingbeat why hello/c1"), (ActionPhase.RUNNING, "flyte get logs hello a0")]
 )
 def test_a_parent_waits_for_the_children_that_have_not_ended(child, next):
