@@ -5,7 +5,9 @@ python scripts/knative_server.py build all
 
 import contextlib
 import json
+import os
 import pathlib
+import re
 import ssl
 import subprocess
 import threading
@@ -26,6 +28,7 @@ from wingbeat.apps.knative.objects import KOURIER, PRIVATE, VISIBILITY
 from wingbeat.apps.local.certificates import Certificates
 from wingbeat.apps.local.dataplane import Ingress
 
+ROOT = pathlib.Path(__file__).parents[2]
 SERVING = pathlib.Path(__file__).parent / "programs" / "serving"
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=serving.knative.dev%2Fservice%3Dsleeper-default-development"
 PATIENCE_SECONDS = 180
@@ -242,8 +245,32 @@ def test_a_websocket_outlives_the_request_timeout(server, gateway):
             assert socket.recv(PATIENCE_SECONDS) == "here"
 
 
-def test_an_old_installation_migrates_with_no_app_open_and_no_neighbour_refused(server, kourier):
-    """From Knative's own public route under Kourier's check, without the guide's first step."""
+def test_the_guides_example_calls_its_private_app(server, gateway):
+    name = f"prices-default-development.{NAMESPACE}.svc.cluster.local"
+    (server.node.folder / "hosts" / "prices").write_text(f"{KOURIER_INTERNAL} {name}\n")  # an ExternalName
+    server.flyte("serve", "examples/shop.py", "shop", cwd=ROOT, timeout=300)
+    key = {"authorization": "Bearer " + call(server, "wingbeat/apps/add-key", key="till")["key"]}
+    response = request("GET", gateway, "shop-default-development.apps.example.com", headers=key)
+    assert response.text == '{"customer": "till", "prices": {"tea": 3, "cake": 5}}\n'
+    assert is_unrouted(gateway, "prices-default-development.apps.example.com")
+    for app in ("shop", "prices"):
+        server.flyte("delete", "app", app)
+
+
+def upgrade_step(server, index):
+    """Runs a block of the guide's upgrade section, without its pause."""
+    section = (ROOT / "docs/kubernetes/apps.md").read_text().partition("## Upgrade from")[2]
+    script = re.sub(r"(?m)^ *\$ (sleep.*)?", "", re.findall(r"(?s)```console\n(.*?)```", section)[index])
+    variables = {"KUBECONFIG": str(server.api.kubeconfig), "HOME": str(server.home)}
+    variables["PATH"] = f"{build(('kubectl',))}:{os.environ['PATH']}"
+    script = script.replace("-n wingbeat", f"-n {NAMESPACE}")
+    subprocess.run(["bash", "-ec", script], env=variables, check=True, timeout=PATIENCE_SECONDS)
+
+
+@pytest.mark.parametrize("prepared", [True, False], ids=["by the guide", "without its first step"])
+def test_an_old_installation_migrates_with_no_app_open_and_no_neighbour_refused(server, kourier, prepared):
+    """From Knative's own public route under Kourier's check."""
+    name = "prepared" if prepared else "unprepared"
     statuses, done = {"neighbour": set(), "app": set()}, threading.Event()
 
     def watch():
@@ -251,6 +278,9 @@ def test_an_old_installation_migrates_with_no_app_open_and_no_neighbour_refused(
             while not done.wait(0.05):
                 statuses["neighbour"].add(client.post(f"http://{kourier}:8081", headers=neighbour).status_code)
                 statuses["app"].add(client.post(f"http://{kourier}:8080", headers={"host": host}).status_code)
+
+    def listeners():
+        return kubectl(server, "exec", "-n", "kourier-system", "gateway", "--", *LISTENERS)
 
     def plain():
         return httpx.post(f"http://{kourier}:8080", headers={"host": host}).status_code
@@ -268,7 +298,7 @@ def test_an_old_installation_migrates_with_no_app_open_and_no_neighbour_refused(
     configure(server, "config-kourier", kourier_settings(server.authorizer))
     configure(server, "config-domain", {"apps.example.com": ""})
     configure(server, "config-network", {"domain-template": "{{.Name}}.{{.Domain}}"})
-    with echo(server, "old") as host, ThreadPoolExecutor(1) as pool:
+    with echo(server, name) as host, ThreadPoolExecutor(1) as pool:
         until(lambda: httpx.post(f"http://{kourier}:8081", headers=neighbour).is_success)
         kubectl(server, "delete", "kingress", "-n", NAMESPACE, f"app.{host}")
         until(lambda: plain() == 404)
@@ -277,14 +307,17 @@ def test_an_old_installation_migrates_with_no_app_open_and_no_neighbour_refused(
         watcher = pool.submit(watch)
         try:
             until(lambda: statuses["app"])
-            key = call(server, "wingbeat/apps/add-key", key="old")["key"]  # Applies the app, as a server's start does.
+            if prepared:
+                upgrade_step(server, 0)
+                until(lambda: "'failure_mode_allow': True" in listeners())
+                assert plain() == 404
+            # A new key applies the app, as a server's start does.
+            key = call(server, "wingbeat/apps/add-key", key=name)["key"]
             until(lambda: plain() == 301)
             until(lambda: post(kourier, host, authorization=f"Bearer {key}").is_success)
-            configure(server, "config-kourier", dict.fromkeys(kourier_settings("")))
+            upgrade_step(server, 1)
             configure(server, "config-domain", {"apps.example.com": None})
-            until(
-                lambda: "ext_authz" not in kubectl(server, "exec", "-n", "kourier-system", "gateway", "--", *LISTENERS)
-            )
+            until(lambda: "ext_authz" not in listeners())
             assert post(kourier, host).status_code == 401
         finally:
             done.set()

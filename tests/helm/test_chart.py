@@ -120,6 +120,29 @@ def test_both_refuse_bad_values(values, words, tmp_path):
     assert result.code == 2 and words in result.err
 
 
+def test_helm_refuses_an_upgrade_that_kourier_would_turn_into_an_outage(api_server, namespace, tmp_path):
+    def kubectl(*arguments, **options):
+        command = (api_server.programs / "kubectl", f"--kubeconfig={api_server.kubeconfig}", f"--cache-dir={tmp_path}")
+        run(*command, *arguments, **options)
+
+    def upgrade(host, allow="false"):
+        data = {"extauthz-host": f"{host}.svc.cluster.local:8092", "extauthz-failure-mode-allow": allow}
+        theirs = [
+            {"kind": "Namespace", "metadata": {"name": "knative-serving"}},
+            {"kind": "ConfigMap", "metadata": {"name": "config-kourier", "namespace": "knative-serving"}, "data": data},
+        ]
+        kubectl("apply", "-f-", input=yaml.safe_dump_all({"apiVersion": "v1", **each} for each in theirs))
+        options = ("--is-upgrade", "--dry-run=server", f"--kubeconfig={api_server.kubeconfig}", "-n", namespace)
+        return helm("template", *options, values=BASE | {"appsUrl": "https://apps.test"})
+
+    released = {"metadata": {"name": "wingbeat"}, "spec": {"ports": [{"name": "apps-auth", "port": 8092}]}}
+    api_server.request("POST", f"/api/v1/namespaces/{namespace}/services", released)
+    with pytest.raises(AssertionError, match="Upgrade from the Kourier authorization check"):
+        upgrade(f"wingbeat.{namespace}")
+    assert "wingbeat-apps" in upgrade(f"wingbeat.{namespace}", allow="true")
+    assert "wingbeat-apps" in upgrade(f"wingbeat.{namespace}-other")
+
+
 def pod_and_task_settings(values):
     found = objects(helm("template", values=BASE | values))
     settings = {}

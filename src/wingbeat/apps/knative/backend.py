@@ -419,6 +419,8 @@ class KnativeBackend:
             return
         if new is None:
             self._deleted.discard(service.metadata.uid)
+        if old is not None and old.stopped and not service.stopped:  # Another replica may have started it.
+            self._idle.discard(service.metadata.name)
         current = self._apps.get(app)
         if new is not None and new.metadata.uid not in self._deleted and new.metadata.deletion_timestamp is None:
             self._apps[app] = new
