@@ -248,7 +248,7 @@ def test_a_websocket_outlives_the_request_timeout(server, gateway):
 def test_the_guides_example_calls_its_private_app(server, gateway):
     name = f"prices-default-development.{NAMESPACE}.svc.cluster.local"
     (server.node.folder / "hosts" / "prices").write_text(f"{KOURIER_INTERNAL} {name}\n")  # an ExternalName
-    server.flyte("serve", "examples/shop.py", "shop", cwd=ROOT, timeout=300)
+    server.flyte("serve", "--root-dir", "examples", "examples/shop.py", "shop", cwd=ROOT, timeout=300)
     key = {"authorization": "Bearer " + call(server, "wingbeat/apps/add-key", key="till")["key"]}
     response = request("GET", gateway, "shop-default-development.apps.example.com", headers=key)
     assert response.text == '{"customer": "till", "prices": {"tea": 3, "cake": 5}}\n'
