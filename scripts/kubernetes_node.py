@@ -17,6 +17,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -33,10 +34,8 @@ CGROUPS = Path("/sys/fs/cgroup")
 
 HOST = "10.250.0.1"
 """This computer, as nodes and pods see it: an address of the loopback device."""
-ADDRESS = "10.250.0.2"
-PODS = "10.244.0.0/24"
 LINK = "wingbeat-node"
-"""Of the network device between both, and of the control group of the pods."""
+"""With a node's number: the network device between both, and the control group of its pods."""
 PAUSE = "wingbeat.test/pause:1"
 """The image of the process that holds a pod's namespaces."""
 START_SECONDS = 120.0
@@ -60,16 +59,21 @@ def check() -> None:
     tried = subprocess.run(["unshare", "--mount", "--net", "--pid", "--fork", "true"], capture_output=True, text=True)
     if tried.returncode:
         raise CannotRun(f"no namespaces can be made here: {tried.stderr.strip()}")
-    if Path(f"/sys/class/net/{LINK}").exists():
-        raise CannotRun("another node runs on this computer")
 
 
 class Node:
-    """Everything it writes is in `folder`. `stop` is a power cut; it may be started again."""
+    """Everything it writes is in `folder`. `stop` is a power cut; it may be started again.
 
-    def __init__(self, folder: Path, programs: Path, server: ApiServer, *, name: str = "node1") -> None:
+    Nodes with different numbers reach each other through this computer, if it forwards packets. `dns` is the address
+    of the cluster's name server."""
+
+    def __init__(self, folder: Path, programs: Path, server: ApiServer, *, number: int = 1, dns: str = "") -> None:
         self.folder = folder
-        self.name = name
+        self.name = f"node{number}"
+        self.address = f"10.250.0.{number + 1}"
+        self.link = f"{LINK}{number}"
+        self._pods = f"10.244.{number - 1}.0/24"
+        self._dns = dns
         self._programs = programs
         self._server = server
         self._process: subprocess.Popen[str] | None = None
@@ -89,6 +93,8 @@ class Node:
     def start(self) -> None:
         """Returns when the node is Ready."""
         check()
+        if _link_exists(self.link):
+            raise CannotRun(f"another {self.name} runs on this computer")
         self._started_at = dt.datetime.now(dt.UTC).replace(microsecond=0)
         for name in ("lib", "log", "cni"):
             (self.folder / name).mkdir(parents=True, exist_ok=True)
@@ -98,7 +104,7 @@ class Node:
                 [
                     *("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"),
                     *(sys.executable, __file__, "inside", self.folder),
-                    *(self._programs, self._server.kubeconfig, self.name),
+                    *(self._programs, self._server.kubeconfig, self.name, self.address, self.link),
                 ],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -121,10 +127,10 @@ class Node:
             raise RuntimeError(f"the node did not start ({said}); the end of its log:\n{self.log_tail()}")
 
     def _connect(self, pid: int) -> None:
-        _call("ip", "link", "add", LINK, "type", "veth", "peer", "name", "eth0", "netns", str(pid))
-        _call("ip", "link", "set", LINK, "up")
-        _call("ip", "route", "add", f"{ADDRESS}/32", "dev", LINK, "src", HOST)
-        _call("ip", "route", "add", PODS, "via", ADDRESS, "dev", LINK, "src", HOST)
+        _call("ip", "link", "add", self.link, "type", "veth", "peer", "name", "eth0", "netns", str(pid))
+        _call("ip", "link", "set", self.link, "up")
+        _call("ip", "route", "add", f"{self.address}/32", "dev", self.link, "src", HOST)
+        _call("ip", "route", "add", self._pods, "via", self.address, "dev", self.link, "src", HOST)
 
     def _wait_until_ready(self) -> None:
         deadline = time.monotonic() + START_SECONDS
@@ -180,9 +186,10 @@ class Node:
         self._process.wait()
         self._process = None
         deadline = time.monotonic() + START_SECONDS
-        while _remove_groups() or Path(f"/sys/class/net/{LINK}").exists():
+        link = self.link
+        while _remove_groups(link) or _link_exists(link):
             if time.monotonic() > deadline:
-                raise RuntimeError(f"something of the node is still there: ip link show {LINK}; ls {CGROUPS}/*/{LINK}")
+                raise RuntimeError(f"something of the node is still there: ip link show {link}; ls {CGROUPS}/*/{link}")
             time.sleep(0.05)
 
     # -- configuration -----------------------------------------------------------------------------------------------
@@ -193,7 +200,7 @@ class Node:
             "hairpinMode": True,
             "bridge": "cni0",
             "isGateway": True,
-            "ipam": {"type": "host-local", "ranges": [[{"subnet": PODS}]], "routes": [{"dst": "0.0.0.0/0"}]},
+            "ipam": {"type": "host-local", "ranges": [[{"subnet": self._pods}]], "routes": [{"dst": "0.0.0.0/0"}]},
         }
         network = {"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]}
         (self.folder / "cni" / "10-pods.conflist").write_text(json.dumps(network))
@@ -215,14 +222,14 @@ class Node:
         kubelet = {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
-            "address": ADDRESS,
+            "address": self.address,
             "readOnlyPort": 0,
             "healthzPort": 0,
             "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
             "authorization": {"mode": "AlwaysAllow"},
             "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
             "cgroupDriver": "cgroupfs",
-            "cgroupRoot": f"/{LINK}",
+            "cgroupRoot": f"/{self.link}",
             # Pods ask for little so that many fit; they may use more.
             "cpuCFSQuota": False,
             "failSwapOn": False,
@@ -233,6 +240,8 @@ class Node:
             "imageGCLowThresholdPercent": 99,
             "evictionHard": {"nodefs.available": "1Mi", "imagefs.available": "1Mi", "memory.available": "50Mi"},
         }
+        if self._dns:
+            kubelet |= {"clusterDNS": [self._dns], "clusterDomain": "cluster.local"}
         (self.folder / "kubelet.json").write_text(json.dumps(kubelet))
 
 
@@ -242,10 +251,15 @@ def _call(*command: str) -> None:
         raise RuntimeError(f"{' '.join(command)}: {done.stderr.strip()}")
 
 
-def _remove_groups() -> list[Path]:
+def _link_exists(link: str) -> bool:
+    """In this network namespace, which /sys need not show."""
+    return any(name == link for _, name in socket.if_nameindex())
+
+
+def _remove_groups(link: str) -> list[Path]:
     """Remove the pods' control groups; returns those in which something is still ending."""
     left = []
-    for top in CGROUPS.glob(f"*/{LINK}"):
+    for top in CGROUPS.glob(f"*/{link}"):
         for folder, _, _ in os.walk(top, topdown=False):
             try:
                 Path(folder).rmdir()
@@ -258,7 +272,7 @@ def _remove_groups() -> list[Path]:
 
 @contextlib.contextmanager
 def host_address() -> Iterator[str]:
-    """The address of this computer for nodes and pods. There is one node at a time: others wait here for their turn."""
+    """The address of this computer for nodes and pods. Other clusters wait here until this one has ended."""
     with (Path(tempfile.gettempdir()) / f"{LINK}.lock").open("w") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
         # A kill may have left it.
@@ -272,7 +286,7 @@ def host_address() -> Iterator[str]:
 # -- on the node -----------------------------------------------------------------------------------------------------
 
 
-def inside(folder: Path, programs: Path, kubeconfig: Path, name: str) -> int:
+def inside(folder: Path, programs: Path, kubeconfig: Path, name: str, address: str, link: str) -> int:
     """The first process of a node: starts the others, and ends when one of them does."""
     _call("mount", "--make-rshared", "/")
     for own, place in (("lib", "/var/lib"), ("log", "/var/log")):
@@ -285,14 +299,14 @@ def inside(folder: Path, programs: Path, kubeconfig: Path, name: str) -> int:
         _call("mount", "--bind", str(file), f"/proc/sys/{path}")
     for controller in (line.split() for line in Path("/proc/cgroups").read_text().splitlines()[1:]):
         if (CGROUPS / controller[0]).is_dir():
-            (CGROUPS / controller[0] / LINK).mkdir(exist_ok=True)
-    (CGROUPS / "systemd" / LINK).mkdir(exist_ok=True)
+            (CGROUPS / controller[0] / link).mkdir(exist_ok=True)
+    (CGROUPS / "systemd" / link).mkdir(exist_ok=True)
     # As much as that many processes outside get; else all pods together would get as much as one.
-    (CGROUPS / "cpu" / LINK / "cpu.shares").write_text(str(1024 * CPU_SHARE))
+    (CGROUPS / "cpu" / link / "cpu.shares").write_text(str(1024 * CPU_SHARE))
     print("here", flush=True)
     sys.stdin.readline()
     _call("ip", "link", "set", "lo", "up")
-    _call("ip", "address", "add", f"{ADDRESS}/32", "dev", "eth0")
+    _call("ip", "address", "add", f"{address}/32", "dev", "eth0")
     _call("ip", "link", "set", "eth0", "up")
     _call("ip", "route", "add", f"{HOST}/32", "dev", "eth0")
     _call("ip", "route", "add", "default", "via", HOST)
@@ -307,7 +321,7 @@ def inside(folder: Path, programs: Path, kubeconfig: Path, name: str) -> int:
     print("running", flush=True)
     kubelet = [
         *(str(programs / "kubelet"), f"--config={folder / 'kubelet.json'}", f"--kubeconfig={kubeconfig}"),
-        *(f"--hostname-override={name}", f"--node-ip={ADDRESS}"),
+        *(f"--hostname-override={name}", f"--node-ip={address}"),
     ]
     running = 0
     while True:
@@ -324,7 +338,8 @@ def inside(folder: Path, programs: Path, kubeconfig: Path, name: str) -> int:
 
 def main() -> int:
     if sys.argv[1] == "inside":
-        return inside(*(Path(each) for each in sys.argv[2:5]), sys.argv[5])
+        folder, programs, kubeconfig = map(Path, sys.argv[2:5])
+        return inside(folder, programs, kubeconfig, *sys.argv[5:])
     try:
         check()
         programs = build(PROGRAMS)

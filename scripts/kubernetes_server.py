@@ -18,7 +18,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -123,8 +123,7 @@ class ApiServer:
         subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
         tokens = self.folder / "tokens.csv"
         tokens.write_text(f'{TOKEN},admin,admin,"system:masters"\n')
-        self._run(
-            "kube-apiserver",
+        self._arguments = (
             f"--etcd-servers={etcd}",
             f"--bind-address={self._address}",
             f"--advertise-address={self._address}",
@@ -136,7 +135,8 @@ class ApiServer:
             f"--service-account-key-file={key}",
             f"--service-account-signing-key-file={key}",
             "--service-cluster-ip-range=10.96.0.0/16",
-            "--endpoint-reconciler-type=none",
+            # The `kubernetes` Service cannot have a loopback address as its endpoint.
+            f"--endpoint-reconciler-type={'none' if self._address == '127.0.0.1' else 'lease'}",
             "--kubelet-preferred-address-types=InternalIP",
             # Without controllers nobody makes the accounts that pods would need.
             *([] if self._controllers else ["--disable-admission-plugins=ServiceAccount"]),
@@ -144,13 +144,29 @@ class ApiServer:
         )
         self.url = f"https://{self._address}:{port}"
         self._write_config()
+        self._serve()
+        if self._controllers:
+            self._start_controllers(key)
+
+    def _serve(self) -> None:
+        self._run("kube-apiserver", *self._arguments)
+        self._process = self._running[-1]
         deadline = time.monotonic() + START_SECONDS
         while not self._ready():
             if any(each.poll() is not None for each in self._running) or time.monotonic() > deadline:
                 raise RuntimeError(f"the API server did not start; the end of its log:\n{self.log_tail()}")
             time.sleep(0.1)
-        if self._controllers:
-            self._start_controllers(key)
+
+    @contextlib.contextmanager
+    def outage(self) -> Iterator[None]:
+        """The API server is down within the block, and comes back at the same address with its data."""
+        self._running.remove(self._process)
+        self._process.kill()
+        self._process.wait()
+        try:
+            yield
+        finally:
+            self._serve()
 
     def _start_controllers(self, key: Path) -> None:
         shared = (f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0")
@@ -164,7 +180,7 @@ class ApiServer:
         )
 
     def _run(self, name: str, *arguments: str) -> None:
-        with (self.folder / f"{name}.log").open("wb") as log:
+        with (self.folder / f"{name}.log").open("ab") as log:
             self._running.append(
                 subprocess.Popen(
                     [self.programs / name, *arguments],

@@ -48,13 +48,11 @@ class Site:
         self.bucket = S3Store(
             BUCKET, endpoint=f"http://{HOST}:{s3.port}", client_options={"allow_http": True}, **access
         )
-        address = {"HOST": HOST, "PORT": api.url.rpartition(":")[2]}  # This API server has no Service endpoints.
         self.values = {
             "image": SERVER,
             "storageSecret": "bucket",
             "restrictedTasks": True,
             "pods": {"default-cpus": "50m", "default-memory": "400Mi", "co-pilot": {"image": TASK, "cpu": "50m"}},
-            "env": [{"name": f"KUBERNETES_SERVICE_{key}", "value": value} for key, value in address.items()],
         }
 
     def shell(self, script):
