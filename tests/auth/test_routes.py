@@ -29,7 +29,7 @@ NEEDS = {  # The first match counts.
     r"/LiteralsToLaunchFormJson$|^/wingbeat/v1/": "viewer",
     r"TranslatorService/|/(ListDomains|GetDomain)$": "outsider",
     r"DomainService/": "server admin",
-    r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(prune|users/)": "server admin",
+    r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(doctor|prune|users/)": "server admin",
     r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",
     r"Service/(Get|List|Stat|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
     r"Service/|^/wingbeat/apps/": "runner",

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from dataclasses import asdict
 from typing import Any
 
 import rich_click as click
 
+from wingbeat.cli.apps import Server
 from wingbeat.cli.checks import Finding, Level, run_checks
-from wingbeat.cli.errors import EXIT_FAILED
+from wingbeat.cli.errors import EXIT_FAILED, CliError
 from wingbeat.cli.options import output_option, setting_options, settings_of
 
 _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
@@ -18,10 +20,39 @@ _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 
 @click.command()
 @setting_options("data_dir", "host", "port", "python", "database", "storage")
+@click.option(
+    "--endpoint",
+    metavar="URL",
+    help="Check the `wingbeat serve` at this URL, as an admin. Default: $WINGBEAT_ENDPOINT, if that is such a server.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=1),
+    default=300,
+    show_default=True,
+    help="Seconds that the test task and the test app may take on a cluster.",
+)
 @output_option
-def doctor(output: str, **values: Any) -> None:
-    """Check this machine for problems that stop Wingbeat from working. Exits with code 1 if it finds any."""
-    report(run_checks(settings_of(values)), output)
+def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> None:
+    """Check this machine, or an installation on a cluster, for problems. Exits with code 1 if it finds any.
+
+    On a cluster it checks the bucket, permissions, Knative and the app gateway, with a small task and app."""
+    findings: list[Finding] = []
+    about_here = any(value is not None for value in values.values())
+    if url := endpoint or (not about_here and os.environ.get("WINGBEAT_ENDPOINT")):
+        try:
+            server = Server({**values, "endpoint": url})
+            found = server.post("/wingbeat/doctor", {})
+        except CliError as error:
+            if endpoint:
+                raise
+            detail = f"only this machine was checked, not {url}: {error.message}"
+            findings.append(Finding("cluster", Level.WARN, detail, "for `wingbeat serve`, retry as an admin"))
+        else:
+            from wingbeat.cli.cluster_checks import ClusterChecks
+
+            return report(list(ClusterChecks(server, found, timeout).run()), output)
+    return report([*run_checks(settings_of(values)), *findings], output)
 
 
 def report(findings: list[Finding], output: str) -> None:

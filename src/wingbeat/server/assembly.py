@@ -90,6 +90,10 @@ class Assembly(ABC):
     async def wait(self, stop: asyncio.Event) -> None:
         """Return when the server should stop."""
 
+    def backend_routes(self) -> list[Any]:
+        """Routes of the control plane that only this back end has."""
+        return []
+
     def keep_running(self) -> bool:
         """Whether tasks and apps outlive this stop of the server."""
         return True
@@ -268,6 +272,7 @@ class Assembly(ABC):
             **self.page_options,
         )
         routes = [*answering_pages(control.callbacks), *app_verbs(self.apps), *pruning(retention), *pages]
+        routes += self.backend_routes()
         monitor = AppMonitor(self.apps, counts_requests=self.command == "up")
         self.background("app history", monitor.run)
         routes += console_routes(

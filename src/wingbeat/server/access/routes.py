@@ -39,6 +39,7 @@ ROUTE_RULES: dict[str, Rule] = {
     "/wingbeat/apps/traffic": runner("app"),
     "/wingbeat/apps/add-key": admin("app"),
     "/wingbeat/apps/remove-key": admin("app"),
+    "/wingbeat/doctor": admin(),
     "/wingbeat/prune": admin(),
     "/wingbeat/users/{verb}": admin(),
 }

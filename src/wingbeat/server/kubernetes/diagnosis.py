@@ -1,0 +1,92 @@
+"""The checks of `wingbeat doctor` that need the server's own credentials. The route changes with the command."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+
+from wingbeat.kubernetes import ApiError, Client, Unreachable
+from wingbeat.resources.crd import GROUP
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.kubernetes.chart.rbac import APP_RULES, SERVE_RULES
+from wingbeat.server.kubernetes.coexistence import find
+from wingbeat.server.web.app_verbs import send_json
+from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send
+from wingbeat.storage import Storage
+from wingbeat.storage.protocol import StorageUnavailable
+
+PATH = "/wingbeat/doctor"
+TIMEOUT = 20.0
+_REVIEWS = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+
+Result = tuple[str, str, str]
+"""OK, WARN or FAIL; what was found; what to do."""
+
+
+class Diagnosis:
+    def __init__(self, client: Client, storage: Storage, settings: Settings) -> None:
+        self._client, self._storage, self._settings = client, storage, settings
+
+    def routes(self) -> list[tuple[str, ASGIApp]]:
+        return [(PATH, self._answer)]
+
+    async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["method"] != "POST":
+            return await send_json(send, 405, {"error": "method not allowed; use POST"})
+        checks = (self.bucket, self.permissions, self.knative)
+        results = await asyncio.gather(*map(_guarded, checks))
+        findings = {check.__name__: result for check, result in zip(checks, results, strict=True)}
+        settings = self._settings
+        about = {"namespace": settings.namespace, "project": settings.project, "domain": settings.domains[0]}
+        return await send_json(send, 200, {"findings": findings, "apps": bool(settings.apps_url), **about})
+
+    async def bucket(self) -> Result:
+        try:
+            await self._storage.check()
+        except StorageUnavailable as error:
+            return "FAIL", str(error), "check `storage`, and the credentials in `storageSecret`"
+        return "OK", f"the server can write, read and list {self._storage.base_uri}", ""
+
+    async def permissions(self) -> Result:
+        settings = self._settings
+        needed = dict.fromkeys(
+            (verb, resource, group)
+            for group, resources, verbs in (*SERVE_RULES, *(APP_RULES if settings.apps_url else ()))
+            if not (group == GROUP and settings.database_actions)
+            for resource in resources
+            for verb in verbs
+        )
+        missing = [
+            f"{verb} {resource}.{group}".rstrip(".")
+            for verb, resource, group in needed
+            if not await self._allowed(verb, resource, group)
+        ]
+        if missing:
+            detail = f"in namespace {settings.namespace}, the server may not: {', '.join(missing)}"
+            return "FAIL", detail, "upgrade the chart, or apply this version's manifests"
+        return "OK", f"the server has its {len(needed)} permissions in namespace {settings.namespace}", ""
+
+    async def _allowed(self, verb: str, resource: str, group: str) -> bool:
+        name, _, part = resource.partition("/")
+        attributes = {"verb": verb, "resource": name, "subresource": part, "group": group}
+        review = {"spec": {"resourceAttributes": {"namespace": self._settings.namespace, **attributes}}}
+        return bool(json.loads(await self._client.request("POST", _REVIEWS, body=review))["status"]["allowed"])
+
+    async def knative(self) -> Result:
+        installed = await find(self._client, "/apis/serving.knative.dev/v1") is not None
+        if not self._settings.apps_url:
+            return "OK", f"{'installed' if installed else 'not installed'}; apps are not checked without `appsUrl`", ""
+        if not installed:
+            return "FAIL", "`appsUrl` is set, but Knative Serving is not installed", "install it with Kourier"
+        return "OK", f"installed; apps are served below {self._settings.apps_url}", ""
+
+
+async def _guarded(check: Callable[[], Awaitable[Result]]) -> Result:
+    try:
+        async with asyncio.timeout(TIMEOUT):
+            return await check()
+    except TimeoutError:
+        return "FAIL", f"no answer within {TIMEOUT:g} seconds", "check the server's log and network policies"
+    except (ApiError, Unreachable) as error:
+        return "FAIL", str(error), "check the Kubernetes API server"
