@@ -1,0 +1,135 @@
+"""What a platform team has before it installs Wingbeat: two nodes, Knative, a registry, a bucket and PostgreSQL."""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from kubernetes_node import HOST, PROGRAMS, Node, host_address
+from kubernetes_server import ApiServer, build
+from kubernetes_services import services, start_proxy
+from tests.helm.tools import program
+from tests.postgresql import Postgresql
+from tests.storage.s3_server import BUCKET, S3, find_server
+
+from . import images, knative
+from .images import ROOT
+from .neighbour import Neighbour
+from .shell import Shell
+
+REGISTRY = "registry.example.com:5000"
+DNS = "10.250.0.2"
+CHECKOUT = ("pyproject.toml", "requirements.lock", "README.md", "LICENSE", ".containerignore")
+FOLDERS = ("src", "console", "deploy", "examples")
+
+
+class Cluster:
+    """Knative and its other user are on the first node, which stays up."""
+
+    def __init__(self, folder, podman, stack):
+        assert not Path("/proc/net/route").read_text().splitlines()[1:], "use `.ci/run cluster`, which isolates it"
+        self.folder, self._stack = folder, stack
+        stack.enter_context(host_address())
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
+        self._use_cluster_dns()
+        programs = build((*PROGRAMS, "kubectl", "kube-proxy"))
+        self.api = stack.enter_context(ApiServer(folder / "api", programs, address=HOST, controllers=True))
+        self.shell = self._workstation(podman)
+        stack.callback(self.shell.stop_jobs)
+        self.nodes = [self._node(1, images.task_images() | knative.images(folder))]
+        domains = {"apps.example.com": knative.KOURIER, "registry.example.com": HOST}
+        stack.enter_context(services(self.api, self.nodes[0], domains))
+        knative.install(self.shell)
+        self.neighbour = Neighbour(self.shell)
+        self.neighbour.create()
+        self.nodes.append(self._node(2, images.task_images() | knative.images(folder, ["queue"])))
+        start_proxy(self.api, self.nodes[1])
+        self._start_services()
+
+    def _workstation(self, podman):
+        """A checkout, with the files that the guides ask the reader to have."""
+        checkout = self.folder / "checkout"
+        for name in FOLDERS:
+            shutil.copytree(ROOT / name, checkout / name, ignore=shutil.ignore_patterns("node_modules", "__pycache__"))
+        for name in CHECKOUT:
+            shutil.copy(ROOT / name, checkout)
+        shutil.copytree(Path(__file__).with_name("programs"), checkout / "programs")
+        self.apps_authority = checkout / "apps.crt"
+        request = "req -x509 -newkey rsa:2048 -nodes -keyout apps.key -out apps.crt -subj /CN=apps.example.com -addext"
+        names = "subjectAltName=DNS:*.apps.example.com"
+        subprocess.run(["openssl", *request.split(), names], cwd=checkout, check=True, capture_output=True)
+        (trusted := self.folder / "trusted").mkdir()
+        shutil.copy(self.apps_authority, trusted)
+        subprocess.run(["openssl", "rehash", trusted], check=True)
+        tools = (self.api.programs, program("helm").parent, Path(sys.executable).parent, os.environ["PATH"])
+        git = subprocess.check_output(["git", "rev-parse", "--absolute-git-dir"], cwd=ROOT, text=True).strip()
+        env = {
+            "PATH": ":".join(map(str, tools)),
+            "HOME": str(self.folder),
+            "GIT_DIR": git,
+            "KUBECONFIG": str(self.api.kubeconfig),
+            "CURL_CA_BUNDLE": str(self.apps_authority),
+            "SSL_CERT_DIR": str(trusted),
+            "DO_NOT_TRACK": "1",
+            "COLUMNS": "400",
+        }
+        return Shell(checkout, env | podman)
+
+    def _node(self, number, preloaded):
+        node = Node(self.folder / f"node{number}", self.api.programs, self.api, number=number, dns=DNS)
+        self._stack.enter_context(node)
+        node.trust(REGISTRY)
+        archive = images.write_images(self.folder / "images.tar", preloaded)
+        node.load(archive)
+        archive.unlink()
+        return node
+
+    def _use_cluster_dns(self):
+        """In this mount namespace, and so on the nodes."""
+        (file := self.folder / "resolv.conf").write_text(f"nameserver {DNS}\n")
+        subprocess.run(["mount", "--bind", file, "/etc/resolv.conf"], check=True)
+        self._stack.callback(subprocess.run, ["umount", "/etc/resolv.conf"], check=True)
+
+    def _start_services(self):
+        self.s3 = S3(self.folder, host=HOST)
+        self.s3.start(find_server())
+        self._stack.callback(self.s3.stop)
+        variables = "".join(f"{name}={value}\n" for name, value in self.s3.variables.items())
+        (self.shell.folder / "bucket.env").write_text(variables)
+        database = self._stack.enter_context(Postgresql())
+        self._daemon("socat", f"TCP-LISTEN:5432,bind={HOST},fork,nodelay", f"UNIX:{database.folder}/.s.PGSQL.5432")
+        storage = {"filesystem": {"rootdirectory": str(self.folder / "registry")}}
+        config = self.folder / "registry.yaml"
+        config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": f"{HOST}:5000"}}))
+        self._daemon("docker-registry", "serve", config)
+        self.shell.env |= {
+            "IMAGE": f"{REGISTRY}/wingbeat:new",
+            "STORAGE": f"s3://{BUCKET}/wingbeat",
+            "DATABASE_URL": f"postgresql://{database.user}@{HOST}/postgres",
+        }
+
+    def _daemon(self, *command):
+        with (self.folder / f"{command[0]}.log").open("wb") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log)
+        self._stack.callback(process.wait)
+        self._stack.callback(process.kill)
+
+    def get(self, what):
+        return json.loads(self.shell(f"kubectl get -n wingbeat {what} -o json"))
+
+    @contextlib.contextmanager
+    def scheduling_on(self, node):
+        others = " ".join(each.name for each in self.nodes if each is not node)
+        self.shell(f"kubectl cordon {others}")
+        try:
+            yield
+        finally:
+            self.shell(f"kubectl uncordon {others}")
+
+    def report(self):
+        return self.shell(
+            "kubectl get pods,ksvc -A -o wide; kubectl logs -n wingbeat -l app=wingbeat --prefix --tail=40 || true"
+        )

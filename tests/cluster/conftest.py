@@ -1,0 +1,31 @@
+"""Each module gets a cluster of its own, and its tests run in order. Run them with `.ci/run cluster`."""
+
+import contextlib
+import os
+import subprocess
+
+import pytest
+
+from . import images
+from .cluster import Cluster
+from .user import User
+
+
+@pytest.fixture(scope="session")
+def podman(tmp_path_factory):
+    env = images.podman(tmp_path_factory.mktemp("build") / "podman", images.ROOT)
+    yield env
+    subprocess.run(["podman", "rmi", "--all", "--force"], env=os.environ | env, capture_output=True, check=True)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, podman):
+    with contextlib.ExitStack() as stack:
+        cluster = Cluster(tmp_path_factory.mktemp("cluster"), podman, stack)
+        yield cluster
+        print(cluster.report())
+
+
+@pytest.fixture(scope="module")
+def user(cluster):
+    return User(cluster)

@@ -1,0 +1,24 @@
+from concurrent.futures import ThreadPoolExecutor
+
+import flyte
+import flyte.app
+import grpc
+
+env = flyte.app.AppEnvironment(
+    name="chat", port=flyte.app.Port(8080, name="h2c"), resources=flyte.Resources(cpu=("50m", 1), memory="400Mi")
+)
+
+
+def talk(requests, context):
+    yield b"welcome"
+    for request in requests:
+        yield request.upper()
+
+
+@env.server
+def serve():
+    methods = {"Talk": grpc.stream_stream_rpc_method_handler(talk)}
+    server = grpc.server(ThreadPoolExecutor(4), [grpc.method_handlers_generic_handler("Chat", methods)])
+    server.add_insecure_port("0.0.0.0:8080")
+    server.start()
+    server.wait_for_termination()

@@ -1,0 +1,149 @@
+"""The install and apps guides as written, and then the second day. The tests build on each other."""
+
+import json
+import queue
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+from tests.support.waiting import until
+from websockets.sync.client import connect
+
+from . import knative
+from .shell import blocks
+from .user import PATIENCE
+
+pytestmark = [pytest.mark.helm, pytest.mark.timeout(1200)]
+FRONT = "front-default-development.apps.example.com"
+OUTAGE_SECONDS = 120
+
+
+@pytest.fixture(scope="module", autouse=True)
+def knative_settings(cluster):
+    with cluster.neighbour.called():
+        yield knative.settings(cluster.shell)
+
+
+def test_install(cluster):
+    steps = ("1. Build the image", "2. Create the namespace and its Secrets", "3. Install the chart")
+    said = cluster.shell.follow("install.md", *steps, "4. Connect and verify")
+    assert "squares of the first 3 numbers: [0, 1, 4]" in said
+    assert "and its child task succeeded" in said
+    assert {pod["spec"]["securityContext"]["runAsUser"] for pod in cluster.get("pods -l run")["items"]} == {1000}
+    cluster.neighbour.assert_unharmed()
+
+
+def test_apps_guide(cluster, user):
+    said = "".join(map(cluster.shell, blocks("apps.md", None)))
+    assert re.findall(r'"customer": *"(\w+)"', said) == ["admin", "till", "till"]
+    findings = {each["check"]: each for each in json.loads(cluster.shell("wingbeat doctor --output json"))}
+    checks = ("bucket", "permissions", "knative", "task", "app", "gateway")
+    assert {name: each["level"] for name, each in findings.items()} == dict.fromkeys(checks, "OK"), findings
+    assert "wingbeat-doctor" not in cluster.shell("wingbeat apps")
+    cluster.neighbour.assert_unharmed()
+
+
+def test_protected_apps_call_each_other(cluster, user):
+    cluster.shell("flyte serve --root-dir programs programs/web.py front")
+    assert user.app(f"https://{FRONT}/count", **user.bearer).text == "5"
+    assert user.app(f"https://{FRONT}/", **user.bearer, **{"x-flyte-user": "forged"}).json() == "admin"
+    assert user.app(f"https://{FRONT}/").status_code == 401
+    service = "front-default-development.wingbeat"
+    for host in (f"{service}.example.org", f"{service}.svc.cluster.local", service):
+        assert user.app(f"http://{knative.KOURIER}/", host=host).status_code == 404
+
+
+def test_streams_outlive_the_request_timeout(user):
+    with ThreadPoolExecutor() as pool:
+        events = pool.submit(user.app, f"https://{FRONT}/events", accept="text/event-stream", **user.bearer)
+        with connect(f"wss://{FRONT}/echo", ssl=user.trust, additional_headers=user.bearer, proxy=None) as socket:
+            for number in range(15):
+                socket.send(f"ping {number}")
+                assert socket.recv(30) == f"PING {number}"
+                time.sleep(2)
+    assert events.result().text.split("\n\n")[-2:] == ["data: 14", ""]
+
+
+def test_a_grpc_server_may_speak_first(cluster, user):
+    cluster.shell("flyte serve programs/chat.py env")
+    credentials = grpc.ssl_channel_credentials(cluster.apps_authority.read_bytes())
+    with grpc.secure_channel("chat-default-development.apps.example.com:443", credentials) as channel:
+        talk, requests = channel.stream_stream("/Chat/Talk"), queue.Queue()
+        answers = talk(iter(requests.get, None), metadata=list(user.bearer.items()), timeout=120)
+        assert next(answers) == b"welcome"
+        requests.put(b"hi")
+        requests.put(None)
+        assert list(answers) == [b"HI"]
+        with pytest.raises(grpc.RpcError) as refused:
+            next(talk(iter([b"hi"]), timeout=30))
+        assert refused.value.code() == grpc.StatusCode.UNAUTHENTICATED
+
+
+def test_drain(cluster, user):
+    with cluster.scheduling_on(cluster.nodes[1]):
+        user.start("drained", "main --seconds 45")
+        action, _ = user.child_running("drained")
+    cluster.shell(blocks("pods.md", "Node maintenance")[0].replace("NODE", "node2"), timeout=300)
+    user.reconnect()
+    assert user.result("drained") == [92]
+    cluster.shell("kubectl uncordon node2")
+    assert cluster.shell(f"flyte get logs drained {action}").count("working in") == 2
+    cluster.neighbour.assert_unharmed()
+
+
+def test_two_minutes_without_the_api_server(cluster, user):
+    user.start("outage", "main --seconds 30")
+    user.child_running("outage")
+    assert user.app(f"https://{FRONT}/", **user.bearer).status_code == 200
+    cluster.neighbour.assert_unharmed()
+    service = cluster.get("service wingbeat")["spec"]["clusterIP"]
+
+    def servers():
+        pods = cluster.get("pods -l app=wingbeat")["items"]
+        return {pod["metadata"]["name"]: pod["status"]["containerStatuses"][0]["restartCount"] for pod in pods}
+
+    before = servers()
+    with cluster.api.outage():
+        end = time.monotonic() + OUTAGE_SECONDS
+        while time.monotonic() < end:
+            for path in ("/readyz", "/v2", "/wingbeat/v1/runs"):
+                assert user.api(path, service)[0] == 200, path
+            assert user.app(f"https://{FRONT}/").status_code == 401
+            assert user.app(f"https://{FRONT}/", **user.bearer).status_code == 200
+            time.sleep(2)
+    user.reconnect()
+    assert user.result("outage") == [62]
+    assert servers() == before
+    cluster.shell("kubectl wait -n knative-serving deployment --all --for=condition=Available --timeout=5m")
+    until(lambda: user.app(f"https://{FRONT}/", **user.bearer).status_code == 200, PATIENCE, "the app answers", 1)
+    cluster.neighbour.forget_failures()
+
+
+def test_a_node_that_never_returns(cluster, user):
+    upgrade = "helm upgrade wingbeat deploy/helm/wingbeat -n wingbeat --wait --reset-then-reuse-values"
+    cluster.shell(f"{upgrade} --set pods.lost-node-timeout=10s")
+    user.reconnect()
+    with cluster.scheduling_on(cluster.nodes[1]):
+        user.start("finished", "work --seconds 1")
+        user.start("lost", "main --seconds 30")
+        assert user.result("finished") == [2]
+        action, pod = user.child_running("lost")
+    cluster.nodes[1].stop()
+    cluster.shell("kubectl wait node/node2 --for=condition=Ready=Unknown --timeout=3m")
+    user.reconnect()
+    until(lambda: "node2" in cluster.shell(f"wingbeat why lost/{action}"), 120, "the lost node is named", 2)
+    assert user.result("lost") == [62]
+    assert {each["spec"]["nodeName"] for each in user.pods("lost")} == {"node1"}
+    assert "working in" in cluster.shell("flyte get logs finished a0")
+    log = cluster.shell(f"flyte get logs lost {action}")
+    assert "working in" in log and pod["metadata"]["name"] in log
+    cluster.neighbour.assert_unharmed()
+
+
+def test_uninstall(cluster, user, knative_settings):
+    cluster.shell.follow("install.md", "Uninstall")
+    until(lambda: user.app(f"https://{FRONT}/").status_code in (404, 503, 599), 60, "the app is closed", 1)
+    assert knative.settings(cluster.shell) == knative_settings
+    cluster.neighbour.assert_unharmed()
