@@ -299,3 +299,36 @@ def test_a_large_log_is_rotated_at_the_next_start(cli: Cli) -> None:
     assert cli("up", "--detach").code == 0
     assert (cli.data / "server.log.1").read_bytes() == old
     assert "old line" not in (cli.data / "server.log").read_text()
+
+
+DYING_SERVER = """
+import ctypes, os, sys, threading, time
+from pathlib import Path
+from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, process_start
+
+folder = DataFolder(Path(sys.argv[1]))
+folder.prepare()
+lock, listener, pid = folder.lock(), listen("127.0.0.1", int(sys.argv[2])), os.getpid()
+about = {"endpoint": f"http://127.0.0.1:{sys.argv[2]}", "version": "1", "python": ""}
+folder.announce(ServerInfo(pid=pid, started=process_start(pid), started_at=0, **about))
+
+def exit_after_a_request():
+    listener.setblocking(True)
+    listener.accept()
+    os._exit(7)
+
+threading.Thread(target=exit_after_a_request).start()
+ctypes.CDLL(None).pthread_exit(0)
+"""
+
+
+def test_up_replaces_a_server_that_is_still_dying(cli: Cli, unused_tcp_port: int) -> None:
+    """After SIGKILL, its main thread can be a zombie while another still holds the port."""
+    with subprocess.Popen([sys.executable, "-c", DYING_SERVER, cli.data, str(unused_tcp_port)]) as dying:
+        try:
+            wait(lambda: ") Z " in Path(f"/proc/{dying.pid}/stat").read_text())
+            result = cli("up", "--detach", "--port", str(unused_tcp_port))
+        finally:
+            dying.kill()
+    assert result.code == 0 and "is ready" in result.out, result.err
+    assert dying.returncode == 7

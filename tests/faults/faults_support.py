@@ -17,6 +17,8 @@ from tests.support import server as harness
 from tests.support.reader import NoResponse
 from tests.support.waiting import until
 
+from wingbeat.server.local.folder import process_start
+
 HERE = pathlib.Path(__file__).parent
 PROGRAMS = HERE / "programs"
 
@@ -136,7 +138,7 @@ class Server(harness.Server):
 
     @staticmethod
     def wait_gone(pid: int, seconds: float = 30) -> None:
-        until(lambda: not _command(pid), seconds, f"the end of process {pid}")
+        until(lambda: not process_start(pid), seconds, f"the end of process {pid}")
 
     # -- reading back ------------------------------------------------------------------------------------------------
 

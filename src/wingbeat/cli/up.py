@@ -66,10 +66,9 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
     check_disk(settings)
     check_database_driver(settings.database)
     folder.prepare()
-    held = _lock_or_find(folder)
-    if isinstance(held, ServerInfo):
-        _say_running(folder, held, arguments)
-        return 0
+    while isinstance(held := _lock_or_find(folder), ServerInfo):
+        if _say_running(folder, held, arguments):
+            return 0
     with held:
         folder.retract()  # What a server that was killed has left: nobody waits for its stop any more.
         python = _check_python(settings)
@@ -240,9 +239,12 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
     return found[0]
 
 
-def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> None:
+def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> bool:
+    """False, and says nothing, if that server exits meanwhile."""
     if not wait_until(lambda: readiness(info.endpoint)[0] or not info.is_alive(), READY_SECONDS):
         click.echo(f"The server (pid {info.pid}) is not ready yet: {readiness(info.endpoint)[1]}", err=True)
+    elif not info.is_alive():
+        return False
     click.echo(f"Wingbeat {info.version} is already running (pid {info.pid}).")
     unused = [each for each in arguments if not each.startswith("--data-dir=")]
     click.echo(f"  Endpoint  {info.endpoint}" if unused else describe(folder, info))
@@ -252,6 +254,7 @@ def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> 
     if unused:
         click.secho(f"\nWarning: these options were ignored: {command(*unused)}", fg="yellow", bold=True, err=True)
         click.echo(f"To apply them, stop the server and repeat this command:\n  {stop}", err=True)
+    return True
 
 
 def _without_passwords(arguments: list[str]) -> tuple[list[str], dict[str, str]]:
@@ -273,8 +276,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     check_database_driver(settings.database)
     folder.prepare()
     running = folder.server()
-    if running is not None:
-        _say_running(folder, running, arguments)
+    if running is not None and _say_running(folder, running, arguments):
         return
     _check_python(settings)
     _check_images(settings)

@@ -305,10 +305,11 @@ def is_listening(path: Path) -> bool:
 
 def process_start(pid: int) -> int:
     """When the process started, in clock ticks since boot; 0 for one that is gone."""
-    from wingbeat.machine.host import stat
+    from wingbeat.machine.host import stat, thread_count
 
     found = stat(pid)
-    return found.start if found and not found.zombie else 0
+    # A zombie keeps its ports and locks until its other threads have exited too.
+    return found.start if found and (not found.zombie or thread_count(pid) > 1) else 0
 
 
 BACKLOG = 2048
