@@ -1,4 +1,4 @@
-"""The server's part of `wingbeat doctor`, with the permissions that the chart grants. tests/cluster runs the command."""
+"""The server side of `wingbeat doctor`, with the permissions that the chart grants."""
 
 import pytest
 
