@@ -54,6 +54,8 @@ spec:
         labelSelector:
           matchLabels:
             app: wingbeat-controller
+        matchLabelKeys:
+        - pod-template-hash
       containers:
       - name: controller
         image: wingbeat:latest

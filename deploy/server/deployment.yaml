@@ -68,6 +68,8 @@ spec:
         labelSelector:
           matchLabels:
             app: wingbeat
+        matchLabelKeys:
+        - pod-template-hash
       containers:
       - name: server
         image: wingbeat:latest

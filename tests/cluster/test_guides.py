@@ -125,6 +125,7 @@ def test_a_node_that_never_returns(cluster, user):
     upgrade = "helm upgrade wingbeat deploy/helm/wingbeat -n wingbeat --wait --reset-then-reuse-values"
     cluster.shell(f"{upgrade} --set pods.lost-node-timeout=10s")
     user.reconnect()
+    assert {each["spec"]["nodeName"] for each in cluster.get("pods -l app=wingbeat")["items"]} == {"node1", "node2"}
     with cluster.scheduling_on(cluster.nodes[1]):
         user.start("finished", "work --seconds 1")
         user.start("lost", "main --seconds 30")

@@ -93,6 +93,7 @@ spec:
           labelSelector:
             matchLabels:
               app: {{ toJson $name }}
+          matchLabelKeys: ["pod-template-hash"]
       {{- if .Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       {{- end }}

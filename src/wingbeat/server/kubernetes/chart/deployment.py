@@ -200,7 +200,8 @@ def deployment() -> list[Any]:
             _pod_security("runAsUser", _USER, "fsGroup", _USER),
         ),
         "terminationGracePeriodSeconds": 30,
-        "topologySpreadConstraints": [{**spread, "labelSelector": selector}],
+        # Counting the pods that a rollout replaces would leave all new ones on one node.
+        "topologySpreadConstraints": [{**spread, "labelSelector": selector, "matchLabelKeys": ["pod-template-hash"]}],
         **{
             key: optional(key)
             for key in ("imagePullSecrets", "nodeSelector", "tolerations", "affinity", "priorityClassName")
