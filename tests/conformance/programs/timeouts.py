@@ -10,7 +10,7 @@ from stamps import stamp
 env = flyte.TaskEnvironment(name="timeouts")
 
 
-@env.task(timeout=flyte.Timeout(max_runtime=timedelta(seconds=2)), retries=1)
+@env.task(timeout=flyte.Timeout(max_runtime=timedelta(seconds=8)), retries=1)
 def endless(folder: str) -> None:
     stamp(folder, "endless")
     print("sleeping past the bound", flush=True)
