@@ -74,7 +74,7 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     try:
         steps = blocks("apps.md", "Upgrade from the Kourier authorization check", "console")
         before, after = (re.sub(r"(?m)^\$ ", "", each) for each in steps)
-        with pytest.raises(AssertionError, match="config-kourier"):
+        with pytest.raises(AssertionError, match="would interrupt all Knative services"):
             shell.follow("install.md", "Upgrade")
         shell(before)
         shell.follow("install.md", "Upgrade")
