@@ -23,6 +23,8 @@ PROGRAMS = HERE / "programs"
 ON_CLUSTER = os.environ.get("CONFORMANCE_ON") == "kubernetes"
 """Against tasks in pods; see cluster.py."""
 SUBMITTERS = 3
+BACKLOG_SECONDS = 600
+"""How long a run may take while those of all other tests share the machine with it."""
 collect_ignore = [] if ON_CLUSTER else ["test_cluster.py", "test_cluster_apps.py"]
 EXTRA = tuple(os.environ.get("CONFORMANCE_OPTIONS", "").split())
 """Options for every server that is started: `--mode spawn` runs the whole suite without zygotes."""
@@ -208,14 +210,15 @@ def _submit(server: Server, folder: pathlib.Path, submission: Submission) -> str
 def started(request: pytest.FixtureRequest, server: Server, submitted: Any) -> list[tuple[str, pathlib.Path]]:
     """The names and folders of this test's runs, which may be going on still, in the order of their marks."""
     asked = _runs_of(request, submitted)
-    return [(future.result(110), folder) for folder, future in asked]
+    return [(future.result(BACKLOG_SECONDS), folder) for folder, future in asked]
 
 
 @pytest.fixture
 def outcomes(request: pytest.FixtureRequest, server: Server, submitted: Any) -> list[Outcome]:
     """The ends of this test's runs, in the order of their marks."""
     asked = _runs_of(request, submitted)
-    return [Outcome(server, folder, server.finish(future.result(110 * PATIENCE))) for folder, future in asked]
+    wait = BACKLOG_SECONDS * PATIENCE
+    return [Outcome(server, folder, server.finish(future.result(wait), wait)) for folder, future in asked]
 
 
 @pytest.fixture
@@ -225,6 +228,9 @@ def outcome(outcomes: list[Outcome]) -> Outcome:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    for item in items:
+        if not ON_CLUSTER and item.get_closest_marker("submits") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(BACKLOG_SECONDS + 60))
     if ON_CLUSTER:
         from cluster import only_elsewhere
 
