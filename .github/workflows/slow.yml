@@ -36,6 +36,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          fetch-depth: 0  # The cluster stage upgrades from the last release.
       - uses: ./.github/actions/host
       - uses: actions/setup-go@v6
         with:

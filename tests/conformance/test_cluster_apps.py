@@ -18,11 +18,11 @@ from socket import create_connection
 import base_image
 import httpx
 import pytest
+from cluster import KOURIER_INTERNAL, NAMESPACE
 from kubernetes_server import build
 from websockets.sync.client import connect
 from wingbeat.apps.knative.kourier_config import kourier_settings
 
-from cluster import KOURIER_INTERNAL, NAMESPACE
 from wingbeat.apps.conditions import IDLE
 from wingbeat.apps.knative.objects import KOURIER, PRIVATE, VISIBILITY
 from wingbeat.apps.local.certificates import Certificates
