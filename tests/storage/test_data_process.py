@@ -212,7 +212,7 @@ async def test_what_is_missing_is_not_found(
     server: DataServer, storage: FolderStorage, client: httpx.AsyncClient
 ) -> None:
     assert (await client.get(server.signer.download_url(storage.join("no"), HOUR))).status_code == 404
-    assert (await client.get(f"{server.base_url}/")).status_code == 404
+    assert (await client.get(f"{server.base_url}/x")).status_code == 404
     assert (await client.put(f"{server.base_url}/x", content=b"x")).status_code == 404
     assert (await client.post(f"{server.base_url}/x", content=b"x")).status_code == 501
 
