@@ -55,6 +55,7 @@ class Plane:
         self.loads: dict[AppId, Load] = {}
         self.refused: list[str] = []
         self._demand: Callable[[AppId], None] = lambda _: None
+        self._waiting: list[AppId] = []
 
     async def start(self) -> None: ...
 
@@ -70,7 +71,7 @@ class Plane:
         self.refused.append(why)
 
     async def load(self, app: AppId) -> Load:
-        return self.loads.get(app, Load())
+        return self.loads.get(app, Load(in_flight=self._waiting.count(app)))
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         self._demand = callback
@@ -86,7 +87,11 @@ class Plane:
         """What the app answers; it is woken for that."""
         if not self.ports(app):
             self._demand(app)
-        await until(lambda: self.ports(app))
+        self._waiting.append(app)  # As in a real proxy, or a slow start would count as idle time.
+        try:
+            await until(lambda: self.ports(app))
+        finally:
+            self._waiting.remove(app)
         return await self.ask_port(self.ports(app)[0], path)
 
     async def ask_port(self, port: int, path: str) -> str:
