@@ -4,6 +4,7 @@ import pytest
 
 from wingbeat.logs import seek as log_files
 from wingbeat.resources import Reason
+from wingbeat.resources.event_data import Retry
 
 from . import made
 from .made import START, P
@@ -47,7 +48,7 @@ async def test_the_cursor_misses_no_change(served):
 async def test_backoff_is_separated_from_queued_time(served):
     root = await served.make.root(at=-2)
     await served.make.go(root, P.FAILED, at=-1, final=False)
-    retry = Reason("attempt 2 of 2 queued, starting in 1.5 s", START)
+    retry = Reason("attempt 2 of 2 queued, starting in 1.5 s", START, data=Retry(2, 2, 1.5))
     await served.make.go(root, P.QUEUED, attempt=2, reasons=(retry,))
     await served.make.go(root, P.SUCCEEDED, attempt=2, at=2)
     (action,) = (await get(served, "actions", run="run-1"))["actions"]

@@ -9,10 +9,12 @@ that is not final sends the action back to QUEUED. A terminal action never moves
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
+from wingbeat.database.old_events import decode_message
 from wingbeat.database.times import from_micros, to_micros
 from wingbeat.resources import (
     ActionEvent,
@@ -24,6 +26,7 @@ from wingbeat.resources import (
     PodRecord,
     Reason,
 )
+from wingbeat.resources.event_data import EventData
 
 REASON_LIMIT = 200
 """Reasons kept for one attempt; the newest stay."""
@@ -54,10 +57,28 @@ class AttemptState(msgspec.Struct, array_like=True, kw_only=True):
     """(time, message, warning), sorted."""
     logs: bool = False
     pod: tuple[Place, PodRecord] | None = None
+    event_data: list[Any] = []
+    """For each of `reasons`, its data as a dictionary, or None. Earlier releases leave it out when they write."""
 
     @property
     def terminal(self) -> bool:
         return self.phase in _TERMINAL
+
+    def events(self) -> list[Reason]:
+        return [Reason(text, from_micros(at), warning, _typed(data)) for (at, text, warning), data in _pairs(self)]
+
+
+def _pairs(state: AttemptState) -> Iterator[tuple[tuple[int, str, bool], Any]]:
+    if len(state.event_data) == len(state.reasons):
+        return zip(state.reasons, state.event_data, strict=True)
+    return ((each, msgspec.to_builtins(decode_message(each[1]))) for each in state.reasons)
+
+
+def _typed(data: Any) -> EventData | None:
+    try:
+        return None if data is None else msgspec.convert(data, EventData)
+    except msgspec.ValidationError:  # a kind of a later release, during a rolling upgrade
+        return None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -122,13 +143,13 @@ def apply_to_attempt(state: AttemptState, event: ActionEvent) -> bool:
 
 def _add_reasons(state: AttemptState, reasons: tuple[Reason, ...]) -> bool:
     before = len(state.reasons)
-    known = set(state.reasons)
-    known.update((to_micros(r.occurred_at), r.message, r.warning) for r in reasons)
+    known = {(to_micros(r.occurred_at), r.message, r.warning): msgspec.to_builtins(r.data) for r in reasons}
+    known.update(_pairs(state))
     if len(known) == before:
         return False
     kept = sorted(known)[-REASON_LIMIT:]
     changed = kept != state.reasons
-    state.reasons = kept
+    state.reasons, state.event_data = kept, [known[each] for each in kept]
     return changed
 
 
@@ -163,7 +184,7 @@ def to_record(attempt: int, state: AttemptState) -> AttemptRecord:
         report_uri=state.report[1] if state.report else "",
         cache_status=CacheStatus(state.cache[1]) if state.cache else CacheStatus.DISABLED,
         transitions=spans,
-        reasons=[Reason(message=m, occurred_at=from_micros(at), warning=w) for at, m, w in state.reasons],
+        reasons=state.events(),
         logs_available=state.logs,
         pod=state.pod[1] if state.pod else None,
     )

@@ -33,6 +33,7 @@ from wingbeat.resources import (
     TaskAction,
     TaskActionStatus,
 )
+from wingbeat.resources.event_data import CacheHit, Retry, SystemFailure
 from wingbeat.resources.taskaction import (
     ANNOTATION_ABORT_REASON,
     ANNOTATION_ABORTED_BY,
@@ -119,14 +120,13 @@ def decide_cache_hit(action: TaskAction, state: EngineState, hit: CatalogAnswer,
     draft.status.cache_status = CacheStatus.HIT
     draft.status.plugin_phase = PluginPhase.SUCCESS.wire_name
     show_phase(draft.status, PluginPhase.SUCCESS, "cache hit", now)
+    message = f"cache hit: reusing the outputs of {hit.source or 'an earlier run'}"
     draft.event(
         ActionPhase.SUCCEEDED,
         output_uri=hit.output_uri,
         report_uri=hit.report_uri,
         cache=CacheStatus.HIT,
-        reasons=(
-            Reason(message=f"cache hit: reusing the outputs of {hit.source or 'an earlier run'}", occurred_at=now),
-        ),
+        reasons=(Reason(message, now, data=CacheHit(hit.source)),),
     )
     # A server that crashed may have launched it, and not have written that down.
     return draft.finish(wait_reason="", abort=True)
@@ -386,10 +386,11 @@ def _retry(
         clock=state.clock,
         clock_jumped=state.clock_jumped,
     )
-    word = f"attempt {failed + 1} of {facts.max_attempts} queued"
+    retry = Retry(failed + 1, facts.max_attempts, round(delay.total_seconds(), 2))
+    word = f"attempt {retry.attempt} of {retry.max_attempts} queued"
     if delay:
-        word += f", starting in {round(delay.total_seconds(), 2):.10g} s"
-    draft.event(ActionPhase.QUEUED, reasons=(Reason(message=word, occurred_at=now),))
+        word += f", starting in {retry.delay:.10g} s"
+    draft.event(ActionPhase.QUEUED, reasons=(Reason(word, now, data=retry),))
     return draft.finish(
         wait_reason=word if delay else "", abort=abort, finalize=True, again=not delay, wake_at=draft.state.not_before
     )
@@ -439,7 +440,8 @@ def decide_system_failure(
         clock=state.clock,
         clock_jumped=state.clock_jumped,
     )
-    draft.event(ActionPhase.QUEUED, reasons=(*reasons, line))
+    failure = SystemFailure(error.code, error.message.partition("\n")[0], delay)
+    draft.event(ActionPhase.QUEUED, reasons=(*reasons, msgspec.structs.replace(line, data=failure)))
     return draft.finish(
         wait_reason=f"restarting in {delay:.3g} s after a system failure",
         abort=True,

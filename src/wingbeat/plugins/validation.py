@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ErrorInfo, PluginPhase, PodRecord, Reason
+from wingbeat.resources.event_data import EventData
 
 _NONE = type(None)
 _MAX_SECONDS = 1e10
@@ -29,7 +30,12 @@ _FIELDS: Mapping[type, Mapping[str, tuple[type, ...]]] = {
         "pod": (PodRecord, _NONE),
     },
     ErrorInfo: {**dict.fromkeys(("message", "code", "kind", "traceback"), (str,)), "recoverable": (bool, _NONE)},
-    Reason: {"message": (str,), "occurred_at": (dt.datetime,), "warning": (bool,)},
+    Reason: {
+        "message": (str,),
+        "occurred_at": (dt.datetime,),
+        "warning": (bool,),
+        "data": (*get_args(EventData), _NONE),
+    },
 }
 
 

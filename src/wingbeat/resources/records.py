@@ -11,6 +11,7 @@ import enum
 
 import msgspec
 
+from wingbeat.resources.event_data import EventData
 from wingbeat.resources.ids import ActionId, TaskId
 from wingbeat.resources.phases import ActionPhase, CacheStatus
 
@@ -48,6 +49,8 @@ class Reason(msgspec.Struct, gc=False, frozen=True, omit_defaults=True):
     message: str
     occurred_at: dt.datetime
     warning: bool = False
+    data: EventData | None = None
+    """Its kind and fields, if code acts on it. Flyte's wire format has no place for them."""
 
 
 class PodRecord(msgspec.Struct, gc=False, frozen=True, omit_defaults=True, array_like=True):

@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
-from wingbeat.execution.usage import Usage
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
@@ -20,6 +19,7 @@ from wingbeat.plugins.process.results import Results
 from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
+from wingbeat.resources.event_data import Usage
 from wingbeat.storage import Storage
 
 STATE_VERSION = 1
@@ -95,7 +95,8 @@ class ProcessPlugin:
             said += (Reason(status.imports, at),) if status.imports else ()
             transition = msgspec.structs.replace(transition, state={**state, "imports": status.imports})
         if status.ended_at and status.max_rss and self._settings.report_usage:
-            said += (Reason(Usage(status.max_rss, status.cpu_seconds).event, status.ended_at),)
+            usage = Usage(status.max_rss, status.cpu_seconds)
+            said += (Reason(usage.event, status.ended_at, data=usage),)
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
 
     async def _seen(self, context: TaskExecutionContext, status: ProcessStatus) -> Transition:

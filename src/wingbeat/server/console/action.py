@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-import re
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Any
 
+import msgspec
 from flyteidl2.core.tasks_pb2 import Resources
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
@@ -22,9 +22,9 @@ from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.workflow.runs import outputs_uri
 from wingbeat.database import RecordQuery, Records
-from wingbeat.execution.usage import Usage
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.resources import ActionRecord, PodRecord
+from wingbeat.resources.event_data import CacheHit, Usage
 from wingbeat.server.console.query import Query
 from wingbeat.server.pages import literals, words
 from wingbeat.server.pages.story import tell
@@ -32,9 +32,6 @@ from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage
 
 MAX_LITERALS = 10 * 2**20
 MAX_FILES = 10
-_CACHE_HIT = re.compile(
-    r"cache hit: reusing the outputs of (?P<project>[^/]+)/(?P<domain>[^/]+)/(?P<run>[^/]+)/(?P<action>[^/]+)"
-)
 
 
 async def explain(records: Records, query: Query) -> dict[str, Any]:
@@ -47,18 +44,24 @@ async def explain(records: Records, query: Query) -> dict[str, Any]:
         children = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action)
         live = sum(count for phase, count in (await records.phase_counts(children)).items() if not phase.terminal)
         why = f"waiting for {words.plural(live, 'child', 'children')}" if live else ""
+    data = [(attempt.attempt, event.data) for attempt in attempts for event in attempt.reasons]
     return {
         "why": why,
         "cache": story.cache,
-        "cached_from": next((m.groupdict() for line in story.lines if (m := _CACHE_HIT.fullmatch(line.text))), None),
+        "cached_from": next((_source(each) for _, each in data if isinstance(each, CacheHit)), None),
         "events": story.lines,
         "created": record.created_at,
         "ended": record.ended_at,
         "updated": record.updated_at,
         "requests": _requests(details.task.task_template.container.resources),
-        "usage": {a.attempt: usage for a in attempts for r in a.reasons if (usage := Usage.from_event(r.message))},
+        "usage": {attempt: msgspec.structs.asdict(each) for attempt, each in data if isinstance(each, Usage)},
         "pods": {attempt.attempt: _pod(attempt.pod) for attempt in attempts if attempt.pod},
     }
+
+
+def _source(hit: CacheHit) -> dict[str, str] | None:
+    parts = hit.source.split("/")
+    return dict(zip(("project", "domain", "run", "action"), parts, strict=True)) if len(parts) == 4 else None
 
 
 def _pod(pod: PodRecord) -> dict[str, Any]:

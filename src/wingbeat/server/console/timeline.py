@@ -5,7 +5,6 @@ The cursor holds all state, so any replica can answer. Times are milliseconds si
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -15,7 +14,9 @@ from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Connection, Database, rows
 from wingbeat.database.projection import AttemptState, decode_attempt
+from wingbeat.database.times import to_micros
 from wingbeat.resources import ActionPhase, CacheStatus
+from wingbeat.resources.event_data import Retry
 from wingbeat.server.console.query import Query
 from wingbeat.server.pages.words import phase_class
 
@@ -28,7 +29,6 @@ _KINDS: dict[int, str] = {
     ActionPhase.RUNNING: "running",
     ActionPhase.PAUSED: "paused",
 }
-_BACKOFF = re.compile(r"attempt \d+ of \d+ queued, starting in (\d+(?:\.\d+)?) s")
 _SELECT = (
     "SELECT revision, created_at, name, parent, display_name, group_name, phase, attempts, cache_status, ended_at, "
     "newest_attempt FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
@@ -96,9 +96,10 @@ def spans(attempt: int, state: AttemptState, created: int) -> Iterator[Span]:
     for phase, at in sorted(state.starts.items()):
         if phase in _KINDS:
             starts.setdefault(_KINDS[phase], at // 1000)
-    for at, message, _ in state.reasons if attempt > 1 else ():
-        if backoff := _BACKOFF.match(message):
-            starts = {"backoff": at // 1000, **starts, "queued": at // 1000 + round(float(backoff[1]) * 1000)}
+    for event in state.events() if attempt > 1 else ():
+        if isinstance(event.data, Retry) and event.data.delay:
+            at = to_micros(event.occurred_at) // 1000
+            starts = {"backoff": at, **starts, "queued": at + round(event.data.delay * 1000)}
             break
     end = state.starts[state.phase] // 1000 if state.terminal else None
     found: list[Span] = []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from wingbeat.resources import ActionEvent, ActionPhase
+from wingbeat.resources.event_data import SystemFailure
 
 _FAILURES = {ActionPhase.FAILED: "Failed", ActionPhase.TIMED_OUT: "TimedOut"}
 
@@ -13,8 +14,6 @@ def warning(event: ActionEvent) -> tuple[str, str, str] | None:
         reason = _FAILURES[event.phase]
         code, message = event.error.code, event.error.message
         return reason if event.final else f"Attempt{reason}", code, message.partition("\n")[0]
-    if event.phase is ActionPhase.QUEUED and event.reasons and event.reasons[-1].warning:
-        # Launched again: "system failure 2: [code] message".
-        code, _, message = event.reasons[-1].message.partition("[")[2].partition("] ")
-        return "SystemFailure", code, message.partition("\n")[0]
+    if event.reasons and isinstance(failure := event.reasons[-1].data, SystemFailure):
+        return "SystemFailure", failure.code, failure.summary
     return None

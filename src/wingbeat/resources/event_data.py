@@ -1,0 +1,44 @@
+"""The kinds of event that code acts on, and their fields. An event's message is only for people."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class _Kind(msgspec.Struct, frozen=True, gc=False, tag_field="kind"):
+    """Tags and field names are a stored format."""
+
+
+class Retry(_Kind, tag="retry"):
+    """`attempt` is queued, and starts `delay` seconds after the event."""
+
+    attempt: int
+    max_attempts: int
+    delay: float = 0.0
+
+
+class SystemFailure(_Kind, tag="system-failure"):
+    """The platform failed. The same attempt is relaunched `delay` seconds after the event, if that is not 0."""
+
+    code: str
+    summary: str
+    """The first line of the error."""
+    delay: float = 0.0
+
+
+class CacheHit(_Kind, tag="cache-hit"):
+    source: str
+    """PROJECT/DOMAIN/RUN/ACTION of the action that made the outputs. Other forms come from a remote catalog."""
+
+
+class Usage(_Kind, tag="usage"):
+    memory: int
+    """The peak resident bytes of the attempt's largest process."""
+    cpu_seconds: float
+
+    @property
+    def event(self) -> str:
+        return f"peak memory {round(self.memory / 2**20)} MiB, CPU time {self.cpu_seconds:.2f} s"
+
+
+EventData = Retry | SystemFailure | CacheHit | Usage
