@@ -65,6 +65,8 @@ _NAME_MOVES = (
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
     ("control.data.logs", "logs", "LogSource NoLogs"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
+    ("engine.controller", "engine.queueing", "FIRST_RETRY IN_FLIGHT LAST_RETRY"),
+    ("engine.decide", "engine.steps", "Step next_step"),
     ("machine.forkserver.sdk", "sdk.modules", "PRELOAD"),
     ("machine.forkserver.sdk", "sdk.optimizations", "SMALL_ARCHIVE compile_expressions note_only_places skip_git"),
     ("machine.forkserver.sdk", "sdk.optimizations", "skip_unused_tls unpack_here warn_of_nothing_usual"),

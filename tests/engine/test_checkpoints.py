@@ -104,7 +104,7 @@ async def test_a_launch_keeps_its_source_after_it_has_saved_and_the_server_has_r
 
 
 async def test_a_relaunch_waits_for_the_storage_at_no_charge(world, training, monkeypatch):
-    monkeypatch.setattr("wingbeat.engine.controller.RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("wingbeat.engine.checkpoints.RETRY_SECONDS", 0.001)
     storage = training.storage
     training.script, storage.down = [(True, USER), (False, SUCCESS)], True
     await world.create(new_action("a0", retries=1, root=storage.base_uri))

@@ -13,17 +13,16 @@ from wingbeat.engine.caching import CatalogAnswer
 from wingbeat.engine.conditions import decide_condition
 from wingbeat.engine.decide import (
     Policy,
-    Step,
     abort_event,
     decide_cache_hit,
     decide_invalid,
     decide_system_failure,
     decide_transition,
-    next_step,
 )
 from wingbeat.engine.facts import TaskFacts, task_facts
 from wingbeat.engine.state import EngineState, read_state, write_state
 from wingbeat.engine.status import action_phase
+from wingbeat.engine.steps import Step, next_step
 from wingbeat.plugins import Transition
 from wingbeat.resources import (
     ActionPhase,

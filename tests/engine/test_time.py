@@ -12,8 +12,9 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 from google.protobuf.duration_pb2 import Duration
 
 from wingbeat.engine import Clock, EngineState, Policy, TaskFacts, read_state, task_facts
-from wingbeat.engine.decide import Step, decide_system_failure, decide_transition, decide_wait, next_step
+from wingbeat.engine.decide import decide_system_failure, decide_transition, decide_wait
 from wingbeat.engine.state import write_state
+from wingbeat.engine.steps import Step, next_step
 from wingbeat.plugins import Transition
 from wingbeat.resources import (
     ActionPhase,

@@ -11,7 +11,7 @@ from unittest import mock
 import msgspec
 from tests.simulation import simulator, world
 
-from wingbeat.engine import caching, controller, decide, draft, gathering
+from wingbeat.engine import caching, checkpoints, cleanup, controller, decide, draft, gathering, tracking
 from wingbeat.plugins import Transition
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
 
@@ -37,9 +37,9 @@ def _answers(target: Any, name: str, change: Callable[..., Any]) -> Any:
 
 @mutant
 def only_a_retry_looks_for_a_checkpoint() -> Iterator[None]:
-    real = controller.needs_lookup
+    real = checkpoints.needs_lookup
     with mock.patch.object(
-        controller, "needs_lookup", lambda action, state: action.attempt > 1 and real(action, state)
+        checkpoints, "needs_lookup", lambda action, state: action.attempt > 1 and real(action, state)
     ):
         yield
 
@@ -103,14 +103,15 @@ def retries_do_not_wait_for_their_back_off() -> Iterator[None]:
 
 @mutant
 def an_ended_attempt_is_not_cleaned_up_after_a_crash() -> Iterator[None]:
-    real = controller.Controller._free
+    real = cleanup.Cleanup.finalize_ended_attempt
 
-    async def free(self: Any, action: Any, ended: Any, now: dt.datetime) -> None:
+    async def finalize(self: Any, action: Any, state: Any, now: dt.datetime) -> Any:
         # Only the server that saw it end remembers it.
-        if self._own_writes.get(action.id) == action.metadata.resource_version:
-            await real(self, action, ended, now)
+        if self._tracker.is_own(action):
+            return await real(self, action, state, now)
+        return msgspec.structs.replace(state, ended=None)
 
-    with mock.patch.object(controller.Controller, "_free", free):
+    with mock.patch.object(cleanup.Cleanup, "finalize_ended_attempt", finalize):
         yield
 
 
@@ -131,10 +132,10 @@ def nobody_looks_again_when_a_time_has_come() -> Iterator[None]:
 
 @mutant
 def an_abort_leaves_the_process_alone() -> Iterator[None]:
-    async def end(self: Any, *args: Any) -> str:
+    async def terminate(self: Any, *args: Any) -> str:
         return ""
 
-    with mock.patch.object(controller.Controller, "_end", end):
+    with mock.patch.object(cleanup.Cleanup, "_terminate", terminate):
         yield
 
 
@@ -151,18 +152,18 @@ def a_write_does_not_care_what_was_written_meanwhile() -> Iterator[None]:
 
 @mutant
 def the_change_of_somebody_else_is_taken_for_our_own() -> Iterator[None]:
-    real = controller.Controller._write
+    real = tracking.Tracker.write
 
     async def write(self: Any, id: Any, write: Any) -> Any:
         async def told() -> Any:
             written = await write
             # As if the watch had told of nothing but this.
-            self._writing[id] = 0
+            self.tracked[id].watched_version = 0
             return written
 
         return await real(self, id, told())
 
-    with mock.patch.object(controller.Controller, "_write", write):
+    with mock.patch.object(tracking.Tracker, "write", write):
         yield
 
 
@@ -186,7 +187,8 @@ def what_a_lost_answer_leaves_unsure_is_taken_for_known() -> Iterator[None]:
     real = controller.Controller._reconcile
 
     async def reconcile(self: Any, id: Any) -> Any:
-        self._unsure.clear()
+        for tracked in self._tracker.tracked.values():
+            tracked.stale = False
         return await real(self, id)
 
     with mock.patch.object(controller.Controller, "_reconcile", reconcile):
@@ -207,19 +209,19 @@ def children_go_on_when_their_parent_is_aborted() -> Iterator[None]:
     async def stop(self: Any, *args: Any) -> None:
         return
 
-    with mock.patch.object(controller.Controller, "_stop_child", stop):
+    with mock.patch.object(cleanup.Cleanup, "_request_abort", stop):
         yield
 
 
 @mutant
 def an_end_is_told_twice_with_different_words() -> Iterator[None]:
-    real = controller.Controller._settle
+    real = cleanup.Cleanup.complete
 
-    async def settle(self: Any, action: Any) -> None:
+    async def complete(self: Any, action: Any, now: dt.datetime) -> None:
         state = controller.read_state(action)
         if not action.metadata.labels.get(LABEL_TERMINATION_STATUS):
-            await self._store.apply_events([decide.abort_event(action, state, self._clock())])
-        await real(self, action)
+            await self._store.apply_events([decide.abort_event(action, state, now)])
+        await real(self, action, now)
 
-    with mock.patch.object(controller.Controller, "_settle", settle):
+    with mock.patch.object(cleanup.Cleanup, "complete", complete):
         yield

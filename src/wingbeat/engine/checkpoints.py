@@ -10,7 +10,8 @@ import msgspec
 
 from wingbeat.engine.state import EngineState
 from wingbeat.execution import TaskExecutionContext
-from wingbeat.resources import TaskAction
+from wingbeat.plugins import Transition
+from wingbeat.resources import PluginPhase, TaskAction
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 
 RETRY_SECONDS = 5.0
@@ -35,6 +36,12 @@ async def newest_checkpoint(storage: Storage, context: TaskExecutionContext) -> 
         earlier = {context.paths.checkpoint_of(attempt): attempt for attempt in range(1, context.attempt)}
         return max((earlier[uri] for uri in await storage.existing(*earlier)), default=0)
     return context.attempt
+
+
+def wait_for_storage(context: TaskExecutionContext) -> Transition:
+    # Without the error's text, which may differ each time and would add an event for each try.
+    reason = f"waiting for the storage, to look for a checkpoint at {context.paths.checkpoint}"
+    return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RETRY_SECONDS)
 
 
 def resuming_from(context: TaskExecutionContext, attempt: int | None) -> TaskExecutionContext:

@@ -98,7 +98,7 @@ class Conditions:
         self._wake = wake
         self._calls: dict[ActionId, asyncio.Task[str]] = {}
 
-    def look(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Decision:
+    def reconcile(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Decision:
         timeout: float | None = None
         problem = ""
         spec = ConditionAction()
@@ -130,6 +130,8 @@ class Conditions:
             self._calls[action.id] = call
         return decision
 
+    look = reconcile  # its released name
+
     async def _call(self, announce: Announce, action: TaskAction, spec: Any) -> str:
         try:
             await announce(action, spec)
@@ -137,6 +139,11 @@ class Conditions:
             log.warning("webhook failed", run=action.id.run, action=action.id.action, error=str(error))
             return str(error) or type(error).__name__
         return ""
+
+    def changed(self, old: TaskAction | None, new: TaskAction | None) -> None:
+        """An informer's event handler."""
+        if old is not None and new is None:
+            self.forget(old.id, ended=old.terminal)
 
     def forget(self, id: ActionId, *, ended: bool) -> None:
         """The condition has ended or goes. Who is told of one may answer before he has heard the whole call."""

@@ -8,11 +8,11 @@ error of a retried attempt, timeouts, back-off) these do better with the same sh
 from __future__ import annotations
 
 import datetime as dt
-import enum
 import zlib
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.engine.caching import CatalogAnswer
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts
@@ -34,11 +34,7 @@ from wingbeat.resources import (
     TaskActionStatus,
 )
 from wingbeat.resources.event_data import CacheHit, Retry, SystemFailure
-from wingbeat.resources.taskaction import (
-    ANNOTATION_ABORT_REASON,
-    ANNOTATION_ABORTED_BY,
-    FINALIZER,
-)
+from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, ANNOTATION_ABORTED_BY
 
 
 class Policy(msgspec.Struct, frozen=True):
@@ -62,44 +58,6 @@ class Policy(msgspec.Struct, frozen=True):
     """The same for the news that it runs."""
     gather_queued: float = 0.0
     """A longer delay for a first launch that is still queued, which is the phase that clients already see."""
-
-
-class Step(enum.Enum):
-    """What a reconcile does next, by what is already known."""
-
-    SETTLE = "settle"
-    ABORT = "abort"
-    REJECT = "reject"
-    CONDITION = "condition"
-    ADD_FINALIZER = "add finalizer"
-    WAIT = "wait"
-    LOOKUP = "lookup"
-    HANDLE = "handle"
-
-
-def next_step(
-    action: TaskAction, state: EngineState, facts: TaskFacts, *, problem: str, now: dt.datetime, catalog: bool
-) -> Step:
-    """The order of the reconcile: deletion, end, validation, finalizer, back-off, cache, plugin."""
-    if action.deleting:
-        return Step.ABORT
-    if action.terminal:
-        return Step.SETTLE
-    if problem:
-        return Step.REJECT
-    if FINALIZER not in action.metadata.finalizers:
-        return Step.ADD_FINALIZER
-    if action.is_condition:
-        return Step.CONDITION
-    if state.not_before is not None and now < state.not_before and state.plugin is None:
-        return Step.WAIT
-    launched = state.plugin is not None or bool(action.status.plugin_state)  # the latter by Flyte's executor
-    if catalog and facts.discoverable and action.spec.cache_key and not state.cache_checked and not launched:
-        return Step.LOOKUP
-    return Step.HANDLE
-
-
-# -- decisions -------------------------------------------------------------------------------------------------------
 
 
 def decide_invalid(action: TaskAction, state: EngineState, code: str, message: str, now: dt.datetime) -> Decision:
@@ -522,3 +480,6 @@ def abort_event(action: TaskAction, state: EngineState, now: dt.datetime, *, lef
             *([Reason(message=left, occurred_at=now, warning=True)] if left else []),
         ),
     )
+
+
+forward_attributes(__name__)

@@ -1,0 +1,118 @@
+"""Cleans up after attempts and actions that have ended or are being deleted. Every step may be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime as dt
+
+import msgspec
+import structlog
+
+from wingbeat.crashpoints import crash_point
+from wingbeat.engine.caching import Caching
+from wingbeat.engine.collector import finished_at, settled
+from wingbeat.engine.decide import abort_event
+from wingbeat.engine.state import EngineState
+from wingbeat.engine.tracking import Tracker
+from wingbeat.engine.workloads import Workload, Workloads
+from wingbeat.resources import ActionId, TaskAction
+from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, ANNOTATION_ABORTED_BY, FINALIZER
+from wingbeat.stores import EVERYTHING, MetadataPatch, NotFound, Store
+
+log = structlog.get_logger("wingbeat.engine")
+
+
+class Cleanup:
+    def __init__(
+        self, store: Store, tracker: Tracker, workloads: Workloads, caching: Caching | None, abandon_after: float
+    ) -> None:
+        self._store, self._tracker, self._workloads, self._caching = store, tracker, workloads, caching
+        self._abandon_after = abandon_after
+
+    async def finalize_ended_attempt(self, action: TaskAction, state: EngineState, now: dt.datetime) -> EngineState:
+        """Finalize the attempt in `state.ended`, once in each process. Returns the state without it."""
+        if (ended := state.ended) is None or settled(action):
+            return state
+        if (tracked := self._tracker.tracked[action.id]).finalized != ended:
+            then = action.having(status=msgspec.structs.replace(action.status, attempts=ended.attempt))
+            if workload := self._workload(then, EngineState(generation=ended.generation, plugin=ended.plugin), now):
+                await workload.finalize()
+            tracked.finalized = ended
+        return msgspec.structs.replace(state, ended=None)
+
+    async def complete(self, action: TaskAction, now: dt.datetime) -> None:
+        """For a terminal action: abort the children that it left running, and label it for garbage collection."""
+        if not settled(action):
+            await self._abort_children(action.id, f"its parent {action.id.action} has ended")
+            await self.release_cache_key(action)  # A crash may have come between the result and its release.
+            self._tracker.label_for_collection(action, finished_at(action) or now)
+
+    async def abort_orphan(self, action: TaskAction) -> bool:
+        """Abort a live action that was not known yet when its parent ended. Returns whether it is one."""
+        if action.terminal or action.deleting or (id := action.parent_id) is None:
+            return False
+        parent = self._tracker.informer.get(id)
+        if parent is None and self._store.work is not EVERYTHING:  # The cache drops what is labelled for collection.
+            with contextlib.suppress(NotFound):
+                parent = await self._store.get(id)
+        if parent is None or not parent.terminal:
+            return False
+        await self._request_abort(action, f"its parent {id.action} has ended")
+        return True
+
+    async def delete(self, action: TaskAction, state: EngineState, now: dt.datetime) -> None:
+        """For an action with a deletion timestamp: terminate its workload, report that, and remove the finalizer."""
+        id, ours, left = action.id, FINALIZER in action.metadata.finalizers, ""
+        if not action.terminal:
+            reason = action.metadata.annotations.get(ANNOTATION_ABORT_REASON, "") or "aborted"
+            await self._abort_children(id, f"its parent {id.action} was aborted: {reason}")
+        if ours and (workload := self._workload(action, state, now)):
+            if not action.terminal:
+                crash_point("abort.before-kill")
+                left = await self._terminate(id, workload)
+                crash_point("abort.after-kill")
+            await workload.finalize()
+        await self.release_cache_key(action)
+        if not action.terminal:
+            await self._store.apply_events([abort_event(action, state, now, left=left)])
+            crash_point("abort.after-event")
+            log.info("action ended", run=id.run, action=id.action, attempt=action.attempt, phase="ABORTED")
+        if ours:
+            patch = MetadataPatch(remove_finalizers=(FINALIZER,))
+            await self._store.patch(id, patch, resource_version=action.metadata.resource_version)
+
+    async def release_cache_key(self, action: TaskAction) -> None:
+        if self._caching is not None:
+            await self._caching.release(action)
+
+    def _workload(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Workload | None:
+        try:
+            return self._workloads.of(action, state, now)
+        except ValueError as error:
+            log.warning("nothing to clean up", run=action.id.run, action=action.id.action, error=str(error))
+            return None
+
+    async def _terminate(self, id: ActionId, workload: Workload) -> str:
+        """Raises the plugin's error until it has lasted `abandon_after` seconds, and then returns it as a warning."""
+        try:
+            await self._workloads.abort(workload)
+        except Exception as error:
+            tracked, now = self._tracker.tracked[id], asyncio.get_running_loop().time()
+            if tracked.abort_failing_since is None:
+                tracked.abort_failing_since = now
+            if now - tracked.abort_failing_since < self._abandon_after:
+                raise
+            log.exception("gave up terminating an attempt", run=id.run, action=id.action)
+            return f"its workload could not be terminated and may still be running: {error or type(error).__name__}"
+        return ""
+
+    async def _abort_children(self, id: ActionId, reason: str) -> None:
+        for child in self._tracker.informer.children(id):
+            if not child.terminal and not child.deleting:
+                await self._request_abort(child, reason)
+
+    async def _request_abort(self, action: TaskAction, reason: str) -> None:
+        annotations = {ANNOTATION_ABORT_REASON: reason, ANNOTATION_ABORTED_BY: "wingbeat"}
+        with contextlib.suppress(NotFound):
+            await self._store.delete(action.id, annotations=annotations)

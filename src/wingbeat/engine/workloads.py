@@ -1,0 +1,110 @@
+"""The engine's calls to plugins, with their timeouts and error handling."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime as dt
+import os
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+import structlog
+
+from wingbeat.crashpoints import crash_point
+from wingbeat.engine.checkpoints import newest_checkpoint, resuming_from
+from wingbeat.engine.facts import parse_template
+from wingbeat.engine.patience import OutOfPatience, Patience
+from wingbeat.engine.state import EngineState, read_state
+from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
+from wingbeat.plugins.validation import validated
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
+from wingbeat.storage import Storage, StorageUnavailable
+from wingbeat.storage.readonly import set_tree_writable
+
+log = structlog.get_logger("wingbeat.engine")
+
+_T = TypeVar("_T")
+ContextBuilder = Callable[[TaskAction, EngineState, Any, dt.datetime], TaskExecutionContext]
+"""Raises BadOutputBase."""
+
+
+class Workload(msgspec.Struct):
+    """What runs for one attempt: its plugin, and the context that the plugin is called with."""
+
+    plugin: Plugin
+    context: TaskExecutionContext
+
+    async def finalize(self) -> None:
+        """Free what the ended attempt holds. A failure leaves something behind, but the outcome stands."""
+        crash_point("finalize.before")
+        try:
+            await self.plugin.finalize(self.context)
+        except Exception:
+            id = self.context.id
+            log.exception("clean-up failed", run=id.run, action=id.action, attempt=self.context.attempt)
+
+    async def protect_raw_data(self, transition: Transition) -> None:
+        """Make a finished attempt's files read-only before its result is visible. After a system failure the attempt
+        starts again in the same folder."""
+        error, folder = transition.error, self.context.paths.raw_data.removeprefix("file://")
+        finished = transition.phase is PluginPhase.SUCCESS or (error is not None and error.kind != ErrorKind.SYSTEM)
+        # Most tasks store nothing, and a stat costs less than a thread.
+        if finished and folder.startswith("/") and os.access(folder, os.F_OK):
+            await asyncio.to_thread(set_tree_writable, Path(folder), False)
+
+
+class Workloads:
+    def __init__(self, registry: PluginRegistry, context: ContextBuilder, timeout: float, kill_timeout: float) -> None:
+        self.registry, self._context = registry, context
+        self._timeout, self._kill_timeout = Patience(timeout), kill_timeout
+
+    def of(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Workload | None:
+        """None if no plugin handles the action. Raises ValueError for an invalid template or output base."""
+        plugin = None if action.is_condition else self.registry.resolve(action.spec.task_type)
+        if plugin is None:
+            return None
+        context = self._context(action, state, parse_template(action.spec.task_template), now)
+        return Workload(plugin, resuming_from(context, state.checkpoint))
+
+    def resume(self, action: TaskAction, now: dt.datetime) -> None:
+        plugin = self.registry.resolve(action.spec.task_type)
+        if plugin is not None and plugin.resume is not None:
+            with contextlib.suppress(ValueError):  # The action's first reconcile reports it.
+                if workload := self.of(action, read_state(action), now):
+                    plugin.resume(workload.context)
+
+    async def handle(self, workload: Workload) -> Transition:
+        """The plugin's report. An exception of the plugin is a failure like any other."""
+        plugin, context = workload.plugin, workload.context
+        try:
+            return validated(plugin.id, await self._with_timeout(plugin.handle(context)))
+        except PermanentPluginError as error:
+            phase, info = PluginPhase.PERMANENT_FAILURE, ErrorInfo(error.message, code=error.code, kind=ErrorKind.USER)
+        except Exception as error:
+            log.warning("plugin failed", run=context.id.run, action=context.id.action, exc_info=True)
+            message = f"{type(error).__name__}: {error}"
+            if isinstance(error, OutOfPatience):
+                message = f"plugin {plugin.id} timed out after {self._timeout.seconds:g} s"
+            phase, info = PluginPhase.RETRYABLE_FAILURE, ErrorInfo(message, code="PluginError", kind=ErrorKind.SYSTEM)
+        return Transition(phase=phase, error=info)
+
+    async def abort(self, workload: Workload) -> None:
+        await asyncio.wait_for(workload.plugin.abort(workload.context), self._kill_timeout)
+
+    async def find_checkpoint(self, workload: Workload, storage: Storage) -> int | None:
+        """Point the workload at the newest checkpoint, and return its attempt. Raises StorageUnavailable."""
+        try:
+            found = await self._with_timeout(newest_checkpoint(storage, workload.context))
+        except OutOfPatience:
+            raise StorageUnavailable(f"no response within {self._timeout.seconds:g} s") from None
+        workload.context = resuming_from(workload.context, found)
+        return found
+
+    def _with_timeout(self, call: Coroutine[Any, Any, _T]) -> Coroutine[Any, Any, _T]:
+        task = asyncio.current_task()
+        assert task is not None
+        return self._timeout.wait(call, task)
