@@ -9,7 +9,7 @@ class _Kind(msgspec.Struct, frozen=True, gc=False, tag_field="kind"):
     """Tags and field names are a stored format."""
 
 
-class Retry(_Kind, tag="retry"):
+class Retry(_Kind, frozen=True, tag="retry"):
     """`attempt` is queued, and starts `delay` seconds after the event."""
 
     attempt: int
@@ -17,7 +17,7 @@ class Retry(_Kind, tag="retry"):
     delay: float = 0.0
 
 
-class SystemFailure(_Kind, tag="system-failure"):
+class SystemFailure(_Kind, frozen=True, tag="system-failure"):
     """The platform failed. The same attempt is relaunched `delay` seconds after the event, if that is not 0."""
 
     code: str
@@ -26,12 +26,12 @@ class SystemFailure(_Kind, tag="system-failure"):
     delay: float = 0.0
 
 
-class CacheHit(_Kind, tag="cache-hit"):
+class CacheHit(_Kind, frozen=True, tag="cache-hit"):
     source: str
     """PROJECT/DOMAIN/RUN/ACTION of the action that made the outputs. Other forms come from a remote catalog."""
 
 
-class Usage(_Kind, tag="usage"):
+class Usage(_Kind, frozen=True, tag="usage"):
     memory: int
     """The peak resident bytes of the attempt's largest process."""
     cpu_seconds: float
