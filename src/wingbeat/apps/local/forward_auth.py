@@ -13,6 +13,8 @@ from pathlib import Path
 import h11
 import msgspec
 
+from wingbeat.apps.local import unix_http
+
 SOCKET = "auth.sock"
 TIMEOUT = 10
 APP_COOKIE = "wingbeat-app-session"
@@ -54,7 +56,7 @@ async def listening(path: Path, check: Callable[[AuthRequest], Awaitable[AuthRes
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=2**17)
         with contextlib.closing(writer), contextlib.suppress(OSError, h11.ProtocolError):
-            _, headers, _ = await _receive(http, reader)
+            _, headers, _ = await unix_http.receive(http, reader)
             response = await check(msgspec.convert(headers, AuthRequest))
             more = {"content-type": "text/plain", "cache-control": "no-store", "connection": "close"}
             head = h11.Response(status_code=response.status, headers=[*(more | response.headers).items()])
@@ -71,29 +73,9 @@ async def listening(path: Path, check: Callable[[AuthRequest], Awaitable[AuthRes
 async def ask(path: str, request: AuthRequest) -> AuthResponse:
     """The fallback proxy's end."""
     fields = [(name.encode(), value.encode("latin-1")) for name, value in msgspec.to_builtins(request).items()]
-    http = h11.Connection(h11.CLIENT)
     try:
         async with asyncio.timeout(TIMEOUT):
-            reader, writer = await asyncio.open_unix_connection(path)
-            with contextlib.closing(writer):
-                writer.write(http.send(h11.Request(method="GET", target="/", headers=[(b"host", b"auth"), *fields])))
-                status, headers, text = await _receive(http, reader)
+            status, headers, text = await unix_http.request(path, "GET", "/", fields)
     except (OSError, h11.ProtocolError):
         return AuthResponse(503, UNAVAILABLE)
     return AuthResponse(status, text, headers)
-
-
-async def _receive(http: h11.Connection, reader: asyncio.StreamReader) -> tuple[int, dict[str, str], str]:
-    """The status (0 for a request), headers and body of one message."""
-    status, headers, body = 0, {}, b""
-    while not isinstance(event := http.next_event(), h11.EndOfMessage):
-        if event is h11.NEED_DATA:
-            http.receive_data(await reader.read(2**16))
-        elif isinstance(event, h11.Request | h11.Response):
-            status = getattr(event, "status_code", 0)
-            headers = {name.decode(): value.decode("latin-1") for name, value in event.headers}
-        elif isinstance(event, h11.Data):
-            body += event.data
-        else:
-            raise ConnectionResetError
-    return status, headers, body.decode()
