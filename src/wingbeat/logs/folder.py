@@ -81,8 +81,7 @@ class LogFolder(AttemptLogs):
 
     async def size(self, run: RunId) -> int:
         """Bytes of all logs of a run."""
-        files = lambda: sum(path.stat().st_size for path in self._folder(run).rglob("*.log"))  # noqa: E731
-        return await asyncio.to_thread(files)
+        return await asyncio.to_thread(lambda: sum(path.stat().st_size for path in self._folder(run).rglob("*.log")))
 
     async def remove(self, run: RunId) -> None:
         await asyncio.to_thread(shutil.rmtree, self._folder(run), ignore_errors=True)
