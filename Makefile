@@ -41,6 +41,7 @@ rules: $(STAMP)
 
 docs: $(STAMP)
 	@$(BIN)/python scripts/reference_pages.py
+	@$(BIN)/python scripts/http_api.py
 	@$(BIN)/python scripts/deploy_folder.py
 	@$(BIN)/python scripts/stages_page.py
 

@@ -12,7 +12,7 @@ from types import ModuleType
 
 _MOVES = (
     # from, to, modules
-    ("cli", "server.pages", "story"),
+    ("cli", "server.console", "story"),
     ("client", "sdk.client", "filesystem protocol session uploads"),
     ("control", "control.data", "blobs bundles cachekeys images inputs loglinks logs specs"),
     ("control", "control.deployments", "scheduler schedules tasks triggers"),
@@ -27,8 +27,9 @@ _MOVES = (
     ("server", "server.kubernetes", "cluster cluster_actions cluster_apps limits manifests podlogs"),
     ("server", "server.kubernetes", "serving webhook"),
     ("server", "server.local", "app apps example folder images programs"),
-    ("server", "server.pages", "answering"),
-    ("server", "server.web", "app_verbs asgi gate health http metrics pruning"),
+    ("server.pages", "server.console", "literals logs site story words"),
+    ("server.pages", "server.web", "markup responses streams"),
+    ("server", "server.web", "asgi gate health http metrics"),
     ("storage", "sdk", "masking"),
     ("plugins.process", "plugins.common", "classify quantities secrets traceback"),
     ("plugins.container", "sdk", "runner"),
@@ -49,6 +50,17 @@ ALIASES |= {
     "wingbeat.server.joblogs": "wingbeat.logs.archive",
     "wingbeat.server.kubernetes.joblogs": "wingbeat.logs.archive",
 }
+_MERGES = {
+    # to: from, both below `wingbeat`
+    "server.console.logs": "server.pages.live",
+    "server.console.site": "server.pages.bundled server.pages.login",
+    "_legacy.app_verbs": "server.app_verbs server.web.app_verbs",
+    "_legacy.console_api": "server.console.api",
+    "_legacy.pruning": "server.pruning server.web.pruning",
+    "_legacy.site": "server.answering server.pages.answering server.pages.application server.pages.apps "
+    "server.pages.artifacts server.pages.run",
+}
+ALIASES |= {f"wingbeat.{old}": f"wingbeat.{new}" for new, olds in _MERGES.items() for old in olds.split()}
 
 _NAME_MOVES = (
     # from, to, names; `*` is every public name
@@ -92,15 +104,25 @@ _NAME_MOVES = (
     ("server.kubernetes.podlogs", "logs.sources", "BATCH"),
     ("server.kubernetes.serving", "_legacy.cluster", "ClusterSettings ServeSettings serve"),
     ("server.local.app", "server.runtime", "spare_cycle_collector"),
-    ("server.pages.apps", "_legacy.pages", "app_path"),
-    ("server.pages.literals", "_legacy.pages", "BadLiterals input_values output_values literal_value"),
-    ("server.pages.logs", "_legacy.pages", "READ_SECONDS read_last"),
-    ("server.pages.logs", "_legacy.logs", "BatchSource"),
-    ("server.pages.markup", "_legacy.pages", "outside_link"),
-    ("server.pages.responses", "_legacy.pages", "json_answer"),
-    ("server.pages.site", "_legacy.pages", "task_path"),
-    ("server.pages.words", "_legacy.pages", "phase_sign phase_badge type_words counts duration record_duration"),
-    ("server.pages.words", "_legacy.pages", "attempt_duration moment"),
+    ("server.access.login", "_legacy.access", "BrowserLogin"),
+    ("server.access.oauth", "_legacy.access", "MAX_FORM_BYTES TokenEndpoint"),
+    ("server.access.routes", "_legacy.access", "ROUTE_RULES RPC_RULES find_rule without_rule"),
+    ("server.access.user_verbs", "_legacy.access", "PREFIX Request user_verbs"),
+    ("server.console.literals", "_legacy.pages", "BadLiterals input_values output_values literal_value"),
+    ("server.console.logs", "_legacy.pages", "READ_SECONDS read_last"),
+    ("server.console.logs", "_legacy.logs", "BatchSource"),
+    ("server.console.logs", "_legacy.site", "Busy counted"),
+    ("server.console.query", "_legacy.console_api", "Query"),
+    ("server.console.routes", "_legacy.console_api", "console_routes"),
+    ("server.console.site", "_legacy.pages", "task_path"),
+    ("server.console.site", "_legacy.site", "Site action_path document page_title run_path runs_path"),
+    ("server.console.words", "_legacy.pages", "phase_sign phase_badge type_words counts duration record_duration"),
+    ("server.console.words", "_legacy.pages", "attempt_duration moment"),
+    ("server.web.asgi", "server.web.application", "Admit Application Dispatch MAX_BODY_BYTES ServiceApp"),
+    ("server.web.asgi", "server.web.application", "admit_everyone"),
+    ("server.web.markup", "_legacy.pages", "outside_link"),
+    ("server.web.responses", "_legacy.pages", "json_answer"),
+    ("server.web.responses", "_legacy.site", "Answer MAX_NAME Problem page_answer read_request text_answer"),
     ("server.wiring", "logs.folder", "ENDED_POLL LogFolder"),
     ("server.wiring", "logs.sources", "BATCH"),
 )

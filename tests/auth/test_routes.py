@@ -4,14 +4,13 @@ import importlib
 import re
 import sys
 
+import http_api
 import pytest
-from flyteidl2.cacheservice.v2.cacheservice_connect import CacheService, CacheServiceASGIApplication
 from google.protobuf import descriptor_pool
 
 import wingbeat.server.access.service
 import wingbeat.server.assembly  # noqa: F401
-from wingbeat.auth.rules import RPC_RULES
-from wingbeat.server.access.routes import ROUTE_RULES, without_rule
+from wingbeat.auth.rules import RPC_RULES, admin
 
 from .conftest import bearer
 
@@ -25,7 +24,7 @@ PROJECT = "probed"
 NEEDS = {  # The first match counts.
     r"AuthMetadataService/|^/(healthz|readyz|oauth2/|log(in|out)|signal/|favicon|v2/static/)": "anonymous",
     r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2|app-login)?$|/apps/(list|keys)$": "outsider",
-    r"^/wingbeat/v1/(session|runs)$": "outsider",
+    r"^/wingbeat/v1/(session|runs|openapi.json)$": "outsider",
     r"/LiteralsToLaunchFormJson$|^/wingbeat/v1/": "viewer",
     r"TranslatorService/|/(ListDomains|GetDomain)$": "outsider",
     r"DomainService/": "server admin",
@@ -115,14 +114,19 @@ def test_rpc(team, callers, stopped_app, route):
         assert {who: outcome(team, key, method, body) for who, key in callers.items()} == expected(route), body
 
 
-@pytest.mark.parametrize("route", ROUTE_RULES)
-def test_other_route(team, callers, route):
-    path = re.sub(r"\{\w+\}", "runs", route.replace("{project}", PROJECT))
+MOUNTED = [route for section in http_api.SECTIONS if section is not http_api.DOCTOR for route in section.routes]
+
+
+@pytest.mark.parametrize(("method", "route"), [(each.method, each.path) for each in MOUNTED if each.rule])
+def test_other_route(team, callers, method, route):
+    path = re.sub(r"\{\w+\}", "none", route.replace("{project}", PROJECT))
     body = {"project": PROJECT, "domain": "development", "name": "none"} if route.startswith("/wingbeat/") else None
     seen = {}
     for who, key in callers.items():
-        status = team.http.request("POST" if body else "GET", path, json=body, headers=bearer(key)).status_code
-        assert status < 500
+        response = team.http.request(method.replace("*", "GET"), path, json=body, headers=bearer(key))
+        assert (status := response.status_code) < 500
+        if "Login failed" in response.text:  # The login form was reached, and had no key.
+            status = 200
         seen[who] = {401: "unauthenticated", 403: "denied"}.get(status, "allowed")
     assert seen == expected(route)
 
@@ -131,11 +135,12 @@ def test_every_mounted_route_has_a_rule(team):
     assert [line for line in (team.data / "server.log").read_text().splitlines() if "no access rule" in line] == []
 
 
-def test_a_route_without_a_rule_is_reported_and_refused(team):
-    service = CacheServiceASGIApplication(type("Cache", (CacheService,), {})())
-    missing = without_rule([service], ["/healthz", "/wingbeat/apps", "/wingbeat/apps/new"])
-    assert f"{service.path}/Get" in missing
-    assert [path for path in missing if "Cache" not in path] == ["/wingbeat/apps/new"]
-    # The handler of /metrics would answer this path too.
-    assert team.http.get("/metrics/more", headers=bearer(team.owner)).status_code == 404
-    assert team.http.get("/metrics/more").status_code == 401
+def test_the_doctor_of_a_cluster_is_for_server_admins():
+    assert [route.rule for route in http_api.DOCTOR.routes] == [admin()]
+
+
+@pytest.mark.parametrize("path", ["/metrics/more", "/wingbeat/apps/new", "/wingbeat/doctor", "/signal", "/x"])
+def test_a_path_without_a_rule_is_refused_to_everyone(team, path):
+    refused = team.http.get(path, headers=bearer(team.owner))
+    assert (refused.status_code, refused.text) == (404, f"this server does not serve {path}\n")
+    assert team.http.get(path).status_code == 401

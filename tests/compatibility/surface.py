@@ -43,7 +43,7 @@ ROUTES = [
     *(f"GET /wingbeat/v1/{resource}" for resource in ("session", "runs")),
     *(f"GET /wingbeat/v1/default/development/{resource}" for resource in CONSOLE_RESOURCES.split()),
 ]
-"""Listed here because the server dispatches in code and has no routing table."""
+"""Listed here because releases up to 722d37e have no route table."""
 DATA_ROUTES = ["GET /healthz", "PUT /upload/x", "GET /download/x"]
 
 

@@ -16,7 +16,7 @@ from flyteidl2.workflow.state_service_pb2 import ControlMessage, WatchRequest, W
 
 from wingbeat.control.rpc.codec import mount
 from wingbeat.control.rpc.errors import ErrorInterceptor, Missing
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import health_pages
 from wingbeat.server.web.http import HttpServer

@@ -9,6 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from wingbeat.auth.locations import Locations
 from wingbeat.control import ControlSettings
 from wingbeat.control.artifacts import ArtifactApi, Publisher
 from wingbeat.control.tenancy.projects import Projects
@@ -16,9 +17,10 @@ from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import Database, Records, open_database
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.apps import AppMonitor
-from wingbeat.server.console.routes import console_routes
-from wingbeat.server.pages.application import run_pages
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.console.files import Files
+from wingbeat.server.console.routes import PAGES, V1, Console
+from wingbeat.server.console.site import Pages
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.http import HttpServer
 from wingbeat.storage import FolderStorage
 
@@ -58,21 +60,10 @@ async def served(tmp_path: Path, database_at) -> AsyncIterator[Served]:
     await projects.ensure_default()
     # Nothing starts runs here.
     artifacts = ArtifactApi(db, Publisher(db, storage, None, "ada"), projects, "ada")  # type: ignore[arg-type]
-    app = Application(
-        [],
-        console_routes(Settings(), db, None, storage, logs, None, AppMonitor(None, counts_requests=True), None)
-        + run_pages(
-            records,
-            storage,
-            logs,
-            feed,
-            artifacts,
-            org="local",
-            endpoint="http://127.0.0.1:8090",
-            heartbeat_seconds=0.3,
-            answer_path=lambda id: f"/signal/{id.action}",
-        ),
-    )
+    files = Files(storage, Locations(storage.base_uri, Settings().domains), None)
+    console = Console(Settings(), db, records, None, storage, logs, files, AppMonitor(None, counts_requests=True), None)
+    pages = Pages(records, storage, logs, artifacts, None, "/data", "flyte run hello.py main", heartbeat_seconds=0.3)
+    app = Application([], [*V1.bind(console), *PAGES.bind(pages)])
     server = HttpServer(app)
     host, port = await server.start()
     url = f"http://{host}:{port}"

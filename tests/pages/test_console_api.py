@@ -122,6 +122,17 @@ async def test_bad_requests_get_clear_errors(served, tmp_path):
         assert message in (await get(served, resource, status, **params))["message"]
 
 
+async def test_the_openapi_document_describes_the_mounted_routes(served):
+    document = (await served.http.get("/wingbeat/v1/openapi.json")).json()
+    assert "/wingbeat/users/add" not in document["paths"]
+    log = document["paths"]["/wingbeat/v1/{project}/{domain}/log"]["get"]
+    assert log["description"] == "Needs the viewer role in the project."
+    assert {("project", "path"), ("attempt", "query")} <= {(each["name"], each["in"]) for each in log["parameters"]}
+    await made.success(served.make)
+    schemas, (run,) = document["components"]["schemas"], (await get(served, "runs"))["runs"]
+    assert run.keys() == schemas["Summary"]["properties"].keys()
+
+
 async def test_a_log_that_cannot_seek_has_pages_too(served):
     served.make.logs.write(await served.make.root(), 1, *"abcdA")
     for params, text, more in [

@@ -12,7 +12,7 @@ from flyteidl2.task.common_pb2 import Inputs
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wingbeat.server.pages import literals
+from wingbeat.server.console import literals
 
 from .made import file_literal, literal
 

@@ -10,7 +10,7 @@ import pytest
 from wingbeat.database import Records, open_database
 from wingbeat.logs.folder import LogFolder
 from wingbeat.resources import ActionId, ActionPhase
-from wingbeat.server.pages import logs
+from wingbeat.server.console import logs
 from wingbeat.storage import FolderStorage
 
 from .made import Maker, MemoryLogs

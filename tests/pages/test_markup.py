@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wingbeat.server.pages.markup import join, path, query, tag, visible
+from wingbeat.server.web.markup import join, path, query, tag, visible
 
 
 class Reader(HTMLParser):

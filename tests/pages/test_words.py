@@ -7,8 +7,8 @@ import pytest
 from wingbeat.machine import ProcessState, ProcessStatus
 from wingbeat.plugins.common.classify import classify_exit
 from wingbeat.resources import ActionPhase, CacheStatus, ErrorInfo
-from wingbeat.server.pages import words
-from wingbeat.server.pages.logs import MAX_LINE, clean
+from wingbeat.server.console import words
+from wingbeat.server.console.logs import MAX_LINE, clean
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from prometheus_client import REGISTRY
 
 from wingbeat import supervisor as module
 from wingbeat.auth import Principal, acting_as, caller_name
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.health import health_pages
 from wingbeat.supervisor import Supervisor, cancel, supervise
 

@@ -1,12 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { get } from "./http";
-
-interface Session {
-  /** Empty without authentication. */
-  user: string;
-  roles: Record<string, "viewer" | "runner" | "admin">;
-  project: string;
-}
+import type { Session } from "./types";
 
 export const sessionQuery = {
   queryKey: ["session"],

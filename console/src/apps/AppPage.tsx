@@ -1,7 +1,7 @@
 import { Text } from "@mantine/core";
 import { LIVE_MS, useResource } from "../api/queries";
 import { useMayRun } from "../api/session";
-import type { App, AppDetails } from "../api/types";
+import type { AppDetails, AppView } from "../api/types";
 import { dateTime, visible } from "../lib/format";
 import { useNamed } from "../lib/location";
 import { AppLog } from "../logs/AppLog";
@@ -44,7 +44,7 @@ export default function AppPage() {
   );
 }
 
-function StartOrStop({ app }: { app: App }) {
+function StartOrStop({ app }: { app: AppView }) {
   return app.state === "stopped" ? (
     <Confirm primary label="Start" title={`Start ${app.app.name}?`} perform={() => operate(app, "start")}>
       <Text>It will serve requests again.</Text>

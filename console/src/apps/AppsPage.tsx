@@ -1,6 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { post } from "../api/http";
-import type { App } from "../api/types";
+import type { AppView } from "../api/types";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
@@ -11,7 +11,7 @@ import { When } from "../ui/When";
 
 export default function AppsPage() {
   const { project, domain } = useScope();
-  const query = useQuery({ queryKey: ["apps"], queryFn: () => post<App[]>("/wingbeat/apps/list", {}) });
+  const query = useQuery({ queryKey: ["apps"], queryFn: () => post<AppView[]>("/wingbeat/apps/list", {}) });
   return (
     <Page title="Apps">
       <Loaded query={query}>

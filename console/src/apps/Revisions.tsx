@@ -1,5 +1,5 @@
 import { Group, NumberInput, Progress, Text } from "@mantine/core";
-import type { App, AppDetails } from "../api/types";
+import type { AppDetails, AppView } from "../api/types";
 import { dateTime } from "../lib/format";
 import { DataTable } from "../ui/DataTable";
 import { Confirm } from "../ui/Dialog";
@@ -7,7 +7,7 @@ import { Section } from "../ui/layout";
 import { NewTabLink } from "../ui/links";
 import { operate } from "./operate";
 
-const shareOf = (app: App, number: number) => app.traffic.find(({ revision }) => revision === number);
+const shareOf = (app: AppView, number: number) => app.traffic.find(({ revision }) => revision === number);
 
 export function Revisions({ view: app, revisions, mayRun }: AppDetails & { mayRun: boolean }) {
   const older = revisions.map(({ number }) => number).filter((number) => number !== app.revision);
@@ -35,7 +35,7 @@ export function Revisions({ view: app, revisions, mayRun }: AppDetails & { mayRu
   );
 }
 
-function Share({ percent = 0, tags = {} }: Partial<App["traffic"][number]>) {
+function Share({ percent = 0, tags = {} }: Partial<AppView["traffic"][number]>) {
   return (
     <Group gap="xs">
       <Progress w={120} value={percent} aria-label="Share of traffic" />
@@ -49,7 +49,7 @@ function Share({ percent = 0, tags = {} }: Partial<App["traffic"][number]>) {
   );
 }
 
-function RollBack({ app, revision }: { app: App; revision: number }) {
+function RollBack({ app, revision }: { app: AppView; revision: number }) {
   return (
     <Confirm
       label="Roll back"
@@ -61,7 +61,7 @@ function RollBack({ app, revision }: { app: App; revision: number }) {
   );
 }
 
-function SplitTraffic({ app, older }: { app: App; older: number[] }) {
+function SplitTraffic({ app, older }: { app: AppView; older: number[] }) {
   function save(fields: Partial<Record<string, string>>) {
     const percents = older.map((revision) => ({ revision, percent: Number(fields[revision]) }));
     const tagged = app.traffic.flatMap(({ revision, tags }) => Object.keys(tags).map((tag) => ({ revision, tag })));

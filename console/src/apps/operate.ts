@@ -1,5 +1,5 @@
 import { post } from "../api/http";
-import type { App } from "../api/types";
+import type { AppView } from "../api/types";
 
 interface Options {
   revision?: number;
@@ -7,9 +7,9 @@ interface Options {
 }
 
 export function operate(
-  { app: { project, domain, name } }: App,
+  { app: { project, domain, name } }: AppView,
   verb: "start" | "stop" | "rollback" | "traffic",
   options?: Options,
 ) {
-  return post<App>(`/wingbeat/apps/${verb}`, { project, domain, name, ...options });
+  return post<AppView>(`/wingbeat/apps/${verb}`, { project, domain, name, ...options });
 }

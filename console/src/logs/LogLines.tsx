@@ -2,8 +2,10 @@ import "./logs.css";
 import { Highlight, Text, UnstyledButton } from "@mantine/core";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useLayoutEffect, useRef, type UIEvent } from "react";
-import type { LogLine } from "../api/types";
+import type { AppLogLine } from "../api/types";
 import { clock, visible } from "../lib/format";
+
+type LogLine = Omit<AppLogLine, "replica"> & { replica?: string };
 
 const LINE_HEIGHT = 20;
 

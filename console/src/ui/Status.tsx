@@ -11,10 +11,10 @@ import {
   RotateCcw,
   TimerOff,
 } from "lucide-react";
-import type { App } from "../api/types";
+import type { AppView } from "../api/types";
 import { phaseLabel, type Phase } from "../lib/phases";
 
-export type State = Phase | App["state"];
+export type State = Phase | AppView["state"];
 
 const ICONS = {
   unknown: CircleDashed,

@@ -13,7 +13,7 @@ from wingbeat.apps.service import AppServing
 from wingbeat.database import Database
 from wingbeat.server.access.service import Access
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.http import HttpServer
 

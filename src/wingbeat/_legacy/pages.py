@@ -18,12 +18,12 @@ from wingbeat.apps import AppId
 from wingbeat.control import LogLine, LogSource
 from wingbeat.logs import open_log
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType, AttemptRecord, TaskId
-from wingbeat.server.pages.literals import MAX_VALUES, Value, describe
-from wingbeat.server.pages.logs import SHOWN_LINES
-from wingbeat.server.pages.markup import Html, escape, join, tag
-from wingbeat.server.pages.responses import Answer
-from wingbeat.server.pages.site import project_path
-from wingbeat.server.pages.words import _PHASES, in_order, phase_class, phase_word, span_words
+from wingbeat.server.console.literals import MAX_VALUES, Value, describe
+from wingbeat.server.console.logs import SHOWN_LINES
+from wingbeat.server.console.site import project_path
+from wingbeat.server.console.words import _PHASES, in_order, phase_class, phase_word, span_words
+from wingbeat.server.web.markup import Html, escape, join, tag
+from wingbeat.server.web.responses import Response
 
 READ_SECONDS = 5.0
 """A page does not wait longer for the lines that are there already."""
@@ -46,8 +46,8 @@ def outside_link(url: str, text: str = "") -> Html:
     return Html(f'<a href="{escape(url)}" rel="noreferrer noopener">{escape(text or url)}</a>')
 
 
-def json_answer(value: Any) -> Answer:
-    return Answer(json.dumps(value).encode(), "application/json")
+def json_answer(value: Any) -> Response:
+    return Response(json.dumps(value).encode(), "application/json")
 
 
 async def read_last(source: LogSource, id: ActionId, attempt: int, limit: int = SHOWN_LINES) -> list[LogLine]:

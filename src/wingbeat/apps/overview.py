@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from flyteidl2.app.app_definition_pb2 import Status
@@ -33,7 +33,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
 
 class AppView(msgspec.Struct, frozen=True, kw_only=True):
     app: AppId
-    state: str
+    state: Annotated[str, msgspec.Meta(extra_json_schema={"enum": [*_WORDS.values(), *_ACTIVE_WORDS.values()]})]
     """`waiting`, `starting`, `running`, `idle` (no replica until the next request), `waking`, `failed`, `stopped`."""
     message: str
     """What there is to say about the state, beyond its name."""

@@ -15,8 +15,8 @@ from wingbeat.cli.apps import Server
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.server.config.settings import default_data_dir
+from wingbeat.server.console.story import Story, tell
 from wingbeat.server.local.folder import DataFolder
-from wingbeat.server.pages.story import Story, tell
 
 PAGE = 200
 

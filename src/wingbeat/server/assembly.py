@@ -14,6 +14,7 @@ import structlog
 from prometheus_client import REGISTRY
 
 from wingbeat.apps.service import AppServing
+from wingbeat.auth.locations import Locations
 from wingbeat.catalog import OutputCatalog
 from wingbeat.control import ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
 from wingbeat.control.pruning.retention import RunLogs
@@ -21,24 +22,21 @@ from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.machine.budget import Budget
-from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.apps import AppMonitor
-from wingbeat.server.console.routes import console_routes
-from wingbeat.server.pages.answering import answering_pages
-from wingbeat.server.pages.application import run_pages
+from wingbeat.server.console.files import Files
+from wingbeat.server.console.routes import APPS, PAGES, PRUNE, SIGNALS, V1, Console
+from wingbeat.server.console.site import Pages
 from wingbeat.server.runtime import spare_cycle_collector
-from wingbeat.server.web.app_verbs import app_verbs
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.bucket import INTERVAL, BucketHealth
 from wingbeat.server.web.dependencies import Dependencies
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import publish
-from wingbeat.server.web.pruning import pruning
 from wingbeat.storage import DataServer, FolderStorage, open_storage
 from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
@@ -69,7 +67,7 @@ class Assembly(ABC):
         self._dependencies = Dependencies()
         self.tracing: Tracing | None = None
         self.access: Access | None = None
-        # A back end's own arguments for DataServer, ControlPlane and run_pages.
+        # A back end's own arguments for DataServer, ControlPlane and Pages.
         self.data_options: dict[str, Any] = {}
         self.control_options: dict[str, Any] = {}
         self.page_options: dict[str, Any] = {}
@@ -258,26 +256,19 @@ class Assembly(ABC):
         self.apps = await self.build_apps()
         await self.apps.start()
         self._stack.push_async_callback(lambda: self.apps.close(keep=self.keep_running()))
-        pages = run_pages(
-            control.records,
-            self.storage,
-            self.logs,
-            control.feed,
-            control.artifacts,
-            org=DEFAULT_ORG,
-            endpoint=self.endpoint,
-            apps=self.apps,
-            log_links=control.log_links,
-            answer_path=control.callbacks.path,
-            **self.page_options,
+        first_command = (
+            f"flyte --endpoint {self.endpoint.partition('://')[2] or self.endpoint} --insecure run hello.py main"
         )
-        routes = [*answering_pages(control.callbacks), *app_verbs(self.apps), *pruning(retention), *pages]
-        routes += self.backend_routes()
+        facts = {"data_folder": self.storage.base_uri, "first_command": first_command, **self.page_options}
+        pages = Pages(control.records, self.storage, self.logs, control.artifacts, self.apps, **facts)
         monitor = AppMonitor(self.apps, counts_requests=self.command == "up")
         self.background("app history", monitor.run)
-        routes += console_routes(
-            settings, self.database, self.store, self.storage, self.logs, self._links, monitor, self.budget
+        files = Files(self.storage, Locations(self.storage.base_uri, settings.domains), self._links)
+        console = Console(
+            settings, self.database, control.records, self.store, self.storage, self.logs, files, monitor, self.budget
         )
+        routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
+        routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)
         if self.command == "up":

@@ -25,9 +25,9 @@ from wingbeat.auth.users import KEY_PREFIX, digest, key_id
 from wingbeat.execution.credentials import sign, verify
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import REFUSALS, Guard
-from wingbeat.server.pages.responses import PAGE_POLICY, Answer, text_answer
 from wingbeat.server.web.asgi import TEXT, Receive, Scope, Send
 from wingbeat.server.web.gate import is_loopback
+from wingbeat.server.web.responses import PAGE_POLICY, Response, text_response
 
 PATH = "/app-login"
 CALLBACK = "/.wingbeat/login?"
@@ -95,13 +95,13 @@ class AppLogin:
         return f"{self._url}{PATH}?{self._seal('request', REQUEST_SECONDS, request.app, base, target, digest(nonce))}"
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        answer = text_answer("this link has expired; open the app again in your browser\n", 400)
+        answer = text_response("this link has expired; open the app again in your browser\n", 400)
         cookie = current_client.get().credentials.cookies.get(SESSION_COOKIE)
         match self._open("request", scope["query_string"].decode("latin-1")):
             case [app, base, target, browser] if cookie:
                 url = base + CALLBACK + self._seal("ticket", TICKET_SECONDS, app, digest(cookie), target, browser)
                 # Not a redirect: after the login form, `form-action` would block one to another origin.
-                answer = Answer(
+                answer = Response(
                     b"Opening the app...\n", TEXT, PAGE_POLICY, more=((b"refresh", f"0; url={url}".encode()),)
                 )
         await answer.send(send)

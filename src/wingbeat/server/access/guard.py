@@ -1,4 +1,4 @@
-"""Authenticates every request, applies the route rules, and ends streams whose caller has lost access."""
+"""Authenticates every request, applies the rule of its route, and ends streams whose caller has lost access."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ from connectrpc.code import Code
 from wingbeat.auth import Denied, Principal, Unauthenticated
 from wingbeat.auth.audit import AuditLog
 from wingbeat.auth.authenticator import Authenticator, Credentials
-from wingbeat.auth.rules import RPC_RULES, Rule
+from wingbeat.auth.rules import RPC_RULES
 from wingbeat.auth.throttle import Throttled
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.execution.credentials import PREFIX
 from wingbeat.server.access.connection import Client, current_client, read_client
-from wingbeat.server.access.routes import find_rule
-from wingbeat.server.web.asgi import TEXT, Dispatch, Message, Receive, Scope, Send, buffered, refuse, respond
+from wingbeat.server.web.application import Dispatch
+from wingbeat.server.web.asgi import Message, Receive, Scope, Send, buffered, refuse
+from wingbeat.server.web.responses import redirect, split_path
+from wingbeat.server.web.routing import Route
 from wingbeat.stores import Unavailable
 
 log = logging.getLogger(__name__)
@@ -36,7 +38,6 @@ REFUSALS: dict[type[Exception], tuple[int, Code]] = {
     Unavailable: (503, Code.UNAVAILABLE),
 }
 NEEDS_TLS = "this server accepts credentials only over TLS; use its https:// address"
-_UNAUDITED = ("/wingbeat/users/list", "/wingbeat/users/audit")
 
 
 class _App(msgspec.Struct):
@@ -45,7 +46,8 @@ class _App(msgspec.Struct):
 
 
 class Guard:
-    """`admit` is for `Application`. RPCs name their project in the message, so `RpcGuard` checks their roles.
+    """`admit` is for `Application`. A path without a rule is refused to everyone.
+    RPCs name their project in the message, so `RpcGuard` checks their roles.
 
     Append to `authenticators` to add a way to sign in. `login_url` tells where to redirect a request that is not
     authenticated; empty answers 401."""
@@ -74,23 +76,28 @@ class Guard:
         current_client.set(client)
         path = scope["path"]
         is_rpc = path.startswith(("/flyteidl2.", "/wingbeat."))
-        rule, project = (RPC_RULES.get(path), "") if is_rpc else find_rule(path)
+        route: Route | None = None
+        if not is_rpc and (endpoint := scope["router"].find(scope)):
+            route = endpoint.route
+        rule = route.rule if route else RPC_RULES.get(path)
         if rule is not None and rule.public:
             if is_rpc:  # Their messages are empty, and parsing a large one would be expensive.
                 _, receive = await buffered(receive, 1024)
-            elif path.startswith("/signal/") and scope["method"] == "POST":
+            elif route and route.audited:
                 return await self._signal(client, scope, receive, send, dispatch)
             return await dispatch(ANONYMOUS, scope, receive, send)
         try:
             if not client.private and not client.credentials.bearer.startswith(PREFIX):
                 raise Denied(NEEDS_TLS)
             principal = await self.authenticate(client.credentials)
-            if rule is not None and not is_rpc:
+            if route and rule:
                 body, receive = await buffered(receive)
-                project = _project_of_app(body) if rule.fields else project
-                if rule.changes and path not in _UNAUDITED:
+                named = route.match(split_path(scope)) or {}
+                project = _project_of_app(body) if rule.fields else named.get("project", "")
+                if route.audited:
                     send = self._audited(send, principal, client, path, project, body)
-                _check(rule, principal, project, path)
+                if rule.role is not None and not rule.filtered:
+                    principal.require(rule.role, project, path[:200])
         except tuple(REFUSALS) as error:
             return await self._refuse(error, scope, receive, send)
         if rule is None:
@@ -124,7 +131,7 @@ class Guard:
     async def _refuse(self, error: Exception, scope: Scope, receive: Receive, send: Send) -> None:
         status, code = next(answer for kind, answer in REFUSALS.items() if isinstance(error, kind))
         if status == 401 and (url := self.login_url(scope)):
-            return await respond(send, 303, b"", TEXT, (b"location", url.encode()))
+            return await redirect(url).send(send)
 
         async def challenge(message: Message) -> None:
             if message.get("status") == 401:
@@ -172,11 +179,6 @@ class Guard:
         if all(now.may(role, project) for project, role in before.roles.items()):
             return None
         return Unauthenticated(f"the roles of {before.name} have changed; repeat the request")
-
-
-def _check(rule: Rule, principal: Principal, project: str, path: str) -> None:
-    if rule.role is not None and not rule.filtered:
-        principal.require(rule.role, project, path[:200])
 
 
 def _project_of_app(body: bytes) -> str:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import base64
 from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qsl, unquote_plus
+from urllib.parse import unquote_plus
 
-import msgspec
 from flyteidl2.auth.auth_service_connect import AuthMetadataService
 from flyteidl2.auth.auth_service_pb2 import GetOAuth2MetadataResponse, GetPublicClientConfigResponse
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Unauthenticated
 from wingbeat.auth.authenticator import LoginFailed
 from wingbeat.auth.keys import TOKEN_SECONDS, KeyLogin
@@ -18,14 +18,16 @@ from wingbeat.auth.users import KEY_PREFIX
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import NEEDS_TLS
-from wingbeat.server.web.asgi import TEXT, Receive, Scope, Send, buffered, respond
+from wingbeat.server.web.asgi import Scope
+from wingbeat.server.web.responses import Request, Response, json_response, text_response
+from wingbeat.server.web.routing import WrongMethod, status_of
 
 if TYPE_CHECKING:
     from wingbeat.server.access.sso import SingleSignOn
 
 TOKEN_PATH, DEVICE_PATH = "/oauth2/token", "/oauth2/device"
 CLI_REDIRECT = "http://localhost:53593/callback"
-MAX_FORM_BYTES = 16 * 1024
+_KEYS_ONLY = "this server accepts keys only; an admin creates a client configuration with: wingbeat users add NAME"
 
 
 class AuthMetadataApi(AuthMetadataService):  # type: ignore[misc]
@@ -56,45 +58,39 @@ class AuthMetadataApi(AuthMetadataService):  # type: ignore[misc]
         )
 
 
-class TokenEndpoint:
+class Tokens:
     def __init__(self, login: KeyLogin, sso: SingleSignOn | None = None) -> None:
-        self._sso = sso
-        self._login = login
+        self._login, self._sso = login, sso
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        advice = "this server accepts keys only; an admin creates a client configuration with: wingbeat users add NAME"
-        if scope["method"] != "POST":
-            return await respond(send, 405, advice.encode() + b"\n", TEXT, (b"allow", b"POST"))
-        client = current_client.get()
-        body, _ = await buffered(receive, MAX_FORM_BYTES)
-        form = dict(parse_qsl(body.decode(errors="replace")))
+    async def grant(self, request: Request, *, device: bool = False) -> Response:
+        """An access token or, with `device`, the codes that start the device flow."""
+        client, form = current_client.get(), request.form
         if not client.private:
-            return await _answer(send, 400, error="invalid_request", error_description=NEEDS_TLS)
+            raise LoginFailed("invalid_request", NEEDS_TLS)
         if self._sso is None and form.get("grant_type") != "client_credentials":
-            return await _answer(send, 400, error="unsupported_grant_type", error_description=advice)
-        try:
-            fields = await self._grant(scope, form, client.credentials.address)
-        except LoginFailed as error:
-            status = {"invalid_client": 401, "temporarily_unavailable": 503}.get(error.code, 400)
-            return await _answer(send, status, error=error.code, error_description=str(error))
-        except Unauthenticated as error:
-            return await _answer(send, 401, error="invalid_client", error_description=str(error))
-        except (Throttled, DatabaseUnavailable) as error:
-            status = 429 if isinstance(error, Throttled) else 503
-            return await _answer(send, status, error="temporarily_unavailable", error_description=str(error))
-        return await _answer(send, 200, **fields)
-
-    async def _grant(self, scope: Scope, form: dict[str, str], address: str) -> dict[str, Any]:
-        name, secret = client_of(scope, form)
+            raise LoginFailed("unsupported_grant_type", _KEYS_ONLY)
+        name, secret = client_of(request.scope, form)
         if self._sso is None or KEY_PREFIX in secret:
-            token, seconds = await self._login.exchange(secret, address, name), TOKEN_SECONDS
-        elif scope["path"] == DEVICE_PATH:
-            return await self._sso.device_authorization()
+            token, seconds = await self._login.exchange(secret, client.credentials.address, name), TOKEN_SECONDS
+        elif device:
+            return json_response(await self._sso.device_authorization())
         elif form.get("grant_type") == "client_credentials":
             token, seconds = await self._sso.client(name, secret), self._sso.sessions.seconds
         else:
             token, seconds = await self._sso.user(form, CLI_REDIRECT), self._sso.sessions.seconds
-        return {"access_token": token, "token_type": "Bearer", "expires_in": seconds}
+        return json_response({"access_token": token, "token_type": "Bearer", "expires_in": seconds})
+
+
+def errors(request: Request, error: Exception) -> Response:
+    """The error format of RFC 6749."""
+    if isinstance(error, WrongMethod):
+        return text_response(f"{_KEYS_ONLY}\n", 405, (b"allow", b"POST"))
+    if isinstance(error, LoginFailed):
+        code, status = error.code, {"invalid_client": 401, "temporarily_unavailable": 503}.get(error.code, 400)
+    else:
+        status = status_of(error, {Unauthenticated: 401, Throttled: 429, DatabaseUnavailable: 503})
+        code = "invalid_client" if status == 401 else "temporarily_unavailable"
+    return json_response({"error": code, "error_description": str(error)}, status)
 
 
 def client_of(scope: Scope, form: dict[str, str]) -> tuple[str, str]:
@@ -109,5 +105,4 @@ def client_of(scope: Scope, form: dict[str, str]) -> tuple[str, str]:
     return name, unquote_plus(secret).strip("\ufeff \r\n")
 
 
-async def _answer(send: Send, status: int, /, **fields: str | int) -> None:
-    await respond(send, status, msgspec.json.encode(fields), "application/json", (b"cache-control", b"no-store"))
+forward_attributes(__name__)

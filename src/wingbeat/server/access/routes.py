@@ -1,69 +1,46 @@
-"""The role that each route other than an RPC needs. A route without a rule is refused to everyone."""
+"""The routes that `--auth` adds: browser login, OAuth 2.0 and user administration."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable
-from typing import Any
+from types import NoneType
 
-from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, RPC_RULES, Rule, admin, filtered, runner, viewer
-from wingbeat.control.rpc.codec import paths_of
+from wingbeat._aliases import forward_attributes
+from wingbeat.auth.audit import AuditEntry
+from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, admin
+from wingbeat.auth.users import User, UserError
+from wingbeat.database import DatabaseUnavailable
+from wingbeat.server.access import app_login, oauth
+from wingbeat.server.access.login import Login, step
+from wingbeat.server.access.user_verbs import ClientConfig, IssuedKey, UserAdmin, UserRequest
+from wingbeat.server.web.routing import ANY, GET, POST, Routes, WrongMethod, command_errors
 
-ROUTE_RULES: dict[str, Rule] = {
-    # `{project}` is the project that needs the role. A rule with the field "app" takes it from the JSON body.
-    "/healthz": PUBLIC,
-    "/readyz": PUBLIC,
-    "/oauth2/token": PUBLIC,
-    "/oauth2/device": PUBLIC,
-    "/login": PUBLIC,
-    "/login/{step}": PUBLIC,
-    "/logout": PUBLIC,
-    "/signal/{token}": PUBLIC,  # The signed URL is the credential.
-    "/favicon.ico": PUBLIC,
-    "/v2/static/{file}": PUBLIC,
-    "/metrics": viewer(),
-    "/": AUTHENTICATED,
-    "/app-login": AUTHENTICATED,
-    "/v2": AUTHENTICATED,
-    "/v2/domain/{domain}/project/{project}": viewer(),
-    "/v2/domain/{domain}/project/{project}/{path}": viewer(),
-    "/wingbeat/v1/session": AUTHENTICATED,
-    "/wingbeat/v1/runs": filtered(),
-    "/wingbeat/v1/{project}/{domain}/{resource}": viewer(),
-    "/wingbeat/apps/list": filtered(),
-    "/wingbeat/apps/keys": filtered(),
-    "/wingbeat/apps/show": viewer("app"),
-    "/wingbeat/apps/stop": runner("app"),
-    "/wingbeat/apps/start": runner("app"),
-    "/wingbeat/apps/rollback": runner("app"),
-    "/wingbeat/apps/traffic": runner("app"),
-    "/wingbeat/apps/add-key": admin("app"),
-    "/wingbeat/apps/remove-key": admin("app"),
-    "/wingbeat/doctor": admin(),
-    "/wingbeat/prune": admin(),
-    "/wingbeat/users/{verb}": admin(),
-}
+LOGIN = Routes[Login]()
+LOGIN.raw(POST, "/login", PUBLIC, step(Login.with_key))
+LOGIN.raw(POST, "/logout", PUBLIC, step(Login.log_out))
+LOGIN.raw(GET, "/login/cli", PUBLIC, step(Login.begin_cli))
+LOGIN.raw(GET, "/login/sso", PUBLIC, step(Login.begin_sso))
+LOGIN.raw(GET, "/login/callback", PUBLIC, step(Login.finish_sso))
+for _path in ("/login", "/login/{step}", "/logout"):
+    LOGIN.raw(ANY, _path, PUBLIC, step(Login.show))
 
+APP_LOGIN = Routes[app_login.AppLogin]()
+APP_LOGIN.raw(ANY, app_login.PATH, AUTHENTICATED, lambda login, _: login)
 
-def _pattern(route: str) -> re.Pattern[str]:
-    text = re.escape(route.rstrip("/")).replace(r"\{path\}", ".+")
-    return re.compile(re.sub(r"\\\{(\w+)\\\}", r"(?P<\1>[^/]+)", text) + "/?")
+OAUTH = Routes[oauth.Tokens]("", oauth.errors)
+OAUTH.raw(POST, oauth.TOKEN_PATH, PUBLIC, oauth.Tokens.grant)
+OAUTH.raw(POST, oauth.DEVICE_PATH, PUBLIC, lambda tokens, request: tokens.grant(request, device=True))
 
+USERS = Routes[UserAdmin](
+    "/wingbeat/users", command_errors({WrongMethod: 404, UserError: 409, DatabaseUnavailable: 503})
+)
+USERS.json(POST, "/list", admin(), UserRequest, list[User], UserAdmin.everyone, audited=False)
+USERS.json(POST, "/audit", admin(), UserRequest, list[AuditEntry], UserAdmin.audit_entries, audited=False)
+USERS.json(POST, "/sso-config", admin(), UserRequest, ClientConfig, UserAdmin.sso_config)
+USERS.json(POST, "/add", admin(), UserRequest, IssuedKey, UserAdmin.add)
+USERS.json(POST, "/add-key", admin(), UserRequest, IssuedKey, UserAdmin.add_key)
+USERS.json(POST, "/set-role", admin(), UserRequest, NoneType, UserAdmin.set_role)
+USERS.json(POST, "/revoke", admin(), UserRequest, int, UserAdmin.revoke)
+USERS.json(POST, "/remove", admin(), UserRequest, NoneType, UserAdmin.remove)
+USERS.fallback(POST, "/{verb}", admin())
 
-_PATTERNS = [(_pattern(route), rule) for route, rule in ROUTE_RULES.items()]
-
-
-def find_rule(path: str) -> tuple[Rule | None, str]:
-    """The rule for a path, and the project that the path names."""
-    for pattern, rule in _PATTERNS:
-        if match := pattern.fullmatch(path):
-            return rule, match.groupdict().get("project", "")
-    return None, ""
-
-
-def without_rule(services: Iterable[Any], prefixes: Iterable[str]) -> list[str]:
-    """The mounted RPCs and routes that nobody can reach."""
-    rpcs = [path for service in services for path in paths_of(service)]
-    return [path for path in rpcs if path not in RPC_RULES] + [
-        prefix for prefix in prefixes if not any(f"{route}/".startswith(f"{prefix}/") for route in ROUTE_RULES)
-    ]
+forward_attributes(__name__)

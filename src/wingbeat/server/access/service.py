@@ -18,12 +18,13 @@ from wingbeat.auth.groups import GroupRoles
 from wingbeat.auth.keys import KeyLogin
 from wingbeat.auth.locations import Locations
 from wingbeat.auth.owner import TOKEN_FILE, OwnerLogin
+from wingbeat.auth.rules import RPC_RULES
 from wingbeat.auth.sessions import Sessions
 from wingbeat.auth.throttle import Throttle
 from wingbeat.auth.users import Users
 from wingbeat.auth.workloads import Workloads
 from wingbeat.control import Vault
-from wingbeat.control.rpc.codec import intercept, mount
+from wingbeat.control.rpc.codec import intercept, mount, paths_of
 from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
@@ -32,13 +33,14 @@ from wingbeat.server.access import app_login
 from wingbeat.server.access.certificate import Certificate
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import Guard
-from wingbeat.server.access.login import BrowserLogin
-from wingbeat.server.access.oauth import DEVICE_PATH, TOKEN_PATH, AuthMetadataApi, TokenEndpoint
-from wingbeat.server.access.routes import without_rule
+from wingbeat.server.access.login import Login
+from wingbeat.server.access.oauth import AuthMetadataApi, Tokens
+from wingbeat.server.access.routes import APP_LOGIN, LOGIN, OAUTH, USERS
 from wingbeat.server.access.rpc import RpcGuard
-from wingbeat.server.access.user_verbs import user_verbs
+from wingbeat.server.access.user_verbs import ClientConfig, UserAdmin
 from wingbeat.server.config.settings import Settings, SettingsError
-from wingbeat.server.web.asgi import Application, ASGIApp
+from wingbeat.server.web.application import Application
+from wingbeat.server.web.routing import Mounts
 from wingbeat.storage import DataServer, Signer
 from wingbeat.storage.server import LOOPBACK
 from wingbeat.supervisor import supervise
@@ -95,14 +97,14 @@ class Access:
     def links(self, data_server: DataServer) -> ClientLinks:
         return ClientLinks(self.settings, data_server)
 
-    def application(self, services: list[Any], routes: list[tuple[str, ASGIApp]]) -> Application:
+    def application(self, services: list[Any], routes: Mounts) -> Application:
         """Add the login and user routes, put everything behind the guard, and start the background loops."""
         settings = self.settings
         metadata = AuthMetadataApi(settings.public_url if settings.tls == "proxy" else "", sso=self.sso is not None)
         services = [*services, mount(AuthMetadataServiceASGIApplication, metadata, (ErrorInterceptor(),))]
         for service in services:
             intercept(service, RpcGuard(self.locations, self.audit))
-        defaults = {
+        defaults: ClientConfig = {
             "endpoint": settings.client_url,
             "authority": self.certificate.authority if self.certificate else "",
             "issuer": settings.oidc_issuer,
@@ -111,17 +113,13 @@ class Access:
             "domain": settings.domains[0],
         }
         key = self.vault.derive("pending logins")
-        login = BrowserLogin(settings.client_url, self.keys, self.sessions, self.sso, key, self.guard.recheck)
+        login = Login(settings.client_url, self.keys, self.sessions, self.sso, key, self.guard.recheck)
         self.guard.login_url = login.url_for
-        routes = [
-            *routes,
-            *((path, TokenEndpoint(self.keys, self.sso)) for path in (TOKEN_PATH, DEVICE_PATH)),
-            *((path, login) for path in ("/login", "/logout")),
-            (app_login.PATH, self.apps),
-            *user_verbs(self.users, self.sessions, self.audit, defaults, self.guard.recheck),
-        ]
-        if missing := without_rule(services, (prefix for prefix, _ in routes)):
-            logging.getLogger(__name__).warning("refusing routes that have no access rule: %s", ", ".join(missing))
+        users = UserAdmin(self.users, self.sessions, self.audit, defaults, self.guard.recheck)
+        tokens = Tokens(self.keys, self.sso)
+        routes = [*routes, *LOGIN.bind(login), *APP_LOGIN.bind(self.apps), *OAUTH.bind(tokens), *USERS.bind(users)]
+        if missing := [path for service in services for path in paths_of(service) if path not in RPC_RULES]:
+            logging.getLogger(__name__).warning("refusing RPCs that have no access rule: %s", ", ".join(missing))
         supervise("stream authentication", self.guard.watch)
         if self.certificate:
             supervise("certificate renewal", self.certificate.keep_current)

@@ -1,26 +1,41 @@
-"""The JSON routes behind `wingbeat users`. Not for other programs: they change with the command."""
+"""User administration, for `wingbeat users`."""
 
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Annotated, Any, Literal
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Annotated, Literal, TypedDict
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.auth import Role
-from wingbeat.auth.audit import AuditLog
+from wingbeat.auth.audit import AuditEntry, AuditLog
 from wingbeat.auth.sessions import Sessions
 from wingbeat.auth.users import User, UserError, Users, key_id
-from wingbeat.database import DatabaseUnavailable
-from wingbeat.server.web.app_verbs import read_body, send_json
-from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send
 
-PREFIX = "/wingbeat/users"
 Text = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]*$")]
 
 
-class Request(msgspec.Struct, forbid_unknown_fields=True):
+class ClientConfig(TypedDict):
+    endpoint: str
+    authority: str
+    issuer: str
+    org: str
+    project: str
+    domain: str
+
+
+class IssuedKey(ClientConfig):
+    key: str
+    id: str
+    roles: dict[str, str]
+
+
+class UserRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """For `wingbeat users` only: it changes with the command."""
+
     name: Text = ""
     roles: dict[Text, Literal["viewer", "runner", "admin", "none"]] = {}
     expires_in: Annotated[float, msgspec.Meta(gt=0, le=100 * 365 * 86400)] | None = None
@@ -37,55 +52,55 @@ class Request(msgspec.Struct, forbid_unknown_fields=True):
         return dt.datetime.now(dt.UTC) + dt.timedelta(seconds=self.expires_in) if self.expires_in else None
 
 
-def user_verbs(
-    users: Users, sessions: Sessions, audit: AuditLog, defaults: Mapping[str, str], changed: Callable[[], None]
-) -> list[tuple[str, ASGIApp]]:
-    """`defaults` are the endpoint, authority, org, project and domain of a client configuration."""
+@dataclass(frozen=True)
+class UserAdmin:
+    users: Users
+    sessions: Sessions
+    audit: AuditLog
+    defaults: ClientConfig
+    changed: Callable[[], None]
+    """Called when a caller may have lost access."""
 
-    async def issued(new: Awaitable[str]) -> dict[str, Any]:
-        key = await new
-        found = await users.find_key(key_id(key))
+    async def everyone(self, request: UserRequest) -> list[User]:
+        return [*await self.users.all(), *await self.sessions.external_users()]
+
+    async def audit_entries(self, request: UserRequest) -> list[AuditEntry]:
+        return await self.audit.entries(actor=request.name, project=request.project, limit=request.limit)
+
+    async def sso_config(self, request: UserRequest) -> ClientConfig:
+        if not self.defaults["issuer"]:
+            raise UserError("this server has no single sign-on; start it with --oidc-issuer")
+        return self.defaults
+
+    async def add(self, request: UserRequest) -> IssuedKey:
+        roles = request.granted or {self.defaults["project"]: Role.RUNNER}
+        return await self._issued(await self.users.add(request.name, roles, request.expires_at))
+
+    async def add_key(self, request: UserRequest) -> IssuedKey:
+        return await self._issued(await self.users.add_key(request.name, request.expires_at))
+
+    async def set_role(self, request: UserRequest) -> None:
+        await self.users.set_roles(request.name, request.granted)
+        self.changed()
+
+    async def revoke(self, request: UserRequest) -> int:
+        count = await (self.sessions if ":" in request.name else self.users).revoke(request.name, request.key)
+        self.changed()
+        return count
+
+    async def remove(self, request: UserRequest) -> None:
+        await self.users.remove(request.name)
+        self.changed()
+
+    async def _issued(self, key: str) -> IssuedKey:
+        found = await self.users.find_key(key_id(key))
         assert found is not None
-        principal, project = found[2], defaults["project"]
+        principal, project = found[2], self.defaults["project"]
         if not principal.may(Role.RUNNER, project):
             own = sorted(set(principal.roles) - {"*"})
             project = max(own, key=principal.roles.__getitem__, default=project)
         roles = {project: str(role) for project, role in principal.roles.items()}
-        return {**defaults, "project": project, "key": key, "id": key_id(key), "roles": roles}
+        return {**self.defaults, "project": project, "key": key, "id": key_id(key), "roles": roles}
 
-    async def everyone(request: Request) -> list[User]:
-        return [*await users.all(), *await sessions.external_users()]
 
-    async def sso_config(request: Request) -> Mapping[str, str]:
-        if not defaults["issuer"]:
-            raise UserError("this server has no single sign-on; start it with --oidc-issuer")
-        return defaults
-
-    verbs: dict[str, Callable[[Request], Awaitable[Any]]] = {
-        "list": everyone,
-        "sso-config": sso_config,
-        "add": lambda r: issued(users.add(r.name, r.granted or {defaults["project"]: Role.RUNNER}, r.expires_at)),
-        "add-key": lambda r: issued(users.add_key(r.name, r.expires_at)),
-        "set-role": lambda r: users.set_roles(r.name, r.granted),
-        "revoke": lambda r: (sessions if ":" in r.name else users).revoke(r.name, r.key),
-        "remove": lambda r: users.remove(r.name),
-        "audit": lambda r: audit.entries(actor=r.name, project=r.project, limit=r.limit),
-    }
-
-    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
-        verb = verbs.get(scope["path"].removeprefix(PREFIX).strip("/"))
-        if verb is None or scope["method"] != "POST":
-            message = "unknown operation; check that the CLI and the server have the same version"
-            return await send_json(send, 404, {"error": message})
-        try:
-            request = msgspec.json.decode(await read_body(receive) or b"{}", type=Request)
-        except (msgspec.MsgspecError, ValueError) as error:
-            return await send_json(send, 400, {"error": f"invalid request: {error}"})
-        try:
-            result = await verb(request)
-        except (UserError, DatabaseUnavailable) as error:
-            return await send_json(send, 409 if isinstance(error, UserError) else 503, {"error": str(error)})
-        changed()
-        return await send_json(send, 200, result)
-
-    return [(PREFIX, answer)]
+forward_attributes(__name__)

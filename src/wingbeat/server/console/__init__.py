@@ -1,1 +1,4 @@
-"""The read-only JSON API under /wingbeat/v1: what the web console needs beyond Flyte's RPCs."""
+"""The web console's pages and JSON API, one module per subject. `routes.py` is the table of their routes.
+
+Nothing is imported here, so that commands can use `words` and `story` without loading the server.
+"""

@@ -8,9 +8,8 @@ import datetime as dt
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Any, TypedDict
 
-import msgspec
 from flyteidl2.core.tasks_pb2 import Resources
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
@@ -25,16 +24,72 @@ from wingbeat.database import RecordQuery, Records
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.resources import ActionRecord, PodRecord
 from wingbeat.resources.event_data import CacheHit, Usage
-from wingbeat.server.console.query import Query
-from wingbeat.server.pages import literals, words
-from wingbeat.server.pages.story import tell
+from wingbeat.server.console import literals, words
+from wingbeat.server.console.query import ActionQuery
+from wingbeat.server.console.story import Line, tell
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage
 
 MAX_LITERALS = 10 * 2**20
 MAX_FILES = 10
 
 
-async def explain(records: Records, query: Query) -> dict[str, Any]:
+class CacheSource(TypedDict):
+    project: str
+    domain: str
+    run: str
+    action: str
+
+
+class AttemptUsage(TypedDict):
+    memory: int
+    cpu_seconds: float
+
+
+class Pod(TypedDict):
+    namespace: str
+    name: str
+    node: str
+    requests: dict[str, str]
+
+
+class Why(TypedDict):
+    """`usage` and `pods` are by attempt."""
+
+    why: str
+    cache: str
+    cached_from: CacheSource | None
+    events: tuple[Line, ...]
+    created: dt.datetime
+    ended: dt.datetime | None
+    updated: dt.datetime | None
+    requests: dict[str, float]
+    usage: dict[int, AttemptUsage]
+    pods: dict[int, Pod]
+
+
+class Stored(TypedDict):
+    uri: str
+    format: str
+
+
+class NamedValue(TypedDict):
+    name: str
+    kind: str
+    text: str
+    files: list[Stored]
+
+
+class Values(TypedDict, total=False):
+    values: list[NamedValue]
+    problem: str
+
+
+class Io(TypedDict):
+    inputs: Values
+    outputs: Values
+
+
+async def explain(records: Records, query: ActionQuery) -> Why:
     id = query.action_id
     record, attempts = await records.get(id), await records.attempts(id)
     details = wire.action_details(record, attempts, await Specs(records).of(record))
@@ -54,17 +109,19 @@ async def explain(records: Records, query: Query) -> dict[str, Any]:
         "ended": record.ended_at,
         "updated": record.updated_at,
         "requests": _requests(details.task.task_template.container.resources),
-        "usage": {attempt: msgspec.structs.asdict(each) for attempt, each in data if isinstance(each, Usage)},
+        "usage": {n: {"memory": e.memory, "cpu_seconds": e.cpu_seconds} for n, e in data if isinstance(e, Usage)},
         "pods": {attempt.attempt: _pod(attempt.pod) for attempt in attempts if attempt.pod},
     }
 
 
-def _source(hit: CacheHit) -> dict[str, str] | None:
-    parts = hit.source.split("/")
-    return dict(zip(("project", "domain", "run", "action"), parts, strict=True)) if len(parts) == 4 else None
+def _source(hit: CacheHit) -> CacheSource | None:
+    match hit.source.split("/"):
+        case [project, domain, run, action]:
+            return {"project": project, "domain": domain, "run": run, "action": action}
+    return None
 
 
-def _pod(pod: PodRecord) -> dict[str, Any]:
+def _pod(pod: PodRecord) -> Pod:
     return {"namespace": pod.namespace, "name": pod.name, "node": pod.node, "requests": pod.requests or {}}
 
 
@@ -76,7 +133,7 @@ def _requests(resources: Any) -> dict[str, float]:
     return found
 
 
-async def values(records: Records, storage: Storage, query: Query) -> dict[str, Any]:
+async def values(records: Records, storage: Storage, query: ActionQuery) -> Io:
     record = await records.get(query.action_id)
     if record.value:
         signal = Outputs()
@@ -97,7 +154,7 @@ def _with_fire_time(record: ActionRecord, data: bytes) -> Any:
     return Inputs(literals=seen.literals, context=[pair for pair in stored.context if pair.key != KICKOFF_KEY])
 
 
-async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> dict[str, Any]:
+async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> Values:
     try:
         data = await storage.get(uri, limit=MAX_LITERALS) if uri else b""
     except ObjectMissing:
@@ -112,8 +169,8 @@ async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> d
         return {"problem": f"The file {uri} cannot be decoded: {error}"}
 
 
-def _describe(message: Any) -> dict[str, Any]:
-    found = []
+def _describe(message: Any) -> Values:
+    found: list[NamedValue] = []
     for each in islice(message.literals, literals.MAX_VALUES):
         value, files = literals.describe(each.name, each.value), list(islice(_files(each.value), MAX_FILES))
         found.append({"name": value.name, "kind": value.kind, "text": value.text, "files": files})
@@ -122,7 +179,7 @@ def _describe(message: Any) -> dict[str, Any]:
     return {"values": found}
 
 
-def _files(literal: Any) -> Iterator[dict[str, str]]:
+def _files(literal: Any) -> Iterator[Stored]:
     scalar, frame = literal.scalar, literal.scalar.structured_dataset
     if scalar.blob.uri:
         yield {"uri": scalar.blob.uri, "format": scalar.blob.metadata.type.format}

@@ -1,21 +1,31 @@
-"""An app's revisions, log, and the last hour of its load. Each server keeps its own samples, in memory."""
+"""What Flyte's services lack for apps: operations, API keys, revisions, logs and the last hour of load."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime as dt
 import time
 from collections import deque
-from typing import Any
+from collections.abc import Awaitable
+from typing import TypedDict
 
 import msgspec
 
-from wingbeat.apps import AppId
+from wingbeat.apps import AppId, Share
+from wingbeat.apps.keys import ALL
 from wingbeat.apps.overview import AppView
+from wingbeat.apps.records import AppRecord
 from wingbeat.apps.service import AppServing
+from wingbeat.auth import Role, caller
+from wingbeat.control.rpc.errors import InvalidRequest, Missing
 from wingbeat.database import DatabaseUnavailable
-from wingbeat.server.console.query import Query
-from wingbeat.server.pages.logs import clean
+from wingbeat.database.times import from_micros
+from wingbeat.resources import DEFAULT_ORG
+from wingbeat.server.console.logs import clean
+from wingbeat.server.console.query import AppQuery
+from wingbeat.server.console.site import Pages, Problem
+from wingbeat.server.web.responses import Request, Response
 
 INTERVAL = 15.0
 VIEWED_INTERVAL = 2.0
@@ -30,7 +40,60 @@ class Sample(msgspec.Struct, frozen=True):
     """Requests per second since the previous sample."""
 
 
+class Revision(TypedDict):
+    number: int
+    reason: str
+    user: str
+    created: dt.datetime
+
+
+class AppDetails(TypedDict):
+    view: AppView
+    revisions: list[Revision]
+    history: list[Sample]
+    counts_requests: bool
+
+
+class AppLogLine(TypedDict):
+    at: dt.datetime
+    system: bool
+    text: str
+    replica: str
+
+
+class AppKey(TypedDict):
+    app: str
+    project: str
+    domain: str
+    name: str
+    created_by: str
+    created_at: dt.datetime
+
+
+class NewAppKey(TypedDict):
+    key: str
+
+
+class AppRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """A key without an app `name` is for all apps. `revision` is for rollback, and `shares` for traffic."""
+
+    project: str = ""
+    domain: str = ""
+    name: str = ""
+    key: str = ""
+    revision: int = 0
+    shares: list[Share] = []
+
+    @property
+    def app(self) -> AppId:
+        if not (self.project and self.domain and self.name):
+            raise InvalidRequest("the request must specify the app's project, domain and name")
+        return AppId(DEFAULT_ORG, self.project, self.domain, self.name)
+
+
 class AppMonitor:
+    """Each server keeps its own samples, in memory."""
+
     def __init__(self, apps: AppServing, *, counts_requests: bool) -> None:
         self._apps, self._counts_requests = apps, counts_requests
         self._history: dict[AppId, deque[Sample]] = {}
@@ -51,17 +114,59 @@ class AppMonitor:
             samples.popleft()
         return samples
 
-    async def details(self, query: Query) -> dict[str, Any]:
+    async def details(self, query: AppQuery) -> AppDetails:
         view = await self._apps.view(AppId(*query.scope, query.name))
-        revisions = [
+        revisions: list[Revision] = [
             {"number": each.number, "reason": each.reason, "user": each.created_by, "created": each.created_at}
             for each in await self._apps.revisions(view.app)
         ]
         history = list(self._sample(view))
         return {"view": view, "revisions": revisions, "history": history, "counts_requests": self._counts_requests}
 
-    async def log(self, query: Query) -> list[dict[str, Any]]:
+    async def log(self, query: AppQuery) -> list[AppLogLine]:
         return [
             {"at": line.at, "system": line.system, "text": clean(line.text), "replica": line.replica}
             for line in await self._apps.tail(AppId(*query.scope, query.name), query.limit)
         ]
+
+
+async def app_page(pages: Pages, request: Request) -> Response:
+    try:
+        if pages.apps is not None:
+            await pages.apps.view(AppId(*pages.scope(request), request.params["name"]))
+    except Missing as error:
+        raise Problem(404, f"App {request.params['name']} not found", str(error)) from None
+    return pages.console(request)
+
+
+async def after(serving: AppServing, change: Awaitable[AppRecord]) -> AppView:
+    return await serving.view((await change).id)
+
+
+async def roll_back(serving: AppServing, request: AppRequest) -> AppView:
+    return await after(serving, serving.lifecycle.roll_back(request.app, request.revision))
+
+
+async def split_traffic(serving: AppServing, request: AppRequest) -> AppView:
+    return await after(serving, serving.lifecycle.share(request.app, request.shares))
+
+
+async def keys(serving: AppServing, request: AppRequest) -> list[AppKey]:
+    return [
+        {"app": key.app.name, "project": key.app.project, "domain": key.app.domain, "name": key.name,
+         "created_by": key.created_by, "created_at": from_micros(key.created_at)}
+        for key in await serving.keys.list()
+        if caller().may(Role.ADMIN, key.app.project)
+    ]  # fmt: skip
+
+
+async def add_key(serving: AppServing, request: AppRequest) -> NewAppKey:
+    return {"key": await serving.create_key(await _key_owner(serving, request), request.key)}
+
+
+async def remove_key(serving: AppServing, request: AppRequest) -> None:
+    await serving.delete_key(await _key_owner(serving, request), request.key)
+
+
+async def _key_owner(serving: AppServing, request: AppRequest) -> AppId:
+    return (await serving.lifecycle.get(request.app)).id if request.name else ALL

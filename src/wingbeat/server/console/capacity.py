@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import NotRequired, TypedDict
 
 import msgspec
 
@@ -11,8 +11,8 @@ from wingbeat.database import Connection, Database, rows
 from wingbeat.machine.budget import Amount, Budget
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
-from wingbeat.server.console.query import Query
-from wingbeat.server.console.runs import summary
+from wingbeat.server.console.query import ListQuery
+from wingbeat.server.console.runs import Summary, summary
 from wingbeat.stores import Store
 
 _STATES = {
@@ -25,22 +25,46 @@ _LIVE = ", ".join(str(int(phase)) for phases in _STATES.values() for phase in ph
 _OF_LIVE_RUNS = f"{_SCOPE} AND run IN (SELECT run FROM actions WHERE {_SCOPE} AND parent = '' AND phase IN ({_LIVE}))"
 
 
+class ActionList(TypedDict):
+    total: int
+    actions: list[Summary]
+
+
+class Queue(TypedDict):
+    name: str
+    limit: int
+    priority: int
+    actions: int
+
+
+class BudgetUse(TypedDict):
+    used: Amount
+    total: Amount
+
+
+class Capacity(TypedDict):
+    running: ActionList
+    waiting: ActionList
+    paused: ActionList
+    queues: list[Queue]
+    budget: NotRequired[BudgetUse]
+
+
 async def capacity(
-    db: Database, store: Store, queues: dict[str, tuple[int, int]], budget: Budget | None, query: Query
-) -> dict[str, Any]:
-    result: dict[str, Any] = await db.read(lambda c: {name: _actions(c, query, name) for name in _STATES})
+    db: Database, store: Store, queues: dict[str, tuple[int, int]], budget: Budget | None, query: ListQuery
+) -> Capacity:
+    running, waiting, paused = await db.read(lambda c: [_actions(c, query, state) for state in _STATES])
     members = await _members(store, query) if queues else Counter()
-    result["queues"] = [
-        {"name": name, "limit": limit, "priority": priority, "actions": members[name]}
-        for name, (limit, priority) in queues.items()
-    ]
+    result: Capacity = {"running": running, "waiting": waiting, "paused": paused, "queues": []}
+    for name, (limit, priority) in queues.items():
+        result["queues"].append({"name": name, "limit": limit, "priority": priority, "actions": members[name]})
     if budget is not None:
         total = Amount(cpus=budget.settings.cpus, memory=budget.settings.memory, gpus=budget.settings.gpus)
         result["budget"] = {"used": budget.used(), "total": total}
     return result
 
 
-def _actions(c: Connection, query: Query, state: str) -> dict[str, Any]:
+def _actions(c: Connection, query: ListQuery, state: str) -> ActionList:
     source = f"actions WHERE {_OF_LIVE_RUNS} AND phase IN ({', '.join(str(int(phase)) for phase in _STATES[state])})"
     oldest = c.query(
         f"SELECT {rows.COLUMNS} FROM {source} ORDER BY created_at LIMIT ?", (*query.scope * 2, query.limit)
@@ -49,7 +73,7 @@ def _actions(c: Connection, query: Query, state: str) -> dict[str, Any]:
     return {"total": total, "actions": [summary(rows.to_record(row)) for row in oldest]}
 
 
-async def _members(store: Store, query: Query) -> Counter[str]:
+async def _members(store: Store, query: ListQuery) -> Counter[str]:
     """Unfinished actions by queue. Only their TaskActions name it."""
     labels = ((LABEL_PROJECT, query.project), (LABEL_DOMAIN, query.domain))
     selector, token = msgspec.structs.replace(store.work, labels=labels), ""

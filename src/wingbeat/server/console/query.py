@@ -1,4 +1,4 @@
-"""The parameters of a request."""
+"""The request types of /wingbeat/v1. Their fields come from the path and the query string."""
 
 from __future__ import annotations
 
@@ -6,37 +6,81 @@ from typing import Annotated
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, ActionId, RunId
 
 Position = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+Limit = Annotated[int, msgspec.Meta(ge=1, le=5000)]
 
 
-class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class NoQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    pass
+
+
+class ProjectQuery(NoQuery, frozen=True):
     project: str = ""
     domain: str = ""
-    run: str = ""
-    action: str = ROOT_ACTION
-    attempt: Annotated[int, msgspec.Meta(ge=1, le=10**6)] = 1
-    name: str = ""
-    uri: str = ""
+
+    @property
+    def scope(self) -> tuple[str, str, str]:
+        return DEFAULT_ORG, self.project, self.domain
+
+
+class ListQuery(ProjectQuery, frozen=True):
+    limit: Limit = 50
+
+
+class RunsQuery(ListQuery, frozen=True):
+    """`search` is part of a run, task or user name, or a label as `key=value`."""
+
     search: str = ""
     phase: str = ""
     task: str = ""
     version: str = ""
     trigger: str = ""
     hours: Annotated[int, msgspec.Meta(ge=0, le=10**6)] = 0
-    cursor: str = ""
-    before: Position | None = None
     start: Position | None = None
-    limit: Annotated[int, msgspec.Meta(ge=1, le=5000)] = 50
 
-    @property
-    def scope(self) -> tuple[str, str, str]:
-        return DEFAULT_ORG, self.project, self.domain
+
+class ActionQuery(ProjectQuery, frozen=True):
+    """`run` is required."""
+
+    run: str = ""
+    action: str = ROOT_ACTION
 
     @property
     def action_id(self) -> ActionId:
         if not self.run:
             raise InvalidRequest("the parameter run is required")
         return RunId(*self.scope, self.run).action(self.action)
+
+
+class TimelineQuery(ActionQuery, frozen=True):
+    cursor: str = ""
+    limit: Limit = 50
+
+
+class LogQuery(ActionQuery, frozen=True):
+    """The last lines, those `before` a position, or those from `start`."""
+
+    attempt: Annotated[int, msgspec.Meta(ge=1, le=10**6)] = 1
+    search: str = ""
+    start: Position | None = None
+    before: Position | None = None
+    limit: Limit = 50
+
+
+class FileQuery(ListQuery, frozen=True):
+    uri: str = ""
+
+
+class TriggersQuery(ProjectQuery, frozen=True):
+    task: str = ""
+
+
+class AppQuery(ListQuery, frozen=True):
+    name: str = ""
+
+
+forward_attributes(__name__)

@@ -1,56 +1,162 @@
-"""Connects each resource to the parts of the server that it reads."""
+"""The routes of the console and the CLI: pages, the JSON API, app operations, pruning and condition callbacks."""
 
 from __future__ import annotations
 
-from functools import partial
-from typing import Any
+from dataclasses import dataclass
+from types import NoneType
+from typing import TypedDict
 
+import msgspec
+from connectrpc.code import Code
+
+from wingbeat._aliases import forward_attributes
+from wingbeat.apps.overview import AppView
+from wingbeat.apps.service import AppServing
 from wingbeat.auth import caller
-from wingbeat.auth.locations import Locations
-from wingbeat.control import Links, LogSource
+from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, admin, filtered, runner, viewer
+from wingbeat.control import LogSource, Retention, RetentionPolicy
+from wingbeat.control.pruning.retention import Pruned
+from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
+from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
 from wingbeat.database import Database, Records
 from wingbeat.machine.budget import Budget
+from wingbeat.resources import RunId
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.console.action import explain, values
-from wingbeat.server.console.api import PREFIX, ConsoleApi, Handler
-from wingbeat.server.console.apps import AppMonitor
-from wingbeat.server.console.capacity import capacity
-from wingbeat.server.console.files import Files
-from wingbeat.server.console.logs import log_page
-from wingbeat.server.console.query import Query
-from wingbeat.server.console.runs import runs
-from wingbeat.server.console.timeline import actions
-from wingbeat.server.console.triggers import triggers
-from wingbeat.server.web.asgi import ASGIApp
-from wingbeat.storage import Storage
+from wingbeat.server.console import action, apps, artifacts, files, logs, runs, signals, site
+from wingbeat.server.console import query as q
+from wingbeat.server.console.apps import AppRequest
+from wingbeat.server.console.capacity import Capacity, capacity
+from wingbeat.server.console.site import Pages
+from wingbeat.server.console.timeline import ActionPage, actions
+from wingbeat.server.console.triggers import Trigger, triggers
+from wingbeat.server.web import openapi
+from wingbeat.server.web.responses import Request, Response, json_response
+from wingbeat.server.web.routing import ANY, GET, POST, BadRequest, NoRoute, Routes, WrongMethod, command_errors
+from wingbeat.storage import Storage, StorageUnavailable
 from wingbeat.stores import Store
 
+_STATUS = {
+    Code.INVALID_ARGUMENT: 400,
+    Code.FAILED_PRECONDITION: 400,
+    Code.PERMISSION_DENIED: 403,
+    Code.NOT_FOUND: 404,
+    Code.UNAVAILABLE: 503,
+}
 
-def console_routes(
-    settings: Settings,
-    db: Database,
-    store: Store,
-    storage: Storage,
-    logs: LogSource,
-    links: Links,
-    apps: AppMonitor,
-    budget: Budget | None,
-) -> list[tuple[str, ASGIApp]]:
-    async def session(query: Query) -> dict[str, Any]:
+
+class Session(TypedDict):
+    """`user` is empty without authentication. `project` is the server's default."""
+
+    user: str
+    roles: dict[str, str]
+    project: str
+
+
+class PruneRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """For `wingbeat prune` only: it changes with the command."""
+
+    policy: RetentionPolicy
+    runs: tuple[RunId, ...] = ()
+    dry_run: bool = True
+
+
+@dataclass(frozen=True)
+class Console:
+    settings: Settings
+    db: Database
+    records: Records
+    store: Store
+    storage: Storage
+    logs: LogSource
+    files: files.Files
+    apps: apps.AppMonitor
+    budget: Budget | None
+
+    async def session(self, query: q.NoQuery) -> Session:
         roles = {project: str(role) for project, role in caller().roles.items()}
-        return {"user": caller().name, "roles": roles, "project": settings.project}
+        return {"user": caller().name, "roles": roles, "project": self.settings.project}
 
-    records, files = Records(db), Files(storage, Locations(storage.base_uri, settings.domains), links)
-    scoped: dict[str, Handler] = {
-        "actions": partial(actions, db),
-        "why": partial(explain, records),
-        "values": partial(values, records, storage),
-        "log": partial(log_page, records, logs),
-        "files": files.listing,
-        "file": files.content,
-        "triggers": partial(triggers, db),
-        "app": apps.details,
-        "app-log": apps.log,
-        "capacity": partial(capacity, db, store, settings.limits_by_queue, budget),
-    }
-    return [(PREFIX, ConsoleApi({"session": session, "runs": partial(runs, db)}, scoped))]
+    async def capacity(self, query: q.ListQuery) -> Capacity:
+        return await capacity(self.db, self.store, self.settings.limits_by_queue, self.budget, query)
+
+    def openapi(self, request: Request) -> Response:
+        return json_response(openapi.document(each.route for each in request.scope["router"].endpoints))
+
+
+def connect_errors(request: Request, error: Exception) -> Response:
+    """Connect's JSON format: `{"code": CODE, "message": MESSAGE}`."""
+    match error:
+        case WrongMethod():
+            error = InvalidRequest(f"{V1.prefix} is read-only; use GET")
+        case BadRequest():
+            error = InvalidRequest(f"invalid parameter: {error}")
+        case NoRoute():
+            scoped = (route.pattern[-1] for route in V1.routes if route.request and "{project}" in route.pattern)
+            error = Missing(f"path not found; under {V1.prefix}/PROJECT/DOMAIN there are: {', '.join(scoped)}")
+        case StorageUnavailable():
+            error = NotNow(str(error))
+    known = connect_error(error, V1.prefix)
+    return json_response({"code": known.code.value, "message": known.message}, _STATUS.get(known.code, 500))
+
+
+V1, IN = Routes[Console]("/wingbeat/v1", connect_errors), "/{project}/{domain}"
+V1.raw(GET, "/openapi.json", AUTHENTICATED, Console.openapi)
+V1.json(GET, "/session", AUTHENTICATED, q.NoQuery, Session, Console.session)
+V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, lambda c, r: runs.runs(c.db, r))
+V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
+V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r))
+V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
+V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
+V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))
+V1.json(GET, f"{IN}/file", viewer(), q.FileQuery, Response, lambda c, r: c.files.content(r))
+V1.json(GET, f"{IN}/triggers", viewer(), q.TriggersQuery, list[Trigger], lambda c, r: triggers(c.db, r))
+V1.json(GET, f"{IN}/app", viewer(), q.AppQuery, apps.AppDetails, lambda c, r: c.apps.details(r))
+V1.json(GET, f"{IN}/app-log", viewer(), q.AppQuery, list[apps.AppLogLine], lambda c, r: c.apps.log(r))
+V1.json(GET, f"{IN}/capacity", viewer(), q.ListQuery, Capacity, Console.capacity)
+V1.fallback(GET, IN + "/{resource}", viewer())
+V1.fallback(GET, "/{path}", None)
+
+APPS = Routes[AppServing]("/wingbeat/apps", command_errors({WrongMethod: 404, Missing: 404, ControlError: 409}))
+APPS.json(POST, "/list", filtered(), AppRequest, list[AppView], lambda s, r: s.overview())
+APPS.json(POST, "/show", viewer("app"), AppRequest, AppView, lambda s, r: s.view(r.app))
+APPS.json(POST, "/stop", runner("app"), AppRequest, AppView, lambda s, r: apps.after(s, s.lifecycle.stop(r.app)))
+APPS.json(POST, "/start", runner("app"), AppRequest, AppView, lambda s, r: apps.after(s, s.lifecycle.start(r.app)))
+APPS.json(POST, "/rollback", runner("app"), AppRequest, AppView, apps.roll_back)
+APPS.json(POST, "/traffic", runner("app"), AppRequest, AppView, apps.split_traffic)
+APPS.json(POST, "/keys", filtered(), AppRequest, list[apps.AppKey], apps.keys)
+APPS.json(POST, "/add-key", admin("app"), AppRequest, apps.NewAppKey, apps.add_key)
+APPS.json(POST, "/remove-key", admin("app"), AppRequest, NoneType, apps.remove_key)
+APPS.fallback(POST, "/{path}", None)
+
+PRUNE = Routes[Retention]("/wingbeat/prune", command_errors({ControlError: 409}))
+PRUNE.json(POST, "", admin(), PruneRequest, Pruned, lambda s, r: s.prune(r.policy, r.runs, dry_run=r.dry_run))
+
+SIGNALS = Routes[Callbacks](CALLBACK_PATH, signals.errors)  # The signed URL is the credential.
+SIGNALS.raw(GET, "/{token}", PUBLIC, signals.show)
+SIGNALS.raw(POST, "/{token}", PUBLIC, signals.send, audited=True)
+SIGNALS.raw(ANY, "/{path}", None, signals.show)
+
+PAGES, PROJECT = Routes[Pages]("", site.error_page), "/v2/domain/{domain}/project/{project}"
+PAGES.raw(GET, "/", AUTHENTICATED, Pages.console)
+PAGES.raw(GET, "/v2", AUTHENTICATED, Pages.console)
+PAGES.raw(GET, "/favicon.ico", PUBLIC, site.favicon)
+PAGES.raw(GET, "/v2/static/{file}", PUBLIC, lambda _, r: site.console_asset(r, r.params["file"]))
+for _page in ("", "/tasks", "/tasks/{name}", "/triggers/{path}", "/apps", "/artifacts", "/secrets", "/capacity"):
+    PAGES.raw(GET, PROJECT + _page, viewer(), Pages.console)
+PAGES.raw(GET, PROJECT + "/apps/{name}", viewer(), apps.app_page)
+PAGES.raw(GET, PROJECT + "/artifacts/{name}", viewer(), artifacts.artifact_page)
+PAGES.raw(GET, PROJECT + "/artifacts/{name}/card", viewer(), artifacts.card_page)
+for _runs in (f"{PROJECT}/runs", f"{PROJECT}/tracked-runs"):
+    PAGES.raw(GET, _runs, viewer(), Pages.console)
+    PAGES.raw(GET, _runs + "/{run}", viewer(), runs.run_page)
+    PAGES.raw(GET, _runs + "/{run}/logs", viewer(), logs.event_stream)
+    PAGES.raw(GET, _runs + "/{run}/logs.txt", viewer(), logs.download)
+    PAGES.raw(GET, _runs + "/{run}/report", viewer(), files.report)
+    for _fragment in ("panel", "branch", "live"):  # Parts of the run page in earlier releases.
+        PAGES.raw(GET, _runs + "/{run}/" + _fragment, viewer(), runs.redirect_to_action)
+    PAGES.fallback(GET, _runs + "/{run}/{path}", viewer(), "Run {run} has no page of this name.")
+_SUBJECTS = "runs, tasks, apps, artifacts and triggers"
+PAGES.fallback(GET, PROJECT + "/{path}", viewer(), f"Project {{project}} has pages for {_SUBJECTS}.")
+PAGES.fallback(GET, "/{path}", None, "Links printed by the flyte CLI point to pages under /v2.")
+
+forward_attributes(__name__)

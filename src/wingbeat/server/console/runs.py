@@ -1,21 +1,46 @@
-"""The list of runs, with a search across names and with the reason why each failed or waits."""
+"""The list of runs, with the reason why each failed or waits, and the page of one run."""
 
 from __future__ import annotations
 
 import datetime as dt
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from wingbeat.auth import caller
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest
-from wingbeat.database import Connection, Database, Filter, FilterFunction, RecordQuery, queries, rows
-from wingbeat.resources import DEFAULT_ORG, ActionPhase, ActionRecord, TaskId
-from wingbeat.server.console.query import Query
-from wingbeat.server.pages import words
+from wingbeat.database import Connection, Database, Filter, FilterFunction, RecordNotFound, RecordQuery, queries, rows
+from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, ActionPhase, ActionRecord, RunId, TaskId
+from wingbeat.server.console import words
+from wingbeat.server.console.query import RunsQuery
+from wingbeat.server.console.site import Pages, Problem, project_path
+from wingbeat.server.web import markup
+from wingbeat.server.web.markup import join, tag
+from wingbeat.server.web.responses import Request, Response, redirect
 
 
-async def runs(db: Database, query: Query) -> dict[str, Any]:
-    """`search` is part of a run, task or user name, or a label as `key=value`."""
+class Summary(TypedDict):
+    """`paused`, in the list of runs, says that one of its conditions waits for a signal."""
+
+    project: str
+    domain: str
+    run: str
+    action: str
+    task: str
+    phase: words.Phase
+    created: dt.datetime
+    ended: dt.datetime | None
+    user: str
+    trigger: str
+    note: str
+    paused: NotRequired[bool]
+
+
+class RunPage(TypedDict):
+    runs: list[Summary]
+    more: bool
+
+
+async def runs(db: Database, query: RunsQuery) -> RunPage:
     key, is_label, value = query.search.strip().partition("=")
     selection = RecordQuery(
         org=DEFAULT_ORG,
@@ -34,10 +59,10 @@ async def runs(db: Database, query: Query) -> dict[str, Any]:
         params.append(key)
     sql = f"SELECT {rows.COLUMNS} FROM actions WHERE {condition} ORDER BY {queries.order(selection)} LIMIT ? OFFSET ?"
 
-    def read(c: Connection) -> dict[str, Any]:
+    def read(c: Connection) -> RunPage:
         found = c.query(sql, [*params, query.limit + 1, query.start or 0])
         records = map(rows.to_record, found[: query.limit])
-        listed = [summary(record) | {"paused": _needs_signal(c, record)} for record in records]
+        listed: list[Summary] = [{**summary(record), "paused": _needs_signal(c, record)} for record in records]
         return {"runs": listed, "more": len(found) > query.limit}
 
     return await db.read(read)
@@ -49,7 +74,7 @@ def _needs_signal(c: Connection, root: ActionRecord) -> bool:
     return not root.phase.terminal and bool(c.query(sql, (*run, int(ActionPhase.PAUSED))))
 
 
-def _filters(query: Query) -> tuple[Filter, ...]:
+def _filters(query: RunsQuery) -> tuple[Filter, ...]:
     filters = []
     if query.phase:
         if (phase := words.PHASE_BY_WORD.get(query.phase)) is None:
@@ -63,7 +88,7 @@ def _filters(query: Query) -> tuple[Filter, ...]:
     return tuple(filters)
 
 
-def summary(record: ActionRecord) -> dict[str, Any]:
+def summary(record: ActionRecord) -> Summary:
     error = ": ".join(filter(None, words.error_line(record.error))) if record.error else ""
     return {
         "project": record.id.project,
@@ -78,3 +103,26 @@ def summary(record: ActionRecord) -> dict[str, Any]:
         "trigger": record.trigger_name,
         "note": words.short(error or record.abort_reason or record.wait_reason, 300),
     }
+
+
+async def run_page(pages: Pages, request: Request) -> Response:
+    (org, project, domain), run = pages.scope(request), request.params["run"]
+    if await pages.records.list(RecordQuery(org=org, project=project, domain=domain, run=run, parent="", limit=1)):
+        return pages.console(request)
+    reason = f"Project {project}, domain {domain} has no run of this name; it may have been deleted. See "
+    link = tag("a", "the list of runs", href=project_path(domain, project, "runs"))
+    raise Problem(404, f"Run {run} not found", join(reason, link, ", or ", tag("code", "flyte get run"), "."))
+
+
+async def redirect_to_action(pages: Pages, request: Request) -> Response:
+    id = (await chosen_record(pages, request)).id
+    return redirect(project_path(id.domain, id.project, "runs", id.run) + markup.query(i=id.action))
+
+
+async def chosen_record(pages: Pages, request: Request) -> ActionRecord:
+    """The action in the parameter `i`, or the root action. Raises Problem."""
+    id = RunId(*pages.scope(request), request.params["run"]).action(request.query.get("i") or ROOT_ACTION)
+    try:
+        return await pages.records.get(id)
+    except RecordNotFound:
+        raise Problem(404, f"Action {id.action} not found", f"Run {id.run} has no action of this name.") from None

@@ -1,12 +1,12 @@
 """The actions of a run with the phases of every attempt: first all of them in pages, then those that change.
 
-The cursor holds all state, so any replica can answer. Times are milliseconds since 1970.
+The cursor holds all state, so any replica can answer.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, Literal, TypedDict
 
 import msgspec
 
@@ -17,12 +17,13 @@ from wingbeat.database.projection import AttemptState, decode_attempt
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ActionPhase, CacheStatus
 from wingbeat.resources.event_data import Retry
-from wingbeat.server.console.query import Query
-from wingbeat.server.pages.words import phase_class
+from wingbeat.server.console.query import TimelineQuery
+from wingbeat.server.console.words import Phase, phase_class
 
-Span = tuple[int, str, int, int | None]
+SpanKind = Literal["queued", "starting", "running", "backoff", "paused"]
+Span = tuple[int, SpanKind, int, int | None]
 """Attempt, kind, start and end."""
-_KINDS: dict[int, str] = {
+_KINDS: dict[int, SpanKind] = {
     ActionPhase.QUEUED: "queued",
     ActionPhase.WAITING_FOR_RESOURCES: "queued",
     ActionPhase.INITIALIZING: "starting",
@@ -36,6 +37,29 @@ _SELECT = (
 )
 
 
+class Action(TypedDict):
+    """Times are milliseconds since 1970. A span is an attempt, a kind, a start and an end."""
+
+    id: str
+    parent: str
+    name: str
+    group: str
+    phase: Phase
+    attempts: int
+    cached: bool
+    start: int
+    end: int | None
+    spans: list[Span]
+
+
+class ActionPage(TypedDict):
+    """Pass `cursor` to get the next page, and after the last page the actions that have changed."""
+
+    actions: list[Action]
+    cursor: str
+    more: bool
+
+
 class _Cursor(msgspec.Struct, array_like=True):
     revision: int
     created: int | None = None
@@ -43,7 +67,7 @@ class _Cursor(msgspec.Struct, array_like=True):
     name: str = ""
 
 
-async def actions(db: Database, query: Query) -> dict[str, Any]:
+async def actions(db: Database, query: TimelineQuery) -> ActionPage:
     run = query.action_id.run_id
     try:
         cursor = msgspec.json.decode(query.cursor, type=_Cursor) if query.cursor else _Cursor(db.revision, -(2**62))
@@ -55,7 +79,7 @@ async def actions(db: Database, query: Query) -> dict[str, Any]:
     return page
 
 
-def _page(c: Connection, run: Sequence[str], cursor: _Cursor, limit: int) -> dict[str, Any]:
+def _page(c: Connection, run: Sequence[str], cursor: _Cursor, limit: int) -> ActionPage:
     column, after = ("revision", cursor.revision) if cursor.created is None else ("created_at", cursor.created)
     found = c.query(_SELECT.format(column), (*run, after, cursor.name, limit))
     more = len(found) == limit
@@ -67,7 +91,7 @@ def _page(c: Connection, run: Sequence[str], cursor: _Cursor, limit: int) -> dic
     return {"actions": [_action(c, run, row) for row in found], "cursor": encoded, "more": more}
 
 
-def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> dict[str, Any]:
+def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> Action:
     _, created, id, parent, name, group, phase, attempts, cache, ended, newest = row
     bodies = {}
     if attempts > 1 or newest is None:
@@ -92,7 +116,7 @@ def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> dict[str, 
 
 def spans(attempt: int, state: AttemptState, created: int) -> Iterator[Span]:
     """A retry's backoff is recorded as queued time, with an event that gives its length. It may end in the future."""
-    starts = {"queued": created // 1000} if attempt == 1 else {}
+    starts: dict[SpanKind, int] = {"queued": created // 1000} if attempt == 1 else {}
     for phase, at in sorted(state.starts.items()):
         if phase in _KINDS:
             starts.setdefault(_KINDS[phase], at // 1000)

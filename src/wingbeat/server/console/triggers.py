@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from typing import Any
+from typing import Any, TypedDict
 
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec
 
@@ -11,7 +11,7 @@ from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Sch
 from wingbeat.control.rpc.clock import now
 from wingbeat.database import Database
 from wingbeat.database.times import from_micros, optional_time
-from wingbeat.server.console.query import Query
+from wingbeat.server.console.query import TriggersQuery
 
 UPCOMING = 3
 _SELECT = (
@@ -20,12 +20,23 @@ _SELECT = (
 )
 
 
-async def triggers(db: Database, query: Query) -> list[dict[str, Any]]:
+class Trigger(TypedDict):
+    task: str
+    name: str
+    active: bool
+    when: str
+    on_artifact: bool
+    next: list[dt.datetime]
+    last: dt.datetime | None
+    error: str
+
+
+async def triggers(db: Database, query: TriggersQuery) -> list[Trigger]:
     found = await db.read(lambda c: c.query(_SELECT, query.scope))
     return [_trigger(*row) for row in found if query.task in ("", row[0])]
 
 
-def _trigger(task: str, name: str, active: int, spec: bytes, updated: int, fired: int, error: str) -> dict[str, Any]:
+def _trigger(task: str, name: str, active: int, spec: bytes, updated: int, fired: int, error: str) -> Trigger:
     automation, schedule = TriggerAutomationSpec.FromString(bytes(spec)), None
     if automation.HasField("schedule"):
         try:

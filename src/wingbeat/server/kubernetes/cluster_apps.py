@@ -26,7 +26,7 @@ from wingbeat.execution import Contract
 from wingbeat.kubernetes import Client
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.cluster import NotInstalled, SettingsSource
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.http import HttpServer
 

@@ -1,22 +1,23 @@
-"""The checks of `wingbeat doctor` that need the server's own credentials. The route changes with the command."""
+"""The checks of `wingbeat doctor` that need the server's own credentials."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
+from typing import TypedDict
 
+from wingbeat.auth.rules import admin
 from wingbeat.kubernetes import ApiError, Client, Unreachable
 from wingbeat.resources.crd import GROUP
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.console.query import NoQuery
 from wingbeat.server.kubernetes.chart.rbac import APP_RULES, SERVE_RULES
 from wingbeat.server.kubernetes.coexistence import find
-from wingbeat.server.web.app_verbs import send_json
-from wingbeat.server.web.asgi import ASGIApp, Receive, Scope, Send
+from wingbeat.server.web.routing import POST, Routes, command_errors
 from wingbeat.storage import Storage
 from wingbeat.storage.protocol import StorageUnavailable
 
-PATH = "/wingbeat/doctor"
 TIMEOUT = 20.0
 _REVIEWS = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
 
@@ -24,22 +25,30 @@ Result = tuple[str, str, str]
 """OK, WARN or FAIL; what was found; what to do."""
 
 
+class Findings(TypedDict):
+    """For `wingbeat doctor` only: it changes with the command."""
+
+    findings: dict[str, Result]
+    apps: bool
+    namespace: str
+    project: str
+    domain: str
+
+
 class Diagnosis:
     def __init__(self, client: Client, storage: Storage, settings: Settings) -> None:
         self._client, self._storage, self._settings = client, storage, settings
 
-    def routes(self) -> list[tuple[str, ASGIApp]]:
-        return [(PATH, self._answer)]
-
-    async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["method"] != "POST":
-            return await send_json(send, 405, {"error": "method not allowed; use POST"})
-        checks = (self.bucket, self.permissions, self.knative)
+    async def run(self, request: NoQuery) -> Findings:
+        checks, settings = (self.bucket, self.permissions, self.knative), self._settings
         results = await asyncio.gather(*map(_guarded, checks))
-        findings = {check.__name__: result for check, result in zip(checks, results, strict=True)}
-        settings = self._settings
-        about = {"namespace": settings.namespace, "project": settings.project, "domain": settings.domains[0]}
-        return await send_json(send, 200, {"findings": findings, "apps": bool(settings.apps_url), **about})
+        return {
+            "findings": {check.__name__: result for check, result in zip(checks, results, strict=True)},
+            "apps": bool(settings.apps_url),
+            "namespace": settings.namespace,
+            "project": settings.project,
+            "domain": settings.domains[0],
+        }
 
     async def bucket(self) -> Result:
         try:
@@ -80,6 +89,10 @@ class Diagnosis:
         if not installed:
             return "FAIL", "`appsUrl` is set, but Knative Serving is not installed", "install it with Kourier"
         return "OK", f"installed; apps are served below {self._settings.apps_url}", ""
+
+
+DOCTOR = Routes[Diagnosis]("/wingbeat/doctor", command_errors({}))
+DOCTOR.json(POST, "", admin(), NoQuery, Findings, Diagnosis.run)
 
 
 async def _guarded(check: Callable[[], Awaitable[Result]]) -> Result:

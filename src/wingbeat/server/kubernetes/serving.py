@@ -21,7 +21,7 @@ from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, buck
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps
 from wingbeat.server.kubernetes.coexistence import serve_conflict
-from wingbeat.server.kubernetes.diagnosis import Diagnosis
+from wingbeat.server.kubernetes.diagnosis import DOCTOR, Diagnosis
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.podlogs import PodLogs
 from wingbeat.server.kubernetes.shared_keys import ensure_keys
@@ -122,7 +122,7 @@ class ClusterServer(_OnKubernetes):
         await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key, app_aliases=True)
 
     def backend_routes(self) -> list[Any]:
-        return Diagnosis(self.client, self.storage, self.settings).routes()
+        return DOCTOR.bind(Diagnosis(self.client, self.storage, self.settings))
 
     def _wire_engine(self) -> None:
         super()._wire_engine()

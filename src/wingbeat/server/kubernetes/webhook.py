@@ -21,7 +21,8 @@ from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.pod import annotated_secrets, give_secrets
 from wingbeat.server.kubernetes.chart.common import WEBHOOK, WEBHOOK_PATH
 from wingbeat.server.kubernetes.manifests import webhook_name
-from wingbeat.server.web.asgi import Application, Receive, Scope, Send, respond
+from wingbeat.server.web.application import Application
+from wingbeat.server.web.asgi import Receive, Scope, Send, buffered, respond
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check
 from wingbeat.server.web.http import HttpServer
@@ -37,12 +38,9 @@ class SecretsWebhook:
         self._secrets = secrets
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        body, more = b"", True
-        while more:
-            message = await receive()
-            body, more = body + message.get("body", b""), message.get("more_body", False)
-            if len(body) > LARGEST_REVIEW:
-                return await respond(send, 413, b"too large\n", "text/plain")
+        body, _ = await buffered(receive, LARGEST_REVIEW + 1)
+        if len(body) > LARGEST_REVIEW:
+            return await respond(send, 413, b"too large\n", "text/plain")
         try:
             request = json.loads(body)["request"]
             uid, pod = request["uid"], request["object"]

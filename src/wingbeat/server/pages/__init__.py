@@ -1,4 +1,1 @@
-"""What browsers load: the web console, the login and error pages, reports and log downloads.
-
-Nothing is imported here: commands use the words of the pages, and shall not wait for the whole server.
-"""
+"""Holds the built console in `bundle/`. The modules that were here are in `server.console` and `server.web`."""

@@ -4,45 +4,50 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 
 from prometheus_client import REGISTRY, CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from wingbeat.server.web.asgi import TEXT, ASGIApp, Receive, Scope, Send, respond
+from wingbeat.auth.rules import PUBLIC, viewer
+from wingbeat.server.web.responses import Request, Response, text_response
+from wingbeat.server.web.routing import ANY, Mounts, Routes
 
 Check = Callable[[], Awaitable[object]]
-"""Raises, with words for people, when the thing it looks at cannot be used now."""
+"""Raises, with a message for the operator, when the thing that it checks is unusable."""
 CHECK_SECONDS = 5.0
+
+
+@dataclass(frozen=True)
+class Health:
+    checks: Mapping[str, Check]
+    registry: CollectorRegistry
+    degraded: Mapping[str, str]
+
+    async def ready(self, request: Request) -> Response:
+        if problems := "".join(await asyncio.gather(*(_run(name, check) for name, check in self.checks.items()))):
+            return text_response(problems, 503)
+        return text_response("OK\n" + "".join(f"degraded: {name}: {error}\n" for name, error in self.degraded.items()))
+
+
+HEALTH = Routes[Health]()
+HEALTH.raw(ANY, "/healthz", PUBLIC, lambda health, _: text_response("OK\n"))
+HEALTH.raw(ANY, "/readyz", PUBLIC, Health.ready)
+HEALTH.raw(ANY, "/metrics", viewer(), lambda health, _: Response(generate_latest(health.registry), CONTENT_TYPE_LATEST))
 
 
 def health_pages(
     checks: Mapping[str, Check], registry: CollectorRegistry = REGISTRY, degraded: Mapping[str, str] | None = None
-) -> list[tuple[str, ASGIApp]]:
-    """The pages, with their paths. `checks` decide readiness. `degraded` has the current errors of shared dependencies,
-    which are only shown."""
-
-    async def healthz(scope: Scope, receive: Receive, send: Send) -> None:
-        await respond(send, 200, b"OK\n", TEXT)
-
-    async def readyz(scope: Scope, receive: Receive, send: Send) -> None:
-        problems = [p for p in await asyncio.gather(*(_run(n, c) for n, c in checks.items())) if p]
-        if problems:
-            await respond(send, 503, ("\n".join(problems) + "\n").encode(), TEXT)
-        else:
-            notes = "".join(f"degraded: {name}: {error}\n" for name, error in (degraded or {}).items())
-            await respond(send, 200, f"OK\n{notes}".encode(), TEXT)
-
-    async def metrics(scope: Scope, receive: Receive, send: Send) -> None:
-        await respond(send, 200, generate_latest(registry), CONTENT_TYPE_LATEST)
-
-    return [("/healthz", healthz), ("/readyz", readyz), ("/metrics", metrics)]
+) -> Mounts:
+    """`checks` decide readiness. `degraded` has the current errors of shared dependencies, which are only shown."""
+    return HEALTH.bind(Health(checks, registry, {} if degraded is None else degraded))
 
 
 async def _run(name: str, check: Check) -> str:
     try:
         await asyncio.wait_for(check(), CHECK_SECONDS)
     except TimeoutError:
-        return f"{name}: no response within {CHECK_SECONDS:g} s"
+        return f"{name}: no response within {CHECK_SECONDS:g} s\n"
     except Exception as error:
-        return f"{name}: {error}"
+        return f"{name}: {error}\n"
     return ""

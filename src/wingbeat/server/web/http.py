@@ -24,7 +24,7 @@ from uvicorn.config import Config as UvicornConfig
 from uvicorn.server import ServerState
 
 from wingbeat.server.web.acceptor import Acceptor
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.http1 import BoundedHttp1
 from wingbeat.tls import ServerCertificate

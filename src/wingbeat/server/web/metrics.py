@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import CollectorRegistry
 
 from wingbeat.engine import Controller
-from wingbeat.server.web.asgi import Application
+from wingbeat.server.web.application import Application
 
 
 class Figures:

@@ -10,8 +10,8 @@ from typing import Any
 
 import msgspec
 
-from wingbeat.server.pages.responses import DATA_POLICY, headers
 from wingbeat.server.web.asgi import Receive, Send
+from wingbeat.server.web.responses import DATA_POLICY, headers
 
 RETRY_MILLISECONDS = 2_000
 """How long a browser waits before it connects again."""

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.resources import ActionPhase, CacheStatus, ErrorInfo
-from wingbeat.server.pages.words import (
+from wingbeat.server.console.words import (
     cache_words,
     error_line,
     in_order,

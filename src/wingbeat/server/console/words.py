@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Annotated
+
+import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.resources import LOG_TAIL, ActionPhase, CacheStatus, ErrorInfo
@@ -24,6 +27,7 @@ _PHASES: dict[ActionPhase, tuple[str, str, str]] = {
 """Class in the stylesheet (also the word in addresses), sign, word. Signs differ in shape, not in colour alone."""
 
 PHASE_BY_WORD = {word: phase for phase, (word, _, _) in _PHASES.items()}
+Phase = Annotated[str, msgspec.Meta(extra_json_schema={"enum": list(PHASE_BY_WORD)})]
 _CACHE = {
     CacheStatus.MISS: "cache miss",
     CacheStatus.HIT: "cache hit",
