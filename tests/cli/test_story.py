@@ -1,9 +1,15 @@
-"""The story that `wingbeat why` tells, made of records as the server would show them."""
+"""The story that `wingbeat why` prints. Each case also checks that the released `tell` gives the same one."""
 
 import datetime as dt
+import http.server
+import threading
+from collections import Counter
 
 import pytest
+from click.testing import CliRunner
 
+from wingbeat.cli.errors import CliError
+from wingbeat.cli.why import why as why_command
 from wingbeat.control.rpc import wire
 from wingbeat.resources import (
     ActionId,
@@ -15,7 +21,8 @@ from wingbeat.resources import (
     PhaseSpan,
     Reason,
 )
-from wingbeat.server.pages.story import tell
+from wingbeat.resources.event_data import Retry, SystemFailure
+from wingbeat.server.console.story import UNSUCCESSFUL, History, build_story, tell
 
 START = dt.datetime(2026, 5, 4, 10, 0, tzinfo=dt.UTC)
 
@@ -31,8 +38,12 @@ def record(name: str, phase: ActionPhase, **more) -> ActionRecord:
 
 
 def story(root: ActionRecord, attempts=(), children=()):
-    details = wire.action_details(root, list(attempts), b"")
-    return tell(details, [wire.action(child) for child in children], at(60))
+    listed = [History(child) for child in children if child.phase in UNSUCCESSFUL]
+    built = build_story(History(root, attempts), Counter(child.phase for child in children), listed, at(60))
+    details = {each.id.action: wire.action_details(each, [], b"") for each in children}
+    on_the_wire = wire.action_details(root, list(attempts), b""), [wire.action(child) for child in children]
+    assert tell(*on_the_wire, at(60), lambda id: details[id.name]) == built
+    return built
 
 
 def test_a_failure_names_its_error_and_the_child_to_look_at_next():
@@ -126,7 +137,9 @@ def test_of_many_children_the_first_few_that_matter_are_named():
 @pytest.mark.parametrize(("delay", "left"), [(100, "in 50 s"), (20, "now")])
 def test_a_backoff_is_listed_once_and_counts_down(delay, left):
     text = f"attempt 2 of 3 queued, starting in {delay} s"
-    attempt = AttemptRecord(attempt=2, phase=ActionPhase.QUEUED, reasons=[Reason(text, at(10))])
+    attempt = AttemptRecord(
+        attempt=2, phase=ActionPhase.QUEUED, reasons=[Reason(text, at(10), data=Retry(2, 3, delay))]
+    )
     told = story(record("a0", ActionPhase.QUEUED, attempts=2, wait_reason=text, updated_at=at(11)), [attempt])
     assert [line.text for line in told.lines] == [text]
     assert told.why == f"attempt 2 of 3 queued, starting {left}"
@@ -146,6 +159,39 @@ def test_logs_are_not_suggested_for_an_action_that_never_started(phase, next):
 
 def test_a_waiting_child_is_listed_with_its_reason():
     child = record("c1", ActionPhase.QUEUED, wait_reason="waiting for 2 CPUs")
-    root = wire.action_details(record("a0", ActionPhase.RUNNING), [], b"")
-    told = tell(root, [wire.action(child)], at(60), lambda id: wire.action_details(child, [], b""))
+    told = story(record("a0", ActionPhase.RUNNING), children=[child])
     assert told.children[1] == "hello/c1  task_c1  queued: waiting for 2 CPUs"
+
+
+@pytest.mark.parametrize(
+    ("wait_reason", "why"),
+    [
+        ("restarting in 80 s after a system failure", "restarting in 30 s after a system failure"),
+        ("", "system failure 1: [Lost] gone"),
+    ],
+)
+def test_the_backoff_of_a_system_failure_counts_down_while_the_action_waits(wait_reason, why):
+    failure = Reason("system failure 1: [Lost] gone", at(10), True, SystemFailure("Lost", "gone", 80))
+    attempt = AttemptRecord(attempt=1, phase=ActionPhase.QUEUED, reasons=[failure])
+    assert story(record("a0", ActionPhase.QUEUED, wait_reason=wait_reason, updated_at=at(10)), [attempt]).why == why
+
+
+def test_the_countdown_does_not_depend_on_the_wording():
+    attempt = AttemptRecord(attempt=2, reasons=[Reason("reworded", at(10), data=Retry(2, 3, 100))])
+    action = History(record("a0", ActionPhase.QUEUED, attempts=2, wait_reason="reworded"), [attempt])
+    assert build_story(action, {}, [], at(60)).why == "attempt 2 of 3 queued, starting in 50 s"
+
+
+def test_a_server_without_the_route_is_reported_as_older(tmp_path):
+    class NoRoutes(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(404)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), NoRoutes) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        arguments = ["hello", "--endpoint", f"http://127.0.0.1:{server.server_port}", "--data-dir", str(tmp_path)]
+        try:
+            with pytest.raises(CliError, match="older than this command"):
+                CliRunner().invoke(why_command, arguments, standalone_mode=False, catch_exceptions=False)
+        finally:
+            server.shutdown()

@@ -83,6 +83,19 @@ async def test_what_waits_says_why(served):
     assert (waiting["total"], [each["action"] for each in waiting["actions"]]) == (3, ["sq00007"])
 
 
+async def test_a_story_lists_the_oldest_children_and_points_to_a_later_one_that_failed(served):
+    root = await served.make.root(phase=P.RUNNING)
+    for number, phase in enumerate([P.SUCCEEDED, *[P.QUEUED] * 6, P.FAILED]):
+        child = await served.make.action(root.run_id, f"c{number}", parent="a0", at=number, phase=phase)
+        await served.make.records.set_wait_reason(child, "waiting for 2 CPUs")
+    story = await get(served, "story", run="run-1")
+    counts, *listed, more = story["children"]
+    assert (counts, more) == ("1 failed, 6 queued, 1 succeeded", "and 2 more")
+    assert [row.split()[0] for row in listed] == [f"run-1/c{number}" for number in range(1, 6)]
+    assert listed[0].endswith("queued: waiting for 2 CPUs")
+    assert (story["why"], story["next"]) == ("waiting for 6 children", "wingbeat why run-1/c7")
+
+
 async def test_a_run_with_an_open_condition_is_marked_as_paused(served):
     for name in ("asks", "gave-up", "works"):
         root = await served.make.root(name, phase=P.RUNNING)

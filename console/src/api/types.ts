@@ -186,6 +186,7 @@ export interface Queue {
 export interface Resources {
   actions: ActionPage;
   why: Why;
+  story: Story;
   values: Io;
   log: LogPage;
   files: FileList;
@@ -224,6 +225,18 @@ export interface Session {
 export interface Stored {
   format: string;
   uri: string;
+}
+
+export interface Story {
+  action: string;
+  name: string;
+  phase: string;
+  summary: string;
+  why: string;
+  cache: string;
+  lines: Line[];
+  children: string[];
+  next: string;
 }
 
 /** `paused`, in the list of runs, says that one of its conditions waits for a signal. */

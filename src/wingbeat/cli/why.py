@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import datetime as dt
+import json
 import shlex
 from functools import partial
 from typing import Any
+from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 import rich_click as click
 from click.core import ParameterSource
 
-from wingbeat.cli.apps import Server
+from wingbeat._aliases import forward_attributes
+from wingbeat.cli import client
+from wingbeat.cli.apps import PATIENCE, Server
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.server.config.settings import default_data_dir
-from wingbeat.server.console.story import Story, tell
+from wingbeat.server.console.story import Story
 from wingbeat.server.local.folder import DataFolder
-
-PAGE = 200
 
 
 @click.command()
@@ -45,7 +46,7 @@ def why(action: str, domain: str, output: str, endpoint: str | None, **values: A
         suggest = partial(_here, DataFolder(settings_of(values).data_dir))
     run, _, name = action.partition("/")
     try:
-        story = _ask(server.endpoint, server.headers, server.project, domain or server.domain, run, name or "a0")
+        story = _fetch(server, domain or server.domain, run, name or "a0")
     except CliError as error:
         raise CliError(error.message, suggest(error.next_command), error.exit_code) from None
     story = msgspec.structs.replace(story, next=suggest(story.next))
@@ -68,41 +69,27 @@ def _here(folder: DataFolder, line: str) -> str:
     return f"{pasted(line)} {shlex.join(['--data-dir', str(folder.path)])}"
 
 
-def _ask(endpoint: str, headers: dict[str, str], project: str, domain: str, run: str, action: str) -> Story:
-    from connectrpc.code import Code
-    from connectrpc.errors import ConnectError
-    from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
-    from flyteidl2.common.list_pb2 import Filter, ListRequest
-    from flyteidl2.workflow.run_service_connect import RunServiceClientSync
-    from flyteidl2.workflow.run_service_pb2 import GetActionDetailsRequest, ListActionsRequest
+def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
+    def get(path: str) -> tuple[int, bytes]:
+        path = f"{urlsplit(server.endpoint).path}/wingbeat/v1/{path}"
+        return client.request(server.endpoint, path, headers=server.headers, timeout=PATIENCE)
 
-    client = RunServiceClientSync(endpoint)
-    id = RunIdentifier(project=project, domain=domain, name=run)
-
-    def fetch(action_id: Any) -> Any:
-        return client.get_action_details(GetActionDetailsRequest(action_id=action_id), headers=headers).details
-
+    scope = "/".join(quote(name, safe="") for name in (server.project, domain))
     try:
-        details = fetch(ActionIdentifier(run=id, name=action))
-        below = Filter(function=Filter.Function.EQUAL, field="parent_name", values=[action])
-        children: list[Any] = []
-        token = ""
-        while True:
-            page = client.list_actions(
-                ListActionsRequest(run_id=id, request=ListRequest(limit=PAGE, token=token, filters=[below])),
-                headers=headers,
-            )
-            children.extend(page.actions)
-            token = page.token
-            if not token:
-                return tell(details, children, dt.datetime.now(dt.UTC), fetch)
-    except ConnectError as error:
-        if error.code is not Code.NOT_FOUND:
-            raise CliError(error.message, "wingbeat status") from None
-        where = f"{project}/{domain}"
-        if action == "a0":
-            raise CliError(f"run {run!r} not found in {where}", "flyte get run") from None
-        raise CliError(f"action {action!r} not found in run {run!r} of {where}", f"flyte get action {run}") from None
+        status, body = get(f"{scope}/story?{urlencode({'run': run, 'action': action})}")
+        if status == 200:
+            return msgspec.json.decode(body, type=Story)
+        if status != 404:
+            raise CliError(json.loads(body)["message"], "wingbeat status")
+        if get("openapi.json")[0] == 404:  # Servers have both routes or neither.
+            message = f"the server at {server.endpoint} is older than this command, or is not Wingbeat"
+            raise CliError(f"{message}; upgrade and restart it, or use the CLI of its version", "wingbeat status")
+    except (*client.FAILURES, ValueError, KeyError) as error:
+        raise CliError(f"request to {server.endpoint} failed: {error!r}", "wingbeat status") from None
+    where = f"{server.project}/{domain}"
+    if action == "a0":
+        raise CliError(f"run {run!r} not found in {where}", "flyte get run")
+    raise CliError(f"action {action!r} not found in run {run!r} of {where}", f"flyte get action {run}")
 
 
 def _text(story: Story) -> str:
@@ -122,3 +109,6 @@ def _text(story: Story) -> str:
         rows += ["", f"{click.style('Children:', bold=True)} {story.children[0]}"]
         rows += [f"  {row}" for row in story.children[1:]]
     return "\n".join([*rows, "", f"{click.style('Next:', bold=True)} {story.next}"])
+
+
+forward_attributes(__name__)

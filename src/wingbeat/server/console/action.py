@@ -13,20 +13,30 @@ from typing import Any, TypedDict
 from flyteidl2.core.tasks_pb2 import Resources
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
+from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.message import DecodeError
+from msgspec.structs import replace
 
 from wingbeat.control.data.inputs import KICKOFF_KEY, as_the_task_sees_them
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.workflow.runs import outputs_uri
-from wingbeat.database import RecordQuery, Records
+from wingbeat.database import Filter, FilterFunction, Order, RecordQuery, Records
 from wingbeat.plugins.common.quantities import parse_quantity
-from wingbeat.resources import ActionRecord, PodRecord
+from wingbeat.resources import ActionId, ActionRecord, ActionType, PodRecord
 from wingbeat.resources.event_data import CacheHit, Usage
 from wingbeat.server.console import literals, words
 from wingbeat.server.console.query import ActionQuery
-from wingbeat.server.console.story import Line, tell
+from wingbeat.server.console.story import (
+    SHOWN_CHILDREN,
+    UNSUCCESSFUL,
+    URGENCY,
+    WAITING,
+    History,
+    Line,
+    Story,
+    build_story,
+)
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage
 
 MAX_LITERALS = 10 * 2**20
@@ -89,26 +99,38 @@ class Io(TypedDict):
     outputs: Values
 
 
+async def story(records: Records, query: ActionQuery) -> Story:
+    id = query.action_id
+    action, below = History(await records.get(id), await records.attempts(id)), _children_of(id)
+    children: dict[ActionId, History] = {}
+    for phases in (UNSUCCESSFUL, *URGENCY):
+        chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
+        for child in await records.list(replace(below, filters=(chosen,), limit=SHOWN_CHILDREN)):
+            children[child.id] = History(child, await records.attempts(child.id) if child.phase in WAITING else ())
+    return build_story(action, await records.phase_counts(below), list(children.values()), now())
+
+
+def _children_of(id: ActionId) -> RecordQuery:
+    oldest = (Order("created_at", False),)
+    return RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action, order_by=oldest)
+
+
 async def explain(records: Records, query: ActionQuery) -> Why:
     id = query.action_id
     record, attempts = await records.get(id), await records.attempts(id)
-    details = wire.action_details(record, attempts, await Specs(records).of(record))
-    story = tell(details, [], now())
-    why = story.why
-    if not why and not record.phase.terminal:
-        children = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action)
-        live = sum(count for phase, count in (await records.phase_counts(children)).items() if not phase.terminal)
-        why = f"waiting for {words.plural(live, 'child', 'children')}" if live else ""
+    counts = {} if record.phase.terminal else await records.phase_counts(_children_of(id))
+    story = build_story(History(record, attempts), counts, (), now())
+    spec = TaskSpec.FromString(await Specs(records).of(record) if record.action_type == ActionType.TASK else b"")
     data = [(attempt.attempt, event.data) for attempt in attempts for event in attempt.reasons]
     return {
-        "why": why,
+        "why": story.why,
         "cache": story.cache,
         "cached_from": next((_source(each) for _, each in data if isinstance(each, CacheHit)), None),
         "events": story.lines,
         "created": record.created_at,
         "ended": record.ended_at,
         "updated": record.updated_at,
-        "requests": _requests(details.task.task_template.container.resources),
+        "requests": _requests(spec.task_template.container.resources),
         "usage": {n: {"memory": e.memory, "cpu_seconds": e.cpu_seconds} for n, e in data if isinstance(e, Usage)},
         "pods": {attempt.attempt: _pod(attempt.pod) for attempt in attempts if attempt.pod},
     }

@@ -27,6 +27,7 @@ from wingbeat.server.console import query as q
 from wingbeat.server.console.apps import AppRequest
 from wingbeat.server.console.capacity import Capacity, capacity
 from wingbeat.server.console.site import Pages
+from wingbeat.server.console.story import Story
 from wingbeat.server.console.timeline import ActionPage, actions
 from wingbeat.server.console.triggers import Trigger, triggers
 from wingbeat.server.web import openapi
@@ -105,6 +106,7 @@ V1.json(GET, "/session", AUTHENTICATED, q.NoQuery, Session, Console.session)
 V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, lambda c, r: runs.runs(c.db, r))
 V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
 V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r))
+V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, lambda c, r: action.story(c.records, r))
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
 V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))

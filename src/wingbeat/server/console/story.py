@@ -1,19 +1,16 @@
-"""The story of an action in words: what happened when, what it waits for or failed of, and where to look next.
-
-Made of what the server keeps (ActionDetails and the list of its children), without I/O.
-"""
+"""The story of an action: what happened when, why it waits or failed, and what to run next. No I/O."""
 
 from __future__ import annotations
 
 import datetime as dt
 import re
-from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from wingbeat.resources import ActionPhase, CacheStatus, ErrorInfo
+from wingbeat._aliases import forward_attributes
+from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
+from wingbeat.resources.event_data import Retry, SystemFailure
 from wingbeat.server.console.words import (
     cache_words,
     error_line,
@@ -27,9 +24,12 @@ from wingbeat.server.console.words import (
 
 SHOWN_CHILDREN = 5
 _MISSING_MODULE = re.compile(r"No module named '(\w+(?:\.\w+)*)'(?!;)")
-_BACKOFF = re.compile(r"^(attempt \d+ of \d+ queued, starting|restarting) in (\d+(?:\.\d+)?) s")
-_WAITING = (ActionPhase.WAITING_FOR_RESOURCES, ActionPhase.QUEUED)
-_BAD = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
+WAITING = (ActionPhase.WAITING_FOR_RESOURCES, ActionPhase.QUEUED)
+_FAILED = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
+_SUCCEEDED = (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED)
+UNSUCCESSFUL = tuple(phase for phase in ActionPhase if phase not in _SUCCEEDED)
+URGENCY = (_FAILED, (ActionPhase.PAUSED,), WAITING)
+"""The order in which children deserve attention."""
 
 
 class Line(msgspec.Struct, frozen=True):
@@ -57,166 +57,155 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     """A command that tells more, or that helps."""
 
 
-def tell(details: Any, children: Sequence[Any], now: dt.datetime, fetch: Callable[[Any], Any] | None = None) -> Story:
-    """The story of an `ActionDetails`; `children` are the `Action`s below it. `fetch` returns the details for a
-    child's ID, and is called only for the waiting children that are listed."""
-    run, action = details.id.run.name, details.id.name
-    phase = ActionPhase(details.status.phase)
-    name = details.metadata.funtion_name
-    started = _time(details.status, "start_time") or now
-    ended = _time(details.status, "end_time")
-    attempts = max(details.status.attempts, 1)
-    tries = f" in attempt {attempts}" if attempts > 1 and not phase.terminal else ""
-    tries = f" after {plural(attempts, 'attempt')}" if attempts > 1 and phase.terminal else tries
-    span = span_words(((ended or now) - started).total_seconds())
-    summary = f"{phase_word(phase)}{tries}, {'took' if ended else 'for'} {span}"
-    worst = _worst(children)
+class History(msgspec.Struct, frozen=True):
+    record: ActionRecord
+    attempts: Sequence[AttemptRecord] = ()
+
+
+def build_story(
+    action: History, counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime
+) -> Story:
+    """`counts` has the number of children in each phase. `children` are the oldest unsuccessful ones, followed by the
+    oldest in each group of `URGENCY`. Only those that wait need their attempts."""
+    record, phase = action.record, action.record.phase
+    tries = f" after {plural(record.attempts, 'attempt')}" if phase.terminal else f" in attempt {record.attempts}"
+    state = phase_word(phase) + (tries if record.attempts > 1 else "")
+    span = span_words(((record.ended_at or now) - (record.started_at or record.created_at)).total_seconds())
     return Story(
-        action=f"{run}/{action}",
-        name=name,
+        action=f"{record.id.run}/{record.id.action}",
+        name=record.name,
         phase=phase.name,
-        summary=summary,
-        why=_why(details, phase, children, now),
-        cache=cache_words(CacheStatus(details.status.cache_status)),
-        lines=tuple(_lines(details)),
-        children=tuple(_children(run, children, now, fetch)),
-        next=_next(run, action, phase, worst, _started(details)),
+        summary=f"{state}, {'took' if record.ended_at else 'for'} {span}",
+        why=_why(action, counts, now),
+        cache=cache_words(record.cache_status),
+        lines=tuple(_lines(record, _with_wait_reason(action))),
+        children=tuple(_children(counts, children, now)) if counts else (),
+        next=_next(action, [child.record for child in children]),
     )
 
 
-def _time(message: Any, field: str) -> dt.datetime | None:
-    return getattr(message, field).ToDatetime(tzinfo=dt.UTC) if message.HasField(field) else None
+def _with_wait_reason(action: History) -> list[AttemptRecord]:
+    """The attempts, with the record's wait reason as the last event, as Flyte's clients see them."""
+    record, attempts = action.record, list(action.attempts)
+    if record.wait_reason:
+        if not attempts or attempts[-1].attempt != record.attempts:
+            attempts.append(AttemptRecord(attempt=max(record.attempts, 1), phase=record.phase))
+        events = attempts[-1].reasons
+        if not events or events[-1].message != record.wait_reason:
+            event = Reason(record.wait_reason, record.updated_at or record.created_at)
+            attempts[-1] = msgspec.structs.replace(attempts[-1], reasons=[*events, event])
+    return attempts
 
 
-def _lines(details: Any) -> list[Line]:
+def _lines(record: ActionRecord, attempts: Sequence[AttemptRecord]) -> list[Line]:
     lines = []
-    meta = details.metadata
-    first = details.attempts[0].phase_transitions if details.attempts else ()
-    if not meta.parent and first:
-        who = meta.executed_by.user.id.subject
-        by = f" by {who}" if who else ""
-        through = f", from {source_words(meta.source)}" if source_words(meta.source) else ""
-        lines.append(Line(_time(first[0], "start_time") or dt.datetime.min, 0, f"created{by}{through}"))
-    for attempt in details.attempts:
-        for step in attempt.phase_transitions:
-            at = _time(step, "start_time")
-            if at is not None:
-                lines.append(Line(at, attempt.attempt, phase_word(ActionPhase(step.phase))))
-        for event in attempt.cluster_events:
-            lines.append(
-                Line(_time(event, "occurred_at") or _start(attempt), attempt.attempt, event.message, event.type == 2)
-            )
-        if attempt.HasField("error_info"):
-            at = _time(attempt, "end_time") or _start(attempt)
-            lines.append(Line(at, attempt.attempt, _error(attempt.error_info), True))
-    # Stable: what has the same time stays in the order in which it was told.
-    return sorted(lines, key=lambda line: (line.attempt, line.at))
+    if not record.parent and attempts and attempts[0].transitions:
+        by = f" by {record.created_by}" if record.created_by else ""
+        through = f", from {source_words(record.source)}" if source_words(record.source) else ""
+        lines.append(Line(attempts[0].transitions[0].start, 0, f"created{by}{through}"))
+    for each in attempts:
+        lines += [Line(step.start, each.attempt, phase_word(step.phase)) for step in each.transitions]
+        lines += [Line(event.occurred_at, each.attempt, event.message, event.warning) for event in each.reasons]
+        if each.error is not None:
+            at = each.ended_at or each.started_at or dt.datetime.fromtimestamp(0, dt.UTC)
+            lines.append(Line(at, each.attempt, _error(each.error), True))
+    return sorted(lines, key=lambda line: (line.attempt, line.at))  # Stable, so equal times keep their order.
 
 
-def _start(attempt: Any) -> dt.datetime:
-    """For what has no time of its own: when its attempt began."""
-    return _time(attempt, "start_time") or dt.datetime.fromtimestamp(0, dt.UTC)
-
-
-def _error(error: Any) -> str:
+def _error(error: ErrorInfo) -> str:
     if missing := _missing_module(error):
         return f"ModuleNotFoundError: No module named {missing!r}"
-    code, line = error_line(ErrorInfo(message=error.message, code=error.code))
+    code, line = error_line(ErrorInfo(message=_full_text(error), code=error.code))
     return f"{code}: {line}" if code else line
 
 
-def _missing_module(error: Any) -> str:
+def _full_text(error: ErrorInfo) -> str:
+    return f"{error.message}\n\n{error.traceback}" if error.traceback else error.message
+
+
+def _missing_module(error: ErrorInfo) -> str:
     """The SDK puts the name in the middle of a long report."""
-    found = _MISSING_MODULE.findall(error.message) if error.code == "ModuleNotFoundError" else []
+    found = _MISSING_MODULE.findall(_full_text(error)) if error.code == "ModuleNotFoundError" else []
     return found[-1] if found else ""
 
 
-def _why(details: Any, phase: ActionPhase, children: Sequence[Any], now: dt.datetime) -> str:
-    if phase in _BAD and _missing_module(details.error_info):
+def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -> str:
+    record = action.record
+    if record.phase in _FAILED:
+        error = record.error or ErrorInfo("the action failed without reporting an error")
+        if not _missing_module(error):
+            return _error(error)
         # A module's name is often not its package's, so none is suggested.
         return (
-            f"{_error(details.error_info)}. Add its package to the task's image with .with_pip_packages(...); "
+            f"{_error(error)}. Add its package to the task's image with .with_pip_packages(...); "
             "if it is your own code, bundle it with flyte run --copy-style all"
         )
-    if phase in _BAD:
-        return _error(details.error_info)
-    if phase is ActionPhase.ABORTED:
-        who = details.abort_info.aborted_by.user.id.subject
-        return (details.abort_info.reason or "abort requested") + (f" ({who})" if who else "")
-    if phase.terminal:
+    if record.phase is ActionPhase.ABORTED:
+        return (record.abort_reason or "abort requested") + (f" ({record.aborted_by})" if record.aborted_by else "")
+    if record.phase.terminal:
         return ""
-    if phase is ActionPhase.PAUSED:
+    if record.phase is ActionPhase.PAUSED:
         return "waiting for a signal"
-    if reason := _wait_reason(details, now) or _open_warning(details):
+    if reason := _wait_reason(action, now) or _open_warning(action):
         return reason
-    live = [child for child in children if not ActionPhase(child.status.phase).terminal]
-    return f"waiting for {plural(len(live), 'child', 'children')}" if live else ""
+    live = sum(count for phase, count in counts.items() if not phase.terminal)
+    return f"waiting for {plural(live, 'child', 'children')}" if live else ""
 
 
-def _wait_reason(details: Any, now: dt.datetime) -> str:
-    """The last event of a waiting action. A backoff shows the time that remains."""
-    if details.status.phase not in _WAITING or not details.attempts or not details.attempts[-1].cluster_events:
+def _wait_reason(action: History, now: dt.datetime) -> str:
+    """The wait reason or the last event of a waiting action. A backoff shows the time that remains."""
+    record = action.record
+    if record.phase not in WAITING:
         return ""
-    event = details.attempts[-1].cluster_events[-1]
+    if not action.attempts or not action.attempts[-1].reasons:
+        return record.wait_reason
+    event = action.attempts[-1].reasons[-1]
 
-    def remaining(backoff: re.Match[str]) -> str:
-        left = float(backoff[2]) - (now - (_time(event, "occurred_at") or now)).total_seconds()
-        return f"{backoff[1]} in {span_words(left)}" if left > 0 else f"{backoff[1]} now"
+    def after(delay: float) -> str:
+        left = delay - (now - event.occurred_at).total_seconds()
+        return f"in {span_words(left)}" if left > 0 else "now"
 
-    return _BACKOFF.sub(remaining, event.message)
+    match event.data:
+        case Retry(attempt, most, delay) if delay and record.wait_reason in ("", event.message):
+            return f"attempt {attempt} of {most} queued, starting {after(delay)}"
+        case SystemFailure(delay=delay) if delay and record.wait_reason:
+            return f"restarting {after(delay)} after a system failure"
+    return record.wait_reason or event.message
 
 
-def _open_warning(details: Any) -> str:
+def _open_warning(action: History) -> str:
     """A warning from the current phase that no event has followed, such as a lost node or a failing image pull."""
-    attempt = details.attempts[-1] if details.attempts else None
-    if attempt is None or not attempt.cluster_events:
+    if not action.attempts or not action.attempts[-1].reasons:
         return ""
-    event = attempt.cluster_events[-1]
-    began = [_time(step, "start_time") for step in attempt.phase_transitions if step.phase == details.status.phase]
-    at = _time(event, "occurred_at")
-    return str(event.message) if event.type == 2 and at and began and began[0] and at > began[0] else ""
+    attempt, event = action.attempts[-1], action.attempts[-1].reasons[-1]
+    began = next((step.start for step in attempt.transitions if step.phase == action.record.phase), None)
+    return event.message if event.warning and began and event.occurred_at > began else ""
 
 
-def _started(details: Any) -> bool:
-    return details.status.phase == ActionPhase.RUNNING or any(
-        attempt.logs_available or any(step.phase == ActionPhase.RUNNING for step in attempt.phase_transitions)
-        for attempt in details.attempts
-    )
-
-
-def _worst(children: Sequence[Any]) -> Any | None:
-    """The child to look at next: the first that failed, else one that is paused or waits."""
-    for phases in (_BAD, (ActionPhase.PAUSED,), _WAITING):
-        for child in children:
-            if child.status.phase in phases:
-                return child
-    return None
-
-
-def _children(run: str, children: Sequence[Any], now: dt.datetime, fetch: Callable[[Any], Any] | None) -> list[str]:
-    if not children:
-        return []
-    numbers = in_order(Counter(ActionPhase(child.status.phase) for child in children))
-    rows = [", ".join(f"{count:,} {phase_word(phase)}" for phase, count in numbers)]
-    telling = [child for child in children if child.status.phase not in (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED)]
-    for child in telling[:SHOWN_CHILDREN]:
-        rows.append(
-            f"{run}/{child.id.name}  {short(child.metadata.funtion_name, 30)}  {phase_word(child.status.phase)}"
-        )
-        if fetch and child.status.phase in _WAITING and (reason := _wait_reason(fetch(child.id), now)):
-            rows[-1] += f": {reason}"
-    if len(telling) > SHOWN_CHILDREN:
-        rows.append(f"and {len(telling) - SHOWN_CHILDREN:,} more")
+def _children(counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime) -> list[str]:
+    rows = [", ".join(f"{count:,} {phase_word(phase)}" for phase, count in in_order(counts))]
+    for child in children[:SHOWN_CHILDREN]:
+        record, reason = child.record, _wait_reason(child, now)
+        row = f"{record.id.run}/{record.id.action}  {short(record.name, 30)}  {phase_word(record.phase)}"
+        rows.append(f"{row}: {reason}" if reason else row)
+    if (more := sum(counts.get(phase, 0) for phase in UNSUCCESSFUL) - SHOWN_CHILDREN) > 0:
+        rows.append(f"and {more:,} more")
     return rows
 
 
-def _next(run: str, action: str, phase: ActionPhase, worst: Any | None, started: bool) -> str:
+def _next(action: History, children: Sequence[ActionRecord]) -> str:
+    id, phase = action.record.id, action.record.phase
     if phase is ActionPhase.PAUSED:
-        return f"flyte signal condition {run} {action}"
-    if phase is not ActionPhase.SUCCEEDED and worst is not None:
-        return f"wingbeat why {run}/{worst.id.name}"
-    if started:
-        return f"flyte get logs {run} {action}"
-    if phase in (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED):
-        return f"flyte get io {run} {action}"
-    return f"flyte get action {run} {action}" if phase.terminal else "wingbeat status"
+        return f"flyte signal condition {id.run} {id.action}"
+    urgent = next((child for phases in URGENCY for child in children if child.phase in phases), None)
+    if phase is not ActionPhase.SUCCEEDED and urgent is not None:
+        return f"wingbeat why {id.run}/{urgent.id.action}"
+    phases = {phase, *(step.phase for attempt in action.attempts for step in attempt.transitions)}
+    if ActionPhase.RUNNING in phases or any(attempt.logs_available for attempt in action.attempts):
+        return f"flyte get logs {id.run} {id.action}"
+    if phase in _SUCCEEDED:
+        return f"flyte get io {id.run} {id.action}"
+    return f"flyte get action {id.run} {id.action}" if phase.terminal else "wingbeat status"
+
+
+forward_attributes(__name__)
