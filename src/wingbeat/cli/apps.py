@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime as dt
 import functools
-import http.client
 import json
 import os
 import webbrowser
@@ -16,6 +15,7 @@ from urllib.parse import urlsplit
 import rich_click as click
 
 from wingbeat.auth.owner import owner_headers
+from wingbeat.cli import client
 from wingbeat.cli.errors import CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.running import wait_until
@@ -79,18 +79,13 @@ class Server:
 
     def post(self, path: str, ask: Json, patience: float | None = PATIENCE) -> Json:
         """What the server answers. Raises CliError with its own words."""
-        where = urlsplit(self.endpoint)
-        kind = http.client.HTTPSConnection if where.scheme == "https" else http.client.HTTPConnection
-        connection = kind(where.netloc, timeout=patience)
+        body = json.dumps(ask).encode()
         try:
-            connection.request("POST", path, json.dumps(ask), {"content-type": "application/json", **self.headers})
-            answer = connection.getresponse()
-            value = json.loads(answer.read())
-        except (OSError, http.client.HTTPException, ValueError) as error:
+            status, content = client.request(self.endpoint, path, body, headers=self.headers, timeout=patience)
+            value = json.loads(content)
+        except (*client.FAILURES, ValueError) as error:
             raise CliError(f"request to {self.endpoint} failed: {error!r}", self.look) from None
-        finally:
-            connection.close()
-        if answer.status != 200:
+        if status != 200:
             raise CliError(str(value.get("error") or value.get("message") if isinstance(value, dict) else value), "")
         return value
 

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 FAILURES = (OSError, http.client.HTTPException)
+_JSON = {"content-type": "application/json"}
+"""Sent with a GET too, because the server then refuses in JSON."""
 
 
 def request(
@@ -23,10 +25,7 @@ def request(
     kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
     connection = kind(url.netloc, timeout=timeout)
     try:
-        # On a GET too: the content type makes the server send its refusals as JSON.
-        connection.request(
-            "POST" if body else "GET", path, body, {"content-type": "application/json", **(headers or {})}
-        )
+        connection.request("POST" if body else "GET", path, body, {**_JSON, **(headers or {})})
         response = connection.getresponse()
         return response.status, response.read(limit)
     finally:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import http.client
 import textwrap
 import time
 from collections.abc import Callable
-from urllib.parse import urlsplit
 
 import rich_click as click
 
+from wingbeat.cli import client
 from wingbeat.cli.errors import command
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
@@ -37,19 +36,13 @@ def try_rpc(endpoint: str, timeout: float = 10.0, headers: dict[str, str] | None
 def _probe(
     endpoint: str, path: str, body: bytes | None, timeout: float, headers: dict[str, str] | None = None
 ) -> tuple[bool, str]:
-    connection = http.client.HTTPConnection(urlsplit(endpoint).netloc, timeout=timeout)
     try:
-        headers = {"Content-Type": "application/json", **(headers or {})} if body else {}
-        connection.request("POST" if body else "GET", path, body, headers)
-        answer = connection.getresponse()
-        text = answer.read(4096).decode(errors="replace").strip()
-        return answer.status == 200, "" if answer.status == 200 else text or f"HTTP {answer.status}"
+        status, content = client.request(endpoint, path, body, headers=headers, timeout=timeout, limit=4096)
     except OSError as error:
         return False, f"no response from {endpoint}: {error}"
-    except http.client.HTTPException as error:
+    except client.FAILURES as error:
         return False, f"request to {endpoint} failed: {error!r}"
-    finally:
-        connection.close()
+    return status == 200, "" if status == 200 else content.decode(errors="replace").strip() or f"HTTP {status}"
 
 
 def wait_until(condition: Callable[[], bool], seconds: float) -> bool:
