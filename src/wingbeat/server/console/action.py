@@ -8,63 +8,142 @@ import datetime as dt
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Any, TypedDict
 
-import msgspec
 from flyteidl2.core.tasks_pb2 import Resources
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
+from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.message import DecodeError
+from msgspec.structs import replace
 
 from wingbeat.control.data.inputs import KICKOFF_KEY, as_the_task_sees_them
 from wingbeat.control.data.specs import Specs
-from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.workflow.runs import outputs_uri
-from wingbeat.database import RecordQuery, Records
+from wingbeat.database import Filter, FilterFunction, Order, RecordQuery, Records
 from wingbeat.plugins.common.quantities import parse_quantity
-from wingbeat.resources import ActionRecord, PodRecord
+from wingbeat.resources import ActionId, ActionRecord, ActionType, PodRecord
 from wingbeat.resources.event_data import CacheHit, Usage
-from wingbeat.server.console.query import Query
-from wingbeat.server.pages import literals, words
-from wingbeat.server.pages.story import tell
+from wingbeat.server.console import literals, words
+from wingbeat.server.console.query import ActionQuery
+from wingbeat.server.console.story import (
+    SHOWN_CHILDREN,
+    UNSUCCESSFUL,
+    URGENCY,
+    WAITING,
+    History,
+    Line,
+    Story,
+    build_story,
+)
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage
 
 MAX_LITERALS = 10 * 2**20
 MAX_FILES = 10
 
 
-async def explain(records: Records, query: Query) -> dict[str, Any]:
+class CacheSource(TypedDict):
+    project: str
+    domain: str
+    run: str
+    action: str
+
+
+class AttemptUsage(TypedDict):
+    memory: int
+    cpu_seconds: float
+
+
+class Pod(TypedDict):
+    namespace: str
+    name: str
+    node: str
+    requests: dict[str, str]
+
+
+class Why(TypedDict):
+    """`usage` and `pods` are by attempt."""
+
+    why: str
+    cache: str
+    cached_from: CacheSource | None
+    events: tuple[Line, ...]
+    created: dt.datetime
+    ended: dt.datetime | None
+    updated: dt.datetime | None
+    requests: dict[str, float]
+    usage: dict[int, AttemptUsage]
+    pods: dict[int, Pod]
+
+
+class Stored(TypedDict):
+    uri: str
+    format: str
+
+
+class NamedValue(TypedDict):
+    name: str
+    kind: str
+    text: str
+    files: list[Stored]
+
+
+class Values(TypedDict, total=False):
+    values: list[NamedValue]
+    problem: str
+
+
+class Io(TypedDict):
+    inputs: Values
+    outputs: Values
+
+
+async def story(records: Records, query: ActionQuery) -> Story:
+    id = query.action_id
+    action, below = History(await records.get(id), await records.attempts(id)), _children_of(id)
+    children: dict[ActionId, History] = {}
+    for phases in (UNSUCCESSFUL, *URGENCY):
+        chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
+        for child in await records.list(replace(below, filters=(chosen,), limit=SHOWN_CHILDREN)):
+            children[child.id] = History(child, await records.attempts(child.id) if child.phase in WAITING else ())
+    return build_story(action, await records.phase_counts(below), list(children.values()), now())
+
+
+def _children_of(id: ActionId) -> RecordQuery:
+    oldest = (Order("created_at", False),)
+    return RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action, order_by=oldest)
+
+
+async def explain(records: Records, query: ActionQuery) -> Why:
     id = query.action_id
     record, attempts = await records.get(id), await records.attempts(id)
-    details = wire.action_details(record, attempts, await Specs(records).of(record))
-    story = tell(details, [], now())
-    why = story.why
-    if not why and not record.phase.terminal:
-        children = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action)
-        live = sum(count for phase, count in (await records.phase_counts(children)).items() if not phase.terminal)
-        why = f"waiting for {words.plural(live, 'child', 'children')}" if live else ""
+    counts = {} if record.phase.terminal else await records.phase_counts(_children_of(id))
+    story = build_story(History(record, attempts), counts, (), now())
+    spec = TaskSpec.FromString(await Specs(records).of(record) if record.action_type == ActionType.TASK else b"")
     data = [(attempt.attempt, event.data) for attempt in attempts for event in attempt.reasons]
     return {
-        "why": why,
+        "why": story.why,
         "cache": story.cache,
         "cached_from": next((_source(each) for _, each in data if isinstance(each, CacheHit)), None),
         "events": story.lines,
         "created": record.created_at,
         "ended": record.ended_at,
         "updated": record.updated_at,
-        "requests": _requests(details.task.task_template.container.resources),
-        "usage": {attempt: msgspec.structs.asdict(each) for attempt, each in data if isinstance(each, Usage)},
+        "requests": _requests(spec.task_template.container.resources),
+        "usage": {n: {"memory": e.memory, "cpu_seconds": e.cpu_seconds} for n, e in data if isinstance(e, Usage)},
         "pods": {attempt.attempt: _pod(attempt.pod) for attempt in attempts if attempt.pod},
     }
 
 
-def _source(hit: CacheHit) -> dict[str, str] | None:
-    parts = hit.source.split("/")
-    return dict(zip(("project", "domain", "run", "action"), parts, strict=True)) if len(parts) == 4 else None
+def _source(hit: CacheHit) -> CacheSource | None:
+    match hit.source.split("/"):
+        case [project, domain, run, action]:
+            return {"project": project, "domain": domain, "run": run, "action": action}
+    return None
 
 
-def _pod(pod: PodRecord) -> dict[str, Any]:
+def _pod(pod: PodRecord) -> Pod:
     return {"namespace": pod.namespace, "name": pod.name, "node": pod.node, "requests": pod.requests or {}}
 
 
@@ -76,7 +155,7 @@ def _requests(resources: Any) -> dict[str, float]:
     return found
 
 
-async def values(records: Records, storage: Storage, query: Query) -> dict[str, Any]:
+async def values(records: Records, storage: Storage, query: ActionQuery) -> Io:
     record = await records.get(query.action_id)
     if record.value:
         signal = Outputs()
@@ -97,7 +176,7 @@ def _with_fire_time(record: ActionRecord, data: bytes) -> Any:
     return Inputs(literals=seen.literals, context=[pair for pair in stored.context if pair.key != KICKOFF_KEY])
 
 
-async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> dict[str, Any]:
+async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> Values:
     try:
         data = await storage.get(uri, limit=MAX_LITERALS) if uri else b""
     except ObjectMissing:
@@ -112,8 +191,8 @@ async def _read(storage: Storage, uri: str, decode: Callable[[bytes], Any]) -> d
         return {"problem": f"The file {uri} cannot be decoded: {error}"}
 
 
-def _describe(message: Any) -> dict[str, Any]:
-    found = []
+def _describe(message: Any) -> Values:
+    found: list[NamedValue] = []
     for each in islice(message.literals, literals.MAX_VALUES):
         value, files = literals.describe(each.name, each.value), list(islice(_files(each.value), MAX_FILES))
         found.append({"name": value.name, "kind": value.kind, "text": value.text, "files": files})
@@ -122,7 +201,7 @@ def _describe(message: Any) -> dict[str, Any]:
     return {"values": found}
 
 
-def _files(literal: Any) -> Iterator[dict[str, str]]:
+def _files(literal: Any) -> Iterator[Stored]:
     scalar, frame = literal.scalar, literal.scalar.structured_dataset
     if scalar.blob.uri:
         yield {"uri": scalar.blob.uri, "format": scalar.blob.metadata.type.format}

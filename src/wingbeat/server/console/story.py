@@ -1,0 +1,211 @@
+"""The story of an action: what happened when, why it waits or failed, and what to run next. No I/O."""
+
+from __future__ import annotations
+
+import datetime as dt
+import re
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from wingbeat._aliases import forward_attributes
+from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
+from wingbeat.resources.event_data import Retry, SystemFailure
+from wingbeat.server.console.words import (
+    cache_words,
+    error_line,
+    in_order,
+    phase_word,
+    plural,
+    short,
+    source_words,
+    span_words,
+)
+
+SHOWN_CHILDREN = 5
+_MISSING_MODULE = re.compile(r"No module named '(\w+(?:\.\w+)*)'(?!;)")
+WAITING = (ActionPhase.WAITING_FOR_RESOURCES, ActionPhase.QUEUED)
+_FAILED = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
+_SUCCEEDED = (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED)
+UNSUCCESSFUL = tuple(phase for phase in ActionPhase if phase not in _SUCCEEDED)
+URGENCY = (_FAILED, (ActionPhase.PAUSED,), WAITING)
+"""The order in which children deserve attention."""
+
+
+class Line(msgspec.Struct, frozen=True):
+    at: dt.datetime
+    attempt: int
+    """0 for what belongs to no attempt."""
+    text: str
+    warning: bool = False
+
+
+class Story(msgspec.Struct, frozen=True, kw_only=True):
+    action: str
+    """`run/action`."""
+    name: str
+    phase: str
+    summary: str
+    """One sentence: how it stands, and since when or after how long."""
+    why: str = ""
+    """Of what it failed or what it waits for."""
+    cache: str = ""
+    """What the cache had for it, or has of it now; empty where it takes no part in it."""
+    lines: tuple[Line, ...] = ()
+    children: tuple[str, ...] = ()
+    next: str = ""
+    """A command that tells more, or that helps."""
+
+
+class History(msgspec.Struct, frozen=True):
+    record: ActionRecord
+    attempts: Sequence[AttemptRecord] = ()
+
+
+def build_story(
+    action: History, counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime
+) -> Story:
+    """`counts` has the number of children in each phase. `children` are the oldest unsuccessful ones, followed by the
+    oldest in each group of `URGENCY`. Only those that wait need their attempts."""
+    record, phase = action.record, action.record.phase
+    tries = f" after {plural(record.attempts, 'attempt')}" if phase.terminal else f" in attempt {record.attempts}"
+    state = phase_word(phase) + (tries if record.attempts > 1 else "")
+    span = span_words(((record.ended_at or now) - (record.started_at or record.created_at)).total_seconds())
+    return Story(
+        action=f"{record.id.run}/{record.id.action}",
+        name=record.name,
+        phase=phase.name,
+        summary=f"{state}, {'took' if record.ended_at else 'for'} {span}",
+        why=_why(action, counts, now),
+        cache=cache_words(record.cache_status),
+        lines=tuple(_lines(record, _with_wait_reason(action))),
+        children=tuple(_children(counts, children, now)) if counts else (),
+        next=_next(action, [child.record for child in children]),
+    )
+
+
+def _with_wait_reason(action: History) -> list[AttemptRecord]:
+    """The attempts, with the record's wait reason as the last event, as Flyte's clients see them."""
+    record, attempts = action.record, list(action.attempts)
+    if record.wait_reason:
+        if not attempts or attempts[-1].attempt != record.attempts:
+            attempts.append(AttemptRecord(attempt=max(record.attempts, 1), phase=record.phase))
+        events = attempts[-1].reasons
+        if not events or events[-1].message != record.wait_reason:
+            event = Reason(record.wait_reason, record.updated_at or record.created_at)
+            attempts[-1] = msgspec.structs.replace(attempts[-1], reasons=[*events, event])
+    return attempts
+
+
+def _lines(record: ActionRecord, attempts: Sequence[AttemptRecord]) -> list[Line]:
+    lines = []
+    if not record.parent and attempts and attempts[0].transitions:
+        by = f" by {record.created_by}" if record.created_by else ""
+        through = f", from {source_words(record.source)}" if source_words(record.source) else ""
+        lines.append(Line(attempts[0].transitions[0].start, 0, f"created{by}{through}"))
+    for each in attempts:
+        lines += [Line(step.start, each.attempt, phase_word(step.phase)) for step in each.transitions]
+        lines += [Line(event.occurred_at, each.attempt, event.message, event.warning) for event in each.reasons]
+        if each.error is not None:
+            at = each.ended_at or each.started_at or dt.datetime.fromtimestamp(0, dt.UTC)
+            lines.append(Line(at, each.attempt, _error(each.error), True))
+    return sorted(lines, key=lambda line: (line.attempt, line.at))  # Stable, so equal times keep their order.
+
+
+def _error(error: ErrorInfo) -> str:
+    if missing := _missing_module(error):
+        return f"ModuleNotFoundError: No module named {missing!r}"
+    code, line = error_line(ErrorInfo(message=_full_text(error), code=error.code))
+    return f"{code}: {line}" if code else line
+
+
+def _full_text(error: ErrorInfo) -> str:
+    return f"{error.message}\n\n{error.traceback}" if error.traceback else error.message
+
+
+def _missing_module(error: ErrorInfo) -> str:
+    """The SDK puts the name in the middle of a long report."""
+    found = _MISSING_MODULE.findall(_full_text(error)) if error.code == "ModuleNotFoundError" else []
+    return found[-1] if found else ""
+
+
+def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -> str:
+    record = action.record
+    if record.phase in _FAILED:
+        error = record.error or ErrorInfo("the action failed without reporting an error")
+        if not _missing_module(error):
+            return _error(error)
+        # A module's name is often not its package's, so none is suggested.
+        return (
+            f"{_error(error)}. Add its package to the task's image with .with_pip_packages(...); "
+            "if it is your own code, bundle it with flyte run --copy-style all"
+        )
+    if record.phase is ActionPhase.ABORTED:
+        return (record.abort_reason or "abort requested") + (f" ({record.aborted_by})" if record.aborted_by else "")
+    if record.phase.terminal:
+        return ""
+    if record.phase is ActionPhase.PAUSED:
+        return "waiting for a signal"
+    if reason := _wait_reason(action, now) or _open_warning(action):
+        return reason
+    live = sum(count for phase, count in counts.items() if not phase.terminal)
+    return f"waiting for {plural(live, 'child', 'children')}" if live else ""
+
+
+def _wait_reason(action: History, now: dt.datetime) -> str:
+    """The wait reason or the last event of a waiting action. A backoff shows the time that remains."""
+    record = action.record
+    if record.phase not in WAITING:
+        return ""
+    if not action.attempts or not action.attempts[-1].reasons:
+        return record.wait_reason
+    event = action.attempts[-1].reasons[-1]
+
+    def after(delay: float) -> str:
+        left = delay - (now - event.occurred_at).total_seconds()
+        return f"in {span_words(left)}" if left > 0 else "now"
+
+    match event.data:
+        case Retry(attempt, most, delay) if delay and record.wait_reason in ("", event.message):
+            return f"attempt {attempt} of {most} queued, starting {after(delay)}"
+        case SystemFailure(delay=delay) if delay and record.wait_reason:
+            return f"restarting {after(delay)} after a system failure"
+    return record.wait_reason or event.message
+
+
+def _open_warning(action: History) -> str:
+    """A warning from the current phase that no event has followed, such as a lost node or a failing image pull."""
+    if not action.attempts or not action.attempts[-1].reasons:
+        return ""
+    attempt, event = action.attempts[-1], action.attempts[-1].reasons[-1]
+    began = next((step.start for step in attempt.transitions if step.phase == action.record.phase), None)
+    return event.message if event.warning and began and event.occurred_at > began else ""
+
+
+def _children(counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime) -> list[str]:
+    rows = [", ".join(f"{count:,} {phase_word(phase)}" for phase, count in in_order(counts))]
+    for child in children[:SHOWN_CHILDREN]:
+        record, reason = child.record, _wait_reason(child, now)
+        row = f"{record.id.run}/{record.id.action}  {short(record.name, 30)}  {phase_word(record.phase)}"
+        rows.append(f"{row}: {reason}" if reason else row)
+    if (more := sum(counts.get(phase, 0) for phase in UNSUCCESSFUL) - SHOWN_CHILDREN) > 0:
+        rows.append(f"and {more:,} more")
+    return rows
+
+
+def _next(action: History, children: Sequence[ActionRecord]) -> str:
+    id, phase = action.record.id, action.record.phase
+    if phase is ActionPhase.PAUSED:
+        return f"flyte signal condition {id.run} {id.action}"
+    urgent = next((child for phases in URGENCY for child in children if child.phase in phases), None)
+    if phase is not ActionPhase.SUCCEEDED and urgent is not None:
+        return f"wingbeat why {id.run}/{urgent.id.action}"
+    phases = {phase, *(step.phase for attempt in action.attempts for step in attempt.transitions)}
+    if ActionPhase.RUNNING in phases or any(attempt.logs_available for attempt in action.attempts):
+        return f"flyte get logs {id.run} {id.action}"
+    if phase in _SUCCEEDED:
+        return f"flyte get io {id.run} {id.action}"
+    return f"flyte get action {id.run} {id.action}" if phase.terminal else "wingbeat status"
+
+
+forward_attributes(__name__)
