@@ -12,7 +12,7 @@ export function AppLog({ name }: { name: string }) {
   const [replica, setReplica] = useInputState("");
   const [pinned, setPinned] = useState(true);
   const query = useResource("app-log", { name, limit: 1000 }, { refetchInterval: pinned && 2 * LIVE_MS });
-  const replicas = new Set([...(query.data ?? []).map((line) => line.replica ?? ""), replica].filter(Boolean));
+  const replicas = new Set([...(query.data ?? []).map((line) => line.replica), replica].filter(Boolean));
   return (
     <Stack className="card" h={320} gap={0}>
       <Group p="xs" gap="xs">
