@@ -120,6 +120,8 @@ MOUNTED = [route for section in http_api.SECTIONS if section is not http_api.DOC
 @pytest.mark.parametrize(("method", "route"), [(each.method, each.path) for each in MOUNTED if each.rule])
 def test_other_route(team, callers, method, route):
     path = re.sub(r"\{\w+\}", "none", route.replace("{project}", PROJECT))
+    if route.endswith(("/file", "/files")):  # These also check the project that owns the file.
+        path += f"?uri={team.data}/storage/raw/{PROJECT}/development/none"
     body = {"project": PROJECT, "domain": "development", "name": "none"} if route.startswith("/wingbeat/") else None
     seen = {}
     for who, key in callers.items():
