@@ -61,7 +61,7 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
         "print(*(a.name for a in flyte.remote.Action.listall('flight') if 'PAUSED' in str(a.phase).upper()))"
     )
     condition = until(lambda: shell("python -", input=paused).strip(), PATIENCE, "the run waits", 3)
-    (parent,) = (each for each in user.pods("flight") if each["status"]["phase"] == "Running")
+    (parent,) = (each for each in user.pods("flight") if each["metadata"]["labels"]["action"] == "a0")
 
     statuses, stop = set(), threading.Event()
 
