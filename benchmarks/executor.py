@@ -1,4 +1,4 @@
-"""What an action costs `wingbeat controller`, beside the released version on the same API server.
+"""What an action costs `wingbeat controller`, beside the released versions on the same API server.
 
 TaskActions are created as by Flyte's control plane, 16 at a time. A pod succeeds once its action is reported as
 running. Events go to a stub that accepts all.
@@ -32,14 +32,15 @@ from wingbeat.kubernetes import Client, follow, list_page, load_credentials
 from wingbeat.resources import PluginPhase, RunId
 from wingbeat.stores.kubernetes.objects import TASKACTIONS, creation, decode
 
-RELEASED = "fb73b67"
 NAMES = itertools.count()
 MEASURES = (
-    ("API writes", "per action", "<= 5 writes"),
-    ("calls to the events service", "per action", "<= 1 call"),
-    ("CPU", "ms/action", "<= 0.7"),
-    ("peak memory", "MiB", ""),
+    ("API writes", "per action"),
+    ("calls to the events service", "per action"),
+    ("CPU", "ms/action"),
+    ("peak memory", "MiB"),
 )
+TARGETS = {"fb73b67": ("<= 5 writes", "<= 1 call", "<= 0.7", ""), "722d37e": ("<= 1.1", "", "<= 1.1", "")}
+"""By release, for each of MEASURES."""
 
 
 async def _drive(client: Client, namespace: str, storage: Path, count: int) -> None:
@@ -104,13 +105,20 @@ async def one_round(server: Any, home: Path, count: int, source: Path | None) ->
 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     count, rounds = (200, 1) if quick else (500, 5)
-    archive = subprocess.run(["git", "archive", RELEASED, "src"], cwd=Path(__file__).parents[1], capture_output=True)
-    if archive.returncode:
-        return [], [f"NOT RUN: this checkout lacks commit {RELEASED}"]
-    with folder() as home, api_server(home) as server:
-        subprocess.run(["tar", "x"], input=archive.stdout, cwd=home, check=True)
-        results = [asyncio.run(one_round(server, home, count, source)) for source in (None, home / "src") * rounds]
+    results: dict[str, list[list[float]]] = {"": [], **{release: [] for release in TARGETS}}
+    with folder() as home:
+        for release in TARGETS:
+            command = ["git", "archive", f"--prefix={release}/", release, "src"]
+            archive = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True)
+            if archive.returncode:
+                return [], [f"NOT RUN: this checkout lacks commit {release}"]
+            subprocess.run(["tar", "x"], input=archive.stdout, cwd=home, check=True)
+        with api_server(home) as server:
+            for release in list(results) * rounds:
+                source = home / release / "src" if release else None
+                results[release].append(asyncio.run(one_round(server, home, count, source)))
     return [
-        Row(what, unit, list(values[::2]), list(values[1::2]), RELEASED, target)
-        for (what, unit, target), values in zip(MEASURES, zip(*results, strict=True), strict=True)
+        Row(*what, [each[at] for each in results[""]], [each[at] for each in results[release]], release, targets[at])
+        for release, targets in TARGETS.items()
+        for at, what in enumerate(MEASURES)
     ], []
