@@ -211,6 +211,12 @@ spec:
               value: "/data"
             {{- end }}
             {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_SHUTDOWN_DELAY\"" $env)) }}
+            {{- if (and $serve (not $disk)) }}
+            - name: "WINGBEAT_SHUTDOWN_DELAY"
+              value: "5"
+            {{- end }}
+            {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_DATABASE_ACTIONS\"" $env)) }}
             {{- if (and $serve .Values.databaseActions) }}
             - name: "WINGBEAT_DATABASE_ACTIONS"
@@ -344,12 +350,6 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
-          {{- if (and $serve (not $disk)) }}
-          lifecycle:
-            preStop:
-              exec:
-                command: ["sleep", "5"]
-          {{- end }}
           resources: {{ toJson .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false

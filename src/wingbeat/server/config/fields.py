@@ -356,6 +356,9 @@ class ServeFields:
     )
     require_postgresql: bool = Field(False, description="Refuse to start on SQLite, as replicas without a disk must.")
     metrics_port: Port = Field(0, description="Extra port for metrics, without authentication. 0: disabled.")
+    shutdown_delay: Seconds = Field(
+        0.0, description="Time to keep serving requests after SIGTERM. The leader lease is released at once."
+    )
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
     apps_gateway_port: Port = Field(
         0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."

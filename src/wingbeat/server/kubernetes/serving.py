@@ -121,6 +121,12 @@ class ClusterServer(_OnKubernetes):
     async def start_engine(self) -> None:
         await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key, app_aliases=True)
 
+    async def wait(self, stop: asyncio.Event) -> None:
+        """Services route to a pod for a moment after its deletion. A preStop hook would cover that too, but the pod
+        would go on leading with its old settings after a rollout has finished."""
+        await super().wait(stop)
+        await asyncio.sleep(self.settings.shutdown_delay)
+
     def backend_routes(self) -> list[Any]:
         return Diagnosis(self.client, self.storage, self.settings).routes()
 

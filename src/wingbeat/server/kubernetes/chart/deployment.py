@@ -104,6 +104,7 @@ def _built_in_variables() -> list[Any]:
             "ALLOW_HOST", text(names, NAMESPACE, NAMESPACE, NAMESPACE, call("join", ",", value("allowHosts"))), SERVE
         ),
         _variable("DATA_DIR", "/data", SERVE),
+        _variable("SHUTDOWN_DELAY", "5", SERVE & ~DISK),
         _variable("DATABASE_ACTIONS", "true", SERVE & value("databaseActions")),
         _variable("DATABASE_FILE", f"{_DATABASE_FOLDER}/url", _DATABASE_FILE),
         _variable("REQUIRE_POSTGRESQL", "true", SERVE & value("databaseSecret")),
@@ -174,8 +175,6 @@ def _container() -> Json:
         "startupProbe": probe("/healthz", 2, 300),  # A database migration may take minutes.
         "livenessProbe": probe("/healthz", 10, 3),
         "readinessProbe": probe("/readyz", 10, 3),
-        # Services route to a pod for a moment after its deletion.
-        "lifecycle": When(SERVE & ~DISK, {"preStop": {"exec": {"command": ["sleep", "5"]}}}),
         "resources": value("resources"),
         "securityContext": {**_SECURITY, "readOnlyRootFilesystem": True},
         "volumeMounts": [
