@@ -42,7 +42,7 @@ async def test_a_terminating_replica_serves_requests_but_does_not_lead(
                 await asyncio.sleep(0.1)
             assert await leader()
             server.terminate()
-            while await leader():  # noqa: ASYNC110
+            while await leader():
                 await asyncio.sleep(0.1)
             listed = await http.post("/flyteidl2.project.ProjectService/ListProjects", json={})
             assert (listed.status_code, (await http.get("/readyz")).status_code) == (200, 200)
