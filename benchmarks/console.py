@@ -15,7 +15,7 @@ from benchmarks.serving import Server, folder
 from benchmarks.table import Row, percentile
 from wingbeat.database import Connection, open_database
 from wingbeat.database.records import apply_events, insert_record
-from wingbeat.machine import write_output
+from wingbeat.logs.files import write_output
 from wingbeat.resources import ActionEvent, ActionPhase, ActionRecord, RunId
 
 RUNS = {"large": (50_000, 600_000), "small": (10, 2_000)}

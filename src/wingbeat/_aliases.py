@@ -23,6 +23,7 @@ _MOVES = (
     ("control", "control.upstream", "remote_cache reporting"),
     ("control", "control.workflow", "actions callbacks dataproxy endings enqueue feed recovery runs submit"),
     ("control", "control.workflow", "taskactions tracked tree waiting watches"),
+    ("machine", "scheduling", "reservations"),
     ("server", "server.config", "quantities settings settings_yaml"),
     ("server", "server.kubernetes", "cluster cluster_actions cluster_apps limits manifests podlogs"),
     ("server", "server.kubernetes", "serving webhook"),
@@ -42,6 +43,8 @@ ALIASES |= {
 }
 ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}
 ALIASES |= {
+    "wingbeat.machine.line": "wingbeat._legacy.scheduling",
+    "wingbeat.machine.turns": "wingbeat._legacy.scheduling",
     "wingbeat.machine.logs": "wingbeat.logs.files",
     "wingbeat.plugins.shared_pods.lines": "wingbeat.logs.shared",
     "wingbeat.server.console.log_files": "wingbeat.logs.seek",
@@ -64,6 +67,10 @@ _NAME_MOVES = (
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
     ("control.data.logs", "logs", "LogSource NoLogs"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
+    ("machine", "_legacy.scheduling", "Turn Turns"),
+    ("machine", "logs.files", "LogLine append_note follow_log log_files read_log remove_log tail_log write_output"),
+    ("machine", "scheduling.budget", "Budget Queue size"),
+    ("machine.budget", "scheduling.budget", "NO_QUEUE Admission Amount Budget Claim Queue size"),
     ("machine.forkserver.sdk", "sdk.modules", "PRELOAD"),
     ("machine.forkserver.sdk", "sdk.optimizations", "SMALL_ARCHIVE compile_expressions note_only_places skip_git"),
     ("machine.forkserver.sdk", "sdk.optimizations", "skip_unused_tls unpack_here warn_of_nothing_usual"),

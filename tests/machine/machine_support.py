@@ -14,7 +14,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from wingbeat.machine import BudgetSettings, LaunchSpec, LocalMachine, ProcessState, ProcessStatus, read_log
+from wingbeat.logs.files import read_log
+from wingbeat.machine import BudgetSettings, LaunchSpec, LocalMachine, ProcessState, ProcessStatus
 from wingbeat.machine.processes import NO_TOKEN, Process, ProcessTable
 from wingbeat.resources import ActionId
 

@@ -7,7 +7,8 @@ import os
 
 from machine_support import Folders, ended, until
 
-from wingbeat.machine import LogLine, append_note, follow_log, log_files, read_log, remove_log
+from wingbeat.logs import LogLine
+from wingbeat.logs.files import append_note, follow_log, log_files, read_log, remove_log
 
 
 async def test_lines_come_with_the_time_at_which_they_were_written(folders: Folders) -> None:

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from wingbeat.machine import read_log
+from wingbeat.logs.files import read_log
 from wingbeat.machine.forkserver.masking import Masker
 from wingbeat.machine.forkserver.output import Log, SharedLog
 

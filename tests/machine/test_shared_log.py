@@ -2,7 +2,7 @@
 
 import pytest
 
-from wingbeat.machine import read_log
+from wingbeat.logs.files import read_log
 from wingbeat.machine.zygote import SharedLog
 
 MARK = b"\x1et "

@@ -5,11 +5,12 @@ import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution.flyte_state import KubernetesState, write_kubernetes_state
-from wingbeat.machine import Budget, BudgetSettings, Turns
+from wingbeat.machine import BudgetSettings, Turns
 from wingbeat.plugins import InTurn, PluginRegistry, Transition
 from wingbeat.plugins.testing import make_context
 from wingbeat.resources import PluginPhase, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_RUN_LIMIT
+from wingbeat.scheduling.budget import Budget
 from wingbeat.storage import FolderStorage
 
 

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 from wingbeat.cli.cluster import cluster_options, on_cluster
 from wingbeat.cli.options import as_arguments, settings_of
 from wingbeat.cli.root import cli
-from wingbeat.machine import Queue
 from wingbeat.plugins import loading
+from wingbeat.scheduling.budget import Queue
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.settings import SettingsError, load_settings
 from wingbeat.server.kubernetes.cluster import ClusterSettings

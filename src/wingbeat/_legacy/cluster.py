@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.machine import Queue
 from wingbeat.plugins.pod import PodSettings
+from wingbeat.scheduling.budget import Queue
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.kubernetes.serving import ClusterServer, ControllerServer
 

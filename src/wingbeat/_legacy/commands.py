@@ -22,7 +22,7 @@ def on_cluster(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """Like `cluster_settings`, for programs that use the released `ClusterSettings`: yields its fields."""
     with cluster_settings(values, "controller") as settings:
         from wingbeat._legacy.cluster import ClusterSettings  # needs the `kubernetes` extra
-        from wingbeat.machine import Queue
+        from wingbeat.scheduling.budget import Queue
 
         fields = {name: value for name, value in values.items() if name not in (*_SHARED, "config")}
         fields |= {name: getattr(settings, name) for name in _SHARED if name in ClusterSettings.__struct_fields__}

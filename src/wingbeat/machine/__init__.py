@@ -1,62 +1,19 @@
-"""This computer: zygotes, sessions, limits, the budget of CPU, memory and GPU, log files. For tasks and apps alike."""
+"""This computer as a place to run tasks and apps: launches, zygotes and resource limits."""
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.logs import LogLine
-from wingbeat.logs.files import (
-    append_note,
-    follow_log,
-    log_files,
-    read_log,
-    remove_log,
-    tail_log,
-    write_output,
-)
-from wingbeat.machine.budget import Budget, BudgetSettings, Queue, size
-from wingbeat.machine.local import LocalMachine
-from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
-from wingbeat.machine.protocol import (
-    APP_TOKEN,
-    SCRIPT,
-    SECRETS_FOLDER,
-    SHARED,
-    LaunchError,
-    LaunchSpec,
-    Machine,
-    ProcessState,
-    ProcessStatus,
-    impossible,
-)
-from wingbeat.machine.turns import Turn, Turns
-
-__all__ = [
-    "APP_TOKEN",
-    "DATA_VARIABLE",
-    "SCRIPT",
-    "SECRETS_FOLDER",
-    "SHARED",
-    "TOKEN_VARIABLE",
-    "Budget",
-    "BudgetSettings",
-    "LaunchError",
-    "LaunchSpec",
-    "LocalMachine",
-    "LogLine",
-    "Machine",
-    "ProcessState",
-    "ProcessStatus",
-    "Queue",
-    "Turn",
-    "Turns",
-    "append_note",
-    "follow_log",
-    "impossible",
-    "log_files",
-    "read_log",
-    "remove_log",
-    "size",
-    "tail_log",
-    "write_output",
-]
-
+from wingbeat.machine.budget import BudgetSettings as BudgetSettings
+from wingbeat.machine.local import LocalMachine as LocalMachine
+from wingbeat.machine.processes import DATA_VARIABLE as DATA_VARIABLE
+from wingbeat.machine.processes import TOKEN_VARIABLE as TOKEN_VARIABLE
+from wingbeat.machine.protocol import APP_TOKEN as APP_TOKEN
+from wingbeat.machine.protocol import SCRIPT as SCRIPT
+from wingbeat.machine.protocol import SECRETS_FOLDER as SECRETS_FOLDER
+from wingbeat.machine.protocol import SHARED as SHARED
+from wingbeat.machine.protocol import LaunchError as LaunchError
+from wingbeat.machine.protocol import LaunchSpec as LaunchSpec
+from wingbeat.machine.protocol import Machine as Machine
+from wingbeat.machine.protocol import ProcessState as ProcessState
+from wingbeat.machine.protocol import ProcessStatus as ProcessStatus
+from wingbeat.machine.protocol import impossible as impossible
 
 forward_attributes(__name__)

@@ -14,12 +14,12 @@ from typing import Literal
 import msgspec
 
 from wingbeat.machine import variables
-from wingbeat.machine.budget import Claim, size
 from wingbeat.machine.copying import copy_tree
 from wingbeat.machine.facts import Exit, Facts
 from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.machine.protocol import LaunchSpec, ProcessState, ProcessStatus
 from wingbeat.machine.zygotes import Zygote
+from wingbeat.scheduling.budget import Claim, size
 
 
 class Launch(msgspec.Struct, kw_only=True):

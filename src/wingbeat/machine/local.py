@@ -25,7 +25,7 @@ from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
 from wingbeat.logs.files import append_note
 from wingbeat.machine import host, limits, variables
-from wingbeat.machine.budget import Budget, BudgetSettings, size
+from wingbeat.machine.budget import BudgetSettings
 from wingbeat.machine.confinement import CREDENTIAL_VARIABLE, Confinement
 from wingbeat.machine.facts import TOKEN, Exit, Facts, all_tokens
 from wingbeat.machine.kill import Killer
@@ -54,10 +54,11 @@ from wingbeat.machine.protocol import (
 )
 from wingbeat.machine.scratch import PrivateFolder, Scratch
 from wingbeat.machine.sockets import listening
-from wingbeat.machine.turns import Turns
 from wingbeat.machine.warm_pool import WarmPool
 from wingbeat.machine.zygotes import APART, PROMPT_SECONDS, Zygote, ZygoteError, Zygotes
 from wingbeat.resources import ActionId
+from wingbeat.scheduling.budget import Budget, size
+from wingbeat.scheduling.slots import ConcurrencySlots
 from wingbeat.supervisor import supervise
 
 SEEN = Path(__file__).with_name("seen.py")
@@ -151,7 +152,7 @@ class LocalMachine:
         self._by_action: dict[ActionId, set[str]] = defaultdict(set)
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._waiting: set[ActionId] = set()
-        self.turns = Turns(self._budget, self._admit, self._news_of)
+        self.turns = ConcurrencySlots(self._budget, self._admit, self._news_of)
         self._callbacks: list[Callable[[ActionId], None]] = []
         self._changed: set[ActionId] = set()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -381,7 +382,7 @@ class LocalMachine:
             return
         for admission in self._budget.admit():
             if admission.claim.bodiless:
-                self.turns.came(admission.claim.token)
+                self.turns.grant(admission.claim.token)
                 continue
             launch = self._launches.get(admission.claim.token)
             if launch is None or launch.state is not ProcessState.WAITING:

@@ -9,14 +9,13 @@ from __future__ import annotations
 import datetime as dt
 import enum
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
 from wingbeat.resources import ActionId
-
-if TYPE_CHECKING:
-    from wingbeat.machine.turns import Turns
+from wingbeat.scheduling.budget import LaunchError as LaunchError
+from wingbeat.scheduling.slots import ConcurrencySlots
 
 APP_TOKEN = "app."
 """Tokens of apps begin with it, and those of tasks never do, since no run may have a dot in its name."""
@@ -74,7 +73,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     run_limit: int = 0
     """Launches of its run that may be active at once; 0: any number."""
     shared: bool = False
-    """It runs actions that take turns of their own (`Machine.turns`), and so counts for no run and no queue."""
+    """It runs actions that have concurrency slots of their own (`Machine.turns`), and so needs none."""
     log_path: str
     log_limit: int = 64 * 1024 * 1024
     files: tuple[tuple[str, str], ...] = ()
@@ -125,8 +124,8 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 class Machine(Protocol):
     @property
-    def turns(self) -> Turns:
-        """For actions that are no launches of their own: the limits of runs and queues hold for them, too."""
+    def turns(self) -> ConcurrencySlots:
+        """Concurrency slots for actions that are not launches of their own."""
 
     async def start(self) -> None:
         """Take up what an earlier server left running; afterwards `observe` is right about every token."""
@@ -164,15 +163,6 @@ class Machine(Protocol):
     def on_change(self, callback: Callable[[ActionId], None]) -> None:
         """Call `callback(action)` on the event loop whenever the state of one of its processes changes, and when one
         begins to listen on a port that was redirected."""
-
-
-class LaunchError(Exception):
-    """A launch that can never work. `code` and `message` are for the user who wrote the task."""
-
-    def __init__(self, code: str, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-        self.message = message
 
 
 def impossible(argv: Sequence[str], env: Mapping[str, str]) -> str:

@@ -12,11 +12,11 @@ import msgspec
 import psutil
 
 from wingbeat.machine import host
-from wingbeat.machine.budget import Budget, size
 from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.scratch import Scratch
 from wingbeat.machine.zygotes import START_SECONDS, Zygote, ZygoteError, Zygotes
+from wingbeat.scheduling.budget import Budget, size
 
 MAX_ZYGOTES = 12
 MAX_STARTING = 2

@@ -11,10 +11,11 @@ import msgspec
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.flyte_state import read_kubernetes_state
 from wingbeat.execution.gob import BadGob
-from wingbeat.machine import Turn, Turns
 from wingbeat.plugins.protocol import Plugin, Transition
 from wingbeat.plugins.state import Current
 from wingbeat.resources import PluginPhase
+from wingbeat.scheduling.slots import ConcurrencySlots as Turns
+from wingbeat.scheduling.slots import SlotRequest as Turn
 
 _WAITS = "waits_for_turn"
 _CAME = "has_turn"

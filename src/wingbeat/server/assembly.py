@@ -20,8 +20,8 @@ from wingbeat.control.pruning.retention import RunLogs
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
-from wingbeat.machine.budget import Budget
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.scheduling.budget import Budget
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.settings import Settings

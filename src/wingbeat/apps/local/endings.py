@@ -8,7 +8,8 @@ from collections.abc import Sequence
 import msgspec
 
 from wingbeat.apps.backend import Revision
-from wingbeat.machine import ProcessState, ProcessStatus, size
+from wingbeat.machine import ProcessState, ProcessStatus
+from wingbeat.scheduling.budget import size
 
 TAIL_LINES = 10
 

@@ -16,7 +16,8 @@ from wingbeat.apps.local import ports, probes
 from wingbeat.apps.local.endings import TAIL_LINES, Ending, explain, with_tail
 from wingbeat.apps.local.launcher import Launcher, token_of
 from wingbeat.apps.local.state import Instance
-from wingbeat.machine import LaunchError, Machine, ProcessState, ProcessStatus, tail_log
+from wingbeat.logs.files import tail_log
+from wingbeat.machine import LaunchError, Machine, ProcessState, ProcessStatus
 
 LAUNCH_AGAIN = 2.0
 """Seconds until a launch is tried again for which the computer lacked something."""

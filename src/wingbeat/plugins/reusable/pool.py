@@ -21,9 +21,10 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.fields import newer_text
-from wingbeat.machine.line import Line, Place
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import RunId
+from wingbeat.scheduling.fair_queue import FairQueue as Line
+from wingbeat.scheduling.fair_queue import Position as Place
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True):

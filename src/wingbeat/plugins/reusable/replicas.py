@@ -13,7 +13,8 @@ import msgspec
 import structlog
 
 from wingbeat.execution import TaskExecutionContext
-from wingbeat.machine import SCRIPT, SHARED, LaunchError, Machine, ProcessState, ProcessStatus, remove_log
+from wingbeat.logs.files import remove_log
+from wingbeat.machine import SCRIPT, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.plugins.process import Pending, ProcessSettings
 from wingbeat.plugins.process.specs import Specs
 from wingbeat.plugins.protocol import PermanentPluginError

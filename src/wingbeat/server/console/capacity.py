@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 
 from wingbeat.database import Connection, Database, rows
-from wingbeat.machine.budget import Amount, Budget
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
+from wingbeat.scheduling.budget import Amount, Budget
 from wingbeat.server.console.query import Query
 from wingbeat.server.console.runs import summary
 from wingbeat.stores import Store

@@ -9,7 +9,7 @@ from wingbeat.auth import caller
 from wingbeat.auth.locations import Locations
 from wingbeat.control import Links, LogSource
 from wingbeat.database import Database, Records
-from wingbeat.machine.budget import Budget
+from wingbeat.scheduling.budget import Budget
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.action import explain, values
 from wingbeat.server.console.api import PREFIX, ConsoleApi, Handler

@@ -22,7 +22,6 @@ from wingbeat.execution import Contract
 from wingbeat.execution.fields import Mode
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable
 from wingbeat.logs.archive import JobLogs
-from wingbeat.machine import Queue
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import ClusterServices, load_plugins
 from wingbeat.plugins.operators import operator_plugins, telling
@@ -30,6 +29,7 @@ from wingbeat.plugins.pod import Pod, PodPlugin
 from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.plugins.shared_pods import SharedPodPlugin
 from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
+from wingbeat.scheduling.budget import Queue
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore

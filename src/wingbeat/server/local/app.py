@@ -23,13 +23,14 @@ from wingbeat.engine import read_state
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.logs.folder import LogFolder
-from wingbeat.machine import BudgetSettings, LocalMachine, Queue, delegation, gpus
+from wingbeat.machine import BudgetSettings, LocalMachine, delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import Services, load_plugins
 from wingbeat.plugins.process import OnePlace, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.reusable import ReusablePlugin
 from wingbeat.resources import DEFAULT_ORG, ActionId
+from wingbeat.scheduling.budget import Queue
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins

@@ -7,8 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from wingbeat.machine import LaunchError
-from wingbeat.machine.budget import Budget, BudgetSettings, Claim, Queue
+from wingbeat.scheduling.budget import Budget, Capacity, Claim, LaunchError, Queue
 
 GIB = 1 << 30
 
@@ -18,7 +17,7 @@ def claim(token: str, *, cpus: float = 1, memory: int = 0, gpus: int = 0, depth:
 
 
 def budget(cpus: float = 2, memory: int = 4 * GIB, gpus: int = 0, startups: int = 100) -> Budget:
-    return Budget(BudgetSettings(cpus=cpus, memory=memory, gpus=gpus, startups=startups))
+    return Budget(Capacity(cpus=cpus, memory=memory, gpus=gpus, startups=startups))
 
 
 def admitted(made: Budget) -> list[str]:
@@ -164,7 +163,7 @@ def test_every_program_of_waiting_parents_ends_and_no_more_than_one_is_over_budg
     programs: list[Tree], startups: int, chance: object
 ) -> None:
     queues = {"one": Queue(limit=1)}
-    made = Budget(BudgetSettings(cpus=2, memory=4 * GIB, gpus=1, startups=startups, queues=queues))
+    made = Budget(Capacity(cpus=2, memory=4 * GIB, gpus=1, startups=startups, queues=queues))
     nodes: dict[str, Tree] = {}
     parents: dict[str, str] = {}
     active: set[str] = set()
@@ -242,7 +241,7 @@ def test_no_more_of_a_run_are_active_than_it_allows_and_waiting_parents_do_not_c
 
 def test_queues_have_limits_and_those_of_a_higher_priority_go_first() -> None:
     queues = {"gpu": Queue(limit=1), "urgent": Queue(priority=5)}
-    made = Budget(BudgetSettings(cpus=2, memory=GIB, startups=9, queues=queues))
+    made = Budget(Capacity(cpus=2, memory=GIB, startups=9, queues=queues))
     for token, queue in (("a", ""), ("g1", "gpu"), ("g2", "gpu"), ("b", ""), ("u", "urgent")):
         made.add(msgspec.structs.replace(claim(token), queue=queue))
     assert admitted(made) == ["u", "a"]
@@ -254,7 +253,7 @@ def test_queues_have_limits_and_those_of_a_higher_priority_go_first() -> None:
 
 
 def test_each_process_has_gpus_of_its_own() -> None:
-    made = Budget(BudgetSettings(cpus=9, memory=GIB, gpus=3, startups=9, devices=("4", "5", "GPU-f")))
+    made = Budget(Capacity(cpus=9, memory=GIB, gpus=3, startups=9, devices=("4", "5", "GPU-f")))
     made.adopt(claim("earlier", gpus=1), ("5",))
     for token, gpus in (("two", 2), ("one", 1), ("none", 0)):
         made.add(claim(token, gpus=gpus))

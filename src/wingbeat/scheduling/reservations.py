@@ -9,8 +9,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from wingbeat.machine.budget import Budget, Claim
 from wingbeat.resources import ActionId
+from wingbeat.scheduling.budget import Budget, Claim
 
 
 class Reservations:
@@ -18,7 +18,7 @@ class Reservations:
         self._budget = budget
         self._admit = admit
         self.actions: dict[str, ActionId] = {}
-        """By token: the action to wake when its reservation is granted."""
+        """By token: the action to requeue when its reservation is granted."""
         self.priority = budget.priority
         self.behind_other_run = budget.behind_other_run
 

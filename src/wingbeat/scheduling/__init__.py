@@ -1,0 +1,1 @@
+"""Admission and fairness, on one machine and on clusters. No I/O and no clock."""

@@ -1,0 +1,323 @@
+"""Admission control: which queued claims may start now, and why the others wait.
+
+An admitted claim is charged its CPUs, memory and GPUs. While it waits for child actions it is *blocked*: it keeps its
+memory and GPUs, but frees its CPUs and its concurrency slot. Otherwise it is *active*. `Budget.admit` prevents both
+deadlock (children need what their blocked parents hold) and starvation (small claims keep overtaking a large one).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from wingbeat.scheduling.fair_queue import FairQueue, Position
+
+OVER_BUDGET = "started over budget to avoid a deadlock with the actions that are waiting for it"
+_RESOURCES = ("cpus", "memory", "gpus")
+_SLACK = 1e-9  # rounding in sums of fractional CPUs
+
+
+class LaunchError(Exception):
+    """A launch that can never work. `code` and `message` are for the user who wrote the task."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+        self.message = message
+
+
+class Queue(msgspec.Struct, frozen=True):
+    """The settings of a named queue."""
+
+    limit: int = 0
+    """Concurrency limit; 0 is unlimited."""
+    priority: int = 0
+    """Higher priorities are admitted first."""
+
+
+NO_QUEUE = Queue()
+
+
+class Capacity(msgspec.Struct, frozen=True, kw_only=True):
+    """What a budget can allocate. Without resources it enforces only the concurrency limits."""
+
+    cpus: float = 0.0
+    memory: int = 0
+    """Bytes."""
+    gpus: int = 0
+    startups: int = 0
+    """Concurrent process start-ups; 0 means one per CPU. A start-up with too little CPU hits the SDK's 5 s timeout."""
+    queues: dict[str, Queue] = {}
+    devices: tuple[str, ...] = ()
+    """The CUDA names of the GPUs; empty means their indexes."""
+
+
+class Claim(msgspec.Struct, frozen=True, kw_only=True):
+    """A request for resources and a concurrency slot."""
+
+    token: str
+    name: str
+    """The run and action, for messages."""
+    run: str
+    """Unique across projects and domains."""
+    cpus: float
+    memory: int
+    gpus: int = 0
+    depth: int = 0
+    """Nesting depth. A blocked claim may be waiting for any deeper claim of its run."""
+    queue: str = ""
+    run_limit: int = 0
+    """The concurrency limit of its run; 0 is unlimited."""
+    bodiless: bool = False
+    """It starts no process, so it needs no start-up slot: a concurrency slot or a CPU reservation."""
+    shared: bool = False
+    """Exempt from concurrency limits, because the actions that it runs have slots of their own."""
+
+
+class Amount(msgspec.Struct, kw_only=True):
+    cpus: float = 0.0
+    memory: int = 0
+    gpus: int = 0
+
+    def add(self, claim: Claim, *, cpus: bool = True) -> None:
+        self.cpus += claim.cpus if cpus else 0.0
+        self.memory += claim.memory
+        self.gpus += claim.gpus
+
+
+class Admission(msgspec.Struct, frozen=True):
+    claim: Claim
+    over_budget: bool = False
+    devices: tuple[str, ...] = ()
+    """The GPUs assigned to it."""
+
+
+class _Allocation(msgspec.Struct):
+    claim: Claim
+    devices: tuple[str, ...]
+    over_budget: bool = False
+    starting: bool = False
+    blocked: bool = False
+
+
+class Budget:
+    def __init__(self, settings: Capacity) -> None:
+        self.settings = settings
+        self.startups = settings.startups or max(1, int(settings.cpus))
+        self._fair_queue = FairQueue()
+        self._queued: dict[str, tuple[Position, Claim]] = {}
+        self._by_shape: dict[Claim, dict[str, Claim]] = {}
+        """The queued claims, grouped by `_shape`. Admission examines only the head of each group."""
+        self._bodiless = 0
+        """How many queued claims need no start-up slot."""
+        self._allocations: dict[str, _Allocation] = {}
+
+    def fit(self, claim: Claim) -> tuple[Claim, str]:
+        """The claim with its CPUs capped at the capacity, and a note if they were. Raises LaunchError if it needs more
+        memory or GPUs than exist."""
+        if claim.memory > self.settings.memory:
+            raise LaunchError(
+                "ResourcesExceedMachine",
+                f"It requests {size(claim.memory)} of memory, but this machine has {size(self.settings.memory)} for "
+                "tasks. Lower the request in its resources, or run it on a bigger machine.",
+            )
+        if claim.gpus > self.settings.gpus:
+            raise LaunchError(
+                "ResourcesExceedMachine",
+                f"It requests {_count(claim.gpus, 'GPU')}, but this machine has {self.settings.gpus or 'none'}. Lower "
+                "the request in its resources, or run it on a machine with more GPUs.",
+            )
+        if claim.cpus > (cpus := self.settings.cpus):
+            note = f"requested {_count(claim.cpus, 'CPU')}, capped at the {_count(cpus, 'CPU')} that this machine has"
+            return replace(claim, cpus=cpus), note
+        return claim, ""
+
+    def add(self, claim: Claim) -> None:
+        """Queue a claim that `fit` has returned. Idempotent."""
+        if claim.token not in self._allocations and claim.token not in self._queued:
+            self._queued[claim.token] = self._fair_queue.join(claim.run, self.priority(claim.queue)), claim
+            self._by_shape.setdefault(_shape(claim), {})[claim.token] = claim
+            self._bodiless += claim.bodiless
+
+    def adopt(self, claim: Claim, devices: tuple[str, ...] = ()) -> None:
+        """Charge for work that is already running, even if that exceeds the capacity."""
+        self.remove(claim.token)
+        self._allocations[claim.token] = _Allocation(replace(claim, cpus=min(claim.cpus, self.settings.cpus)), devices)
+
+    def remove(self, token: str) -> None:
+        """Release an admitted claim, or cancel a queued one."""
+        self._allocations.pop(token, None)
+        if token in self._queued:
+            _, claim = self._queued.pop(token)
+            self._fair_queue.leave(claim.run)
+            self._bodiless -= claim.bodiless
+            shape = _shape(claim)
+            del self._by_shape[shape][token]
+            if not self._by_shape[shape]:
+                del self._by_shape[shape]
+
+    def ready(self, token: str) -> None:
+        """Release its start-up slot."""
+        if token in self._allocations:
+            self._allocations[token].starting = False
+
+    def set_waiting(self, token: str, waiting: bool) -> None:
+        """Mark it as blocked on its children, or as active again."""
+        if token in self._allocations:
+            self._allocations[token].blocked = waiting
+
+    def admit(self) -> list[Admission]:
+        """Dequeue every claim that may start now, in fair queue order.
+
+        - A claim at the concurrency limit of its run or queue is skipped, and delays no other.
+        - A claim that does not fit is overtaken only by claims that need none of the resources it lacks. When nothing
+          is active, any claim that fits may overtake, since the blocked ones may be waiting for it.
+        - If no claim would fit even after all active work has finished, the deepest is admitted over budget to break
+          the deadlock. At most one such claim is active at a time.
+        """
+        admitted = []
+        while admission := self._next():
+            claim, devices = admission.claim, self._least_used_devices(admission.claim.gpus)
+            self._fair_queue.served(self._queued[claim.token][0])
+            self.remove(claim.token)
+            self._allocations[claim.token] = _Allocation(claim, devices, admission.over_budget, not claim.bodiless)
+            admitted.append(replace(admission, devices=devices))
+        return admitted
+
+    def _next(self) -> Admission | None:
+        may_start = self._queued and self._starting() < self.startups
+        if not may_start and not self._bodiless:
+            return None
+        slots = self._slots_in_use()
+        heads = [claim for claim in self._heads() if (may_start or claim.bodiless) and not self._limit(claim, slots)]
+        if not heads:
+            return None
+        used = self.used()
+        active = [x for x in self._allocations.values() if not x.blocked and (x.claim.cpus or not x.claim.bodiless)]
+        contended: set[str] = set()
+        for claim in heads:
+            lacks = self._lacks(claim, used)
+            if not lacks and not (active and any(getattr(claim, resource) for resource in contended)):
+                return Admission(claim)
+            contended.update(lacks)
+        pinned = self._pinned(active)
+        if any(each.over_budget for each in active) or any(not self._lacks(claim, pinned) for claim in heads):
+            return None
+        return Admission(max(heads, key=lambda claim: claim.depth), over_budget=True)
+
+    def _heads(self) -> list[Claim]:
+        """The oldest claim of each shape, in fair queue order."""
+        return [claim for _, claim in sorted(self._queued[next(iter(group))] for group in self._by_shape.values())]
+
+    def _starting(self) -> int:
+        return len([each for each in self._allocations.values() if each.starting])
+
+    def _slots_in_use(self) -> Counter[tuple[str, str]]:
+        active = [each.claim for each in self._allocations.values() if not each.blocked and not each.claim.shared]
+        return Counter(group for claim in active for group in (("run", claim.run), ("queue", claim.queue)))
+
+    def _limit(self, claim: Claim, slots: Counter[tuple[str, str]]) -> str:
+        """The concurrency limit that the claim has reached, as a message; empty if a slot is free."""
+        if claim.shared:
+            return ""
+        if claim.run_limit and slots["run", claim.run] >= claim.run_limit:
+            return f"its run has reached max_action_concurrency ({claim.run_limit})"
+        limit = self.settings.queues.get(claim.queue, NO_QUEUE).limit
+        if limit and slots["queue", claim.queue] >= limit:
+            return f"the queue {claim.queue!r} has reached its limit ({limit})"
+        return ""
+
+    def _lacks(self, claim: Claim, used: Amount) -> list[str]:
+        needs = ((name, getattr(claim, name)) for name in _RESOURCES)
+        return [x for x, need in needs if need and getattr(used, x) + need > getattr(self.settings, x) + _SLACK]
+
+    def _pinned(self, active: list[_Allocation]) -> Amount:
+        """What stays allocated after all active work finishes, along with the shallower claims that it may unblock."""
+        deepest: dict[str, int] = {}
+        for each in active:
+            deepest[each.claim.run] = max(deepest.get(each.claim.run, 0), each.claim.depth)
+        amount = Amount()
+        for each in self._allocations.values():
+            if each.blocked and each.claim.depth >= deepest.get(each.claim.run, 0):
+                amount.add(each.claim, cpus=False)
+        return amount
+
+    def _least_used_devices(self, count: int) -> tuple[str, ...]:
+        """Free ones, unless a claim is admitted over budget and has to share."""
+        used = Counter(device for each in self._allocations.values() for device in each.devices)
+        devices = self.settings.devices or tuple(map(str, range(self.settings.gpus)))
+        return tuple(sorted(devices, key=lambda device: used[device])[:count])
+
+    def used(self) -> Amount:
+        amount = Amount()
+        for each in self._allocations.values():
+            amount.add(each.claim, cpus=not each.blocked)
+        return amount
+
+    def limits(self, queue: str, run_limit: int) -> bool:
+        """Whether a concurrency limit applies."""
+        return bool(run_limit or self.settings.queues.get(queue, NO_QUEUE).limit)
+
+    def priority(self, queue: str) -> int:
+        return self.settings.queues.get(queue, NO_QUEUE).priority
+
+    def cpus_of(self, token: str) -> float:
+        """The CPUs that an admitted claim is charged while it is active."""
+        return self._allocations[token].claim.cpus if token in self._allocations else 0.0
+
+    def behind_other_run(self, token: str, ignore: Callable[[str], bool]) -> bool:
+        """Whether another run has a claim that lacks only CPUs and is ahead of this queued one."""
+        position, own = self._queued[token]
+        for group in self._by_shape.values():
+            other = next((claim for claim in group.values() if not ignore(claim.token)), None)
+            if other is None or other.run == own.run or self._queued[other.token][0] > position:
+                continue
+            if self._lacks(other, self.used()) == ["cpus"] and not self._limit(other, self._slots_in_use()):
+                return True
+        return False
+
+    def reason(self, token: str) -> str:
+        """For users: why a claim is still queued, or that it was admitted over budget. Otherwise empty."""
+        if token not in self._queued:
+            return OVER_BUDGET if token in self._allocations and self._allocations[token].over_budget else ""
+        _, claim = self._queued[token]
+        if limit := self._limit(claim, self._slots_in_use()):
+            return f"waiting for a concurrency slot: {limit}"
+        used = self.used()
+        if lacks := self._lacks(claim, used):
+            return "waiting for " + "; ".join(self._shortage(resource, claim, used) for resource in lacks)
+        if (starting := self._starting()) >= self.startups:
+            return f"waiting for a start-up slot: {starting} of {self.startups} in use"
+        head = self._heads()[0]
+        return f"queued behind {head.name}" if head.token != token else "about to start"
+
+    def _shortage(self, resource: str, claim: Claim, used: Amount) -> str:
+        need, taken, total = (getattr(each, resource) for each in (claim, used, self.settings))
+        if resource == "memory":
+            text = f"{size(need)} of memory: {size(taken)} of {size(total)} in use"
+        else:
+            text = f"{_count(need, 'CPU' if resource == 'cpus' else 'GPU')}: {taken:g} of {total:g} in use"
+        charged = (each.claim for each in self._allocations.values() if not (resource == "cpus" and each.blocked))
+        names = [other.name for other in charged if getattr(other, resource)]
+        more = f" and {len(names) - 3} more" if len(names) > 3 else ""
+        return f"{text} by {', '.join(names[:3])}{more}" if names else text
+
+
+def _shape(claim: Claim) -> Claim:
+    """The claim without its identity. Claims of one shape are admissible under the same conditions."""
+    return replace(claim, token="", name="")
+
+
+def _count(value: float, unit: str) -> str:
+    return f"{value:g} {unit}" + ("" if value == 1 else "s")
+
+
+def size(value: int) -> str:
+    """A number of bytes, for messages."""
+    for unit, factor in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
+        if value >= factor:
+            return f"{value / factor:.4g} {unit}"
+    return f"{value} bytes"
