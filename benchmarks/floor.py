@@ -16,9 +16,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
-from wingbeat.machine.variables import host_variables
-from wingbeat.machine.zygotes import INHERITED, NO_TOKEN, SOURCE, TOKEN_ROOM
+from wingbeat.machine.launch.variables import host_variables
+from wingbeat.machine.pool.zygotes import INHERITED, NO_TOKEN, SOURCE, TOKEN_ROOM
+from wingbeat.machine.system.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.storage import COPYING_SCRIPT
 
 

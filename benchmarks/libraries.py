@@ -9,8 +9,8 @@ from pathlib import Path
 from benchmarks import workloads
 from benchmarks.serving import PROGRAMS, Server, folder
 from benchmarks.table import Row
-from wingbeat.machine import host
-from wingbeat.machine.warm_pool import MAX_MEMORY, MAX_ZYGOTES
+from wingbeat.machine.pool.warm_pool import MAX_MEMORY, MAX_ZYGOTES
+from wingbeat.machine.system import host
 
 NAMES = itertools.count()
 TITLES = {"imports": "pandas and scikit-learn, imported", "fit": "pandas and scikit-learn, a small fit"}

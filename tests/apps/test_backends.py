@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from wingbeat.apps import AppBackend, AppId, Observation, ReplicaState, RevisionPhase
-from wingbeat.machine.processes import ProcessTable, send
+from wingbeat.machine.system.processes import ProcessTable, send
 
 from .local.local_support import HELLO, House, revision
 from .subprocesses import Subprocesses

@@ -10,7 +10,7 @@ import pytest
 
 from wingbeat.apps.local.certificates import Authority
 from wingbeat.cli.running import wait_until
-from wingbeat.machine import seen
+from wingbeat.machine.system import seen
 
 from .conftest import PROGRAMS
 

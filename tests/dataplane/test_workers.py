@@ -15,7 +15,7 @@ from dataplane_support import HELLO, Planes, answer, mirror, route, running, say
 from wingbeat.apps.backend import Timeouts
 from wingbeat.apps.local.envoy import EnvoyDataPlane
 from wingbeat.apps.local.ports import connections
-from wingbeat.machine.processes import is_alive
+from wingbeat.machine.system.processes import is_alive
 
 pytestmark = pytest.mark.parametrize("planes", [EnvoyDataPlane], ids=["envoy"], indirect=True)
 

@@ -10,7 +10,7 @@ import pytest
 from uv import find_uv_bin
 
 from wingbeat.apps.local.ports import free_port
-from wingbeat.machine.processes import DATA_VARIABLE
+from wingbeat.machine.system.processes import DATA_VARIABLE
 
 pytestmark = [pytest.mark.install, pytest.mark.timeout(900)]
 

@@ -14,7 +14,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from machine_support import Folders
 
-from wingbeat.machine.processes import send
+from wingbeat.machine.system.processes import send
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from typing import Any
 
 from wingbeat.logs.files import read_log
 from wingbeat.machine import BudgetSettings, LaunchSpec, LocalMachine, ProcessState, ProcessStatus
-from wingbeat.machine.processes import NO_TOKEN, Process, ProcessTable
+from wingbeat.machine.system.processes import NO_TOKEN, Process, ProcessTable
 from wingbeat.resources import ActionId
 
 GIB = 1 << 30

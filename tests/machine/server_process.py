@@ -17,8 +17,8 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from machine_support import Folders
 
-from wingbeat.machine.facts import Facts
-from wingbeat.machine.zygotes import Zygote
+from wingbeat.machine.launch.facts import Facts
+from wingbeat.machine.pool.zygotes import Zygote
 
 
 def die(*_: Any) -> None:

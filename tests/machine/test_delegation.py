@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from wingbeat.machine.limits import ControlGroups
+from wingbeat.machine.system.limits import ControlGroups
 
 ME = str(os.getpid())
 KERNEL = Path("/sys/fs/cgroup")

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from wingbeat.machine import BudgetSettings, limits
+from wingbeat.machine import BudgetSettings
+from wingbeat.machine.system import limits
 
 GIB = 1 << 30
 V2 = "30 1 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"

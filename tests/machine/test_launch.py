@@ -8,7 +8,7 @@ import pytest
 from machine_support import GIB, Folders, action, ended, reached, until
 
 from wingbeat.machine import BudgetSettings, LaunchError, LaunchSpec, ProcessState
-from wingbeat.machine.variables import PASSED
+from wingbeat.machine.launch.variables import PASSED
 from wingbeat.resources import ActionId
 
 

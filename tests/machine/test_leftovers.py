@@ -1,8 +1,8 @@
 """What an interrupted launch or removal leaves on the disk."""
 
-from wingbeat.machine.facts import Facts, all_tokens
-from wingbeat.machine.launches import lay_files
-from wingbeat.machine.scratch import remove_tree
+from wingbeat.machine.launch.facts import Facts, all_tokens
+from wingbeat.machine.launch.launches import lay_files
+from wingbeat.machine.system.scratch import remove_tree
 
 
 def test_an_interrupted_removal_is_finished_and_does_not_block_the_next(tmp_path):

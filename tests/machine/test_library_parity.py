@@ -11,7 +11,7 @@ from machine_support import a0, ended, pack
 from tests.machine.programs.libraries import CASES, UNSEEDED
 
 from wingbeat.machine.forkserver.libraries import FORK_SAFE
-from wingbeat.machine.preloading import PER_ATTEMPT
+from wingbeat.machine.pool.preloading import PER_ATTEMPT
 from wingbeat.storage import COPYING_SCRIPT
 
 PYTHON = os.environ.get("LIBRARIES_PYTHON", sys.executable)

@@ -9,7 +9,7 @@ import pytest
 from machine_support import Folders, ended, reached
 
 from wingbeat.machine import ProcessState
-from wingbeat.machine.limits import ControlGroups
+from wingbeat.machine.system.limits import ControlGroups
 
 MIB = 1 << 20
 HUNGRY = """

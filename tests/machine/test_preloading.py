@@ -14,8 +14,9 @@ import msgspec
 import pytest
 from machine_support import GIB, a0, ended, pack, until
 
-from wingbeat.machine import BudgetSettings, ProcessState, warm_pool
-from wingbeat.machine.processes import NO_TOKEN
+from wingbeat.machine import BudgetSettings, ProcessState
+from wingbeat.machine.pool import warm_pool
+from wingbeat.machine.system.processes import NO_TOKEN
 
 LIBRARY = "import os\nPID, MODE, state = os.getpid(), os.environ.get('MODE'), []\nos.environ.setdefault('LIB', 'on')\n"
 PROGRAM = """

@@ -12,7 +12,7 @@ import pytest
 from machine_support import Folders, action, ended, reached, until
 
 from wingbeat.machine import LaunchError, ProcessState
-from wingbeat.machine.facts import Facts, Request
+from wingbeat.machine.launch.facts import Facts, Request
 
 SERVER = Path(__file__).with_name("server_process.py")
 
@@ -191,7 +191,7 @@ async def test_a_zygote_that_is_stuck_keeps_no_server_from_stopping_and_goes_wit
     folders: Folders, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wingbeat.machine.local.PROMPT_SECONDS", 0.5)
-    monkeypatch.setattr("wingbeat.machine.zygotes.PROMPT_SECONDS", 0.5)
+    monkeypatch.setattr("wingbeat.machine.pool.zygotes.PROMPT_SECONDS", 0.5)
     monkeypatch.setattr("wingbeat.machine.local.EXIT_SECONDS", 0.5)
     machine = folders.machine()
     await machine.start()

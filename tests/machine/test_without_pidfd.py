@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from wingbeat.apps.local.outliving import OutlivingProcess
-from wingbeat.machine.processes import signal_process, start_time
+from wingbeat.machine.system.processes import signal_process, start_time
 
 
 @pytest.fixture(autouse=True, params=["no pidfd_open", "no pidfd_send_signal", "ENOSYS", "EPERM"])

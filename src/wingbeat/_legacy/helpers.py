@@ -16,7 +16,7 @@ SECRET_LIMIT = 256 * 1024
 BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")
 """Headers that the proxy sets for the app."""
 PROC = Path("/proc")
-REDIRECT = Path(__file__).parent.with_name("machine") / "redirect.py"
+REDIRECT = Path(__file__).parent.with_name("machine") / "system" / "redirect.py"
 """Loaded by the zygote."""
 KIND = "flyte.io/kind"
 """The key of the metadata that says what an artifact is: `model`, `data` or `generic`."""

@@ -298,7 +298,7 @@ def _limits(settings: Settings) -> Iterator[Finding]:
 
 
 def _memory_limits(settings: Settings) -> Iterator[Finding]:
-    from wingbeat.machine import delegation
+    from wingbeat.machine.system import delegation
 
     if delegation.available():
         yield Finding("memory limits", Level.OK, "enforced by cgroups")
@@ -309,7 +309,8 @@ def _memory_limits(settings: Settings) -> Iterator[Finding]:
 
 def _namespaces(settings: Settings) -> Iterator[Finding]:
     from wingbeat.images import sandbox
-    from wingbeat.machine import SECRETS_FOLDER, seen
+    from wingbeat.machine import SECRETS_FOLDER
+    from wingbeat.machine.system import seen
 
     if shutil.which("bwrap") is None:
         yield Finding("sandbox", Level.OK, "none; image commands and sandboxed container tasks need bubblewrap")
@@ -391,7 +392,7 @@ def _number(path: str) -> int | None:
 
 def _cgroup_number(name: str) -> int | None:
     """The smallest limit `name` of the control groups that this process is in; None for no limit."""
-    from wingbeat.machine import cgroups
+    from wingbeat.machine.system import cgroups
 
     values = [_number(str(path / name)) for path in cgroups.lineage(name.partition(".")[0])]
     return min((value for value in values if value is not None), default=None)

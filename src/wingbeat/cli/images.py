@@ -170,7 +170,7 @@ def _one(found: Sequence[EnvironmentInfo], image: str, settings: Settings) -> En
 
 def _live(settings: Settings) -> list[str]:
     """Launches that anything is kept of. What is held for others was forgotten in a crash."""
-    from wingbeat.machine.facts import all_tokens
+    from wingbeat.machine.launch.facts import all_tokens
 
     attempts = settings.data_dir / "attempts"
     return list(all_tokens(attempts)) if attempts.is_dir() else []

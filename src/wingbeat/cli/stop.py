@@ -12,7 +12,7 @@ from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import folder_of, setting_options
 from wingbeat.cli.running import wait_until
-from wingbeat.machine.processes import signal_process
+from wingbeat.machine.system.processes import signal_process
 from wingbeat.server.local.folder import DataFolder, StopRequest
 
 

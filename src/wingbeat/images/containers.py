@@ -31,7 +31,7 @@ from wingbeat.images.steps import lines_of
 from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.images.tools import NEXT, NO_ROOM, code_text, tail
 from wingbeat.machine import DATA_VARIABLE, SECRETS_FOLDER, TOKEN_VARIABLE, LaunchSpec
-from wingbeat.machine.variables import FOR_CONTAINERS
+from wingbeat.machine.launch.variables import FOR_CONTAINERS
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.container import client_variables, ending
 from wingbeat.plugins.process import Place

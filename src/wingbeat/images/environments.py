@@ -41,7 +41,7 @@ from wingbeat.images.resolve import (
 )
 from wingbeat.images.store import Environment, EnvironmentMissing, EnvironmentStore
 from wingbeat.images.variables import expand
-from wingbeat.machine.variables import DEFAULT_PATH
+from wingbeat.machine.launch.variables import DEFAULT_PATH
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.process import Pending, Place
 from wingbeat.plugins.process.pods import pod_of

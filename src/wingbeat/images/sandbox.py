@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
 
-from wingbeat.machine.seen import explain
+from wingbeat.machine.system.seen import explain
 
 VENV = "/opt/venv"
 _TREE = frozenset({"root", "home", "opt", "srv", "mnt", "media", "app", "workspace", "data"})

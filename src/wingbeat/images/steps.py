@@ -33,7 +33,7 @@ from wingbeat.images.recipe import (
 )
 from wingbeat.images.site import Site, inside_tree
 from wingbeat.images.tools import Tools
-from wingbeat.machine.copying import copy_file, copy_tree
+from wingbeat.machine.launch.copying import copy_file, copy_tree
 from wingbeat.text import read_text
 
 _INCLUDE = re.compile(r"\s*(-r|-c|-e|--requirement|--constraint|--editable)(?:[ =]+|(?=[^-\s]))(?P<path>\S+)")

@@ -27,7 +27,7 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.machine.processes import boot_id
+from wingbeat.machine.system.processes import boot_id
 
 READY = "ready.json"
 SETTLED = "settled"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.machine import cgroups, gpus
+from wingbeat.machine.system import cgroups, gpus
 from wingbeat.scheduling.budget import Capacity
 
 

@@ -24,12 +24,11 @@ import structlog
 from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
 from wingbeat.logs.files import append_note
-from wingbeat.machine import host, limits, variables
 from wingbeat.machine.budget import BudgetSettings
-from wingbeat.machine.confinement import CREDENTIAL_VARIABLE, Confinement
-from wingbeat.machine.facts import TOKEN, Exit, Facts, all_tokens
-from wingbeat.machine.kill import Killer
-from wingbeat.machine.launches import (
+from wingbeat.machine.launch import variables
+from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE, Confinement
+from wingbeat.machine.launch.facts import TOKEN, Exit, Facts, all_tokens
+from wingbeat.machine.launch.launches import (
     Launch,
     claim_of,
     devices_of,
@@ -39,9 +38,10 @@ from wingbeat.machine.launches import (
     status_of,
     with_devices,
 )
-from wingbeat.machine.memory import MemoryLimits
-from wingbeat.machine.preloading import Preloading
-from wingbeat.machine.processes import ProcessTable, Root, boot_id, is_alive
+from wingbeat.machine.launch.memory import MemoryLimits
+from wingbeat.machine.pool.preloading import Preloading
+from wingbeat.machine.pool.warm_pool import WarmPool
+from wingbeat.machine.pool.zygotes import APART, PROMPT_SECONDS, Zygote, ZygoteError, Zygotes
 from wingbeat.machine.protocol import (
     APP_TOKEN,
     SCRIPT,
@@ -52,16 +52,16 @@ from wingbeat.machine.protocol import (
     ProcessStatus,
     impossible,
 )
-from wingbeat.machine.scratch import PrivateFolder, Scratch
-from wingbeat.machine.sockets import listening
-from wingbeat.machine.warm_pool import WarmPool
-from wingbeat.machine.zygotes import APART, PROMPT_SECONDS, Zygote, ZygoteError, Zygotes
+from wingbeat.machine.system import host, limits
+from wingbeat.machine.system.kill import Killer
+from wingbeat.machine.system.processes import ProcessTable, Root, boot_id, is_alive
+from wingbeat.machine.system.scratch import PrivateFolder, Scratch
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, size
 from wingbeat.scheduling.slots import ConcurrencySlots
 from wingbeat.supervisor import supervise
 
-SEEN = Path(__file__).with_name("seen.py")
+SEEN = Path(__file__).with_name("system") / "seen.py"
 AT_THE_TOP = "/wingbeat-trial"
 """A path that is not there: where it can be shown, every path can."""
 ROOM_BYTES = 8 << 20
@@ -743,7 +743,9 @@ class LocalMachine:
         if launch is None or launch.state not in _RUNNING:
             return []
         root = self._memory.root(launch)
-        return await asyncio.to_thread(lambda: listening(ProcessTable.read(self._marker).tree(root)))
+        return await asyncio.to_thread(
+            lambda: host.listening_ports(x.pid for x in ProcessTable.read(self._marker).tree(root))
+        )
 
     def set_waiting(self, action: ActionId, waiting: bool) -> None:
         if waiting:

@@ -14,7 +14,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from local_support import House
 
-from wingbeat.machine.processes import ProcessTable, send
+from wingbeat.machine.system.processes import ProcessTable, send
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from local_support import HELLO, House, revision, until
 
-from wingbeat.machine.processes import ProcessTable
+from wingbeat.machine.system.processes import ProcessTable
 
 
 def pids(house: House) -> set[int]:

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
 
-from wingbeat.machine import host
-from wingbeat.machine.processes import DATA_VARIABLE, Process, is_alive, pidfd, send, start_time
+from wingbeat.machine.system import host
+from wingbeat.machine.system.processes import DATA_VARIABLE, Process, is_alive, pidfd, send, start_time
 
 POLL_SECONDS = 0.2
 

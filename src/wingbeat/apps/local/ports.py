@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Container
 from itertools import chain
 
-from wingbeat.machine import host
+from wingbeat.machine.system import host
 
 FIRST, LAST = 20000, 32767
 """Below the range that the kernel takes for outgoing connections, so that none of these is in the way."""

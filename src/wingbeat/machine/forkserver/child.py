@@ -22,7 +22,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from ...sdk.modules import PROGRAMS
-from .. import host, seen
+from ..system import host, seen
 from . import libraries
 from .loading import LoadWatcher
 from .recording import Recorder

@@ -19,7 +19,7 @@ _OF_THE_SDK = ("wingbeat", "cloudpickle")
 
 
 class Recorder(LoadWatcher):
-    """Its report is a `Profile` of machine/preloading.py."""
+    """Its report is a `Profile` of machine/pool/preloading.py."""
 
     def __init__(self, pipe: int, tmp: str) -> None:
         super().__init__(pipe)

@@ -9,7 +9,7 @@ import sys
 import warnings
 from typing import Any, NamedTuple
 
-from .. import host
+from ..system import host
 from . import libraries
 from .loading import Step
 from .sdk import Sdk, Unforkable

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...sdk import forking, optimizations
 from ...sdk.forking import Unforkable as Unforkable
-from .. import host
+from ..system import host
 
 
 class Sdk(forking.Preloaded):

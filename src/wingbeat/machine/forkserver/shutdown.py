@@ -17,7 +17,7 @@ import threading
 from itertools import takewhile
 from typing import Any
 
-from .. import host
+from ..system import host
 from .stamps import module_file
 
 _RELEASE_ONLY = frozenset(

@@ -17,8 +17,8 @@ import sys
 import time
 from typing import Any
 
-from .. import host, redirect, seen
-from ..host import become_subreaper
+from ..system import host, redirect, seen
+from ..system.host import become_subreaper
 from .caches import cache_entry_points, cache_parsers, cache_protocol_members
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
 from .masking import Masker

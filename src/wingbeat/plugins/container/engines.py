@@ -11,7 +11,7 @@ from typing import Literal
 
 import msgspec
 
-from wingbeat.machine.seen import explain
+from wingbeat.machine.system.seen import explain
 
 Choice = Literal["auto", "podman", "docker", "sandbox", "host"]
 TRIALS = {

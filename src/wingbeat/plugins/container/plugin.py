@@ -15,7 +15,7 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SCRIPT, LaunchSpec, Machine
-from wingbeat.machine.variables import FOR_CONTAINERS
+from wingbeat.machine.launch.variables import FOR_CONTAINERS
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.container.engines import (
     INPUTS,

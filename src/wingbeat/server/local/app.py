@@ -23,7 +23,8 @@ from wingbeat.engine import read_state
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.logs.folder import LogFolder
-from wingbeat.machine import BudgetSettings, LocalMachine, delegation, gpus
+from wingbeat.machine import BudgetSettings, LocalMachine
+from wingbeat.machine.system import delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import Services, load_plugins

@@ -10,8 +10,9 @@ from pathlib import Path
 
 from wingbeat.auth.workloads import Workloads
 from wingbeat.execution.credentials import Workload
-from wingbeat.machine import LaunchSpec, LocalMachine, ProcessState, seen
-from wingbeat.machine.confinement import Confinement
+from wingbeat.machine import LaunchSpec, LocalMachine, ProcessState
+from wingbeat.machine.launch.confinement import Confinement
+from wingbeat.machine.system import seen
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder
 

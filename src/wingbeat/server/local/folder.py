@@ -305,7 +305,7 @@ def is_listening(path: Path) -> bool:
 
 def process_start(pid: int) -> int:
     """When the process started, in clock ticks since boot; 0 for one that is gone."""
-    from wingbeat.machine.host import stat, thread_count
+    from wingbeat.machine.system.host import stat, thread_count
 
     found = stat(pid)
     # A zombie keeps its ports and locks until its other threads have exited too.

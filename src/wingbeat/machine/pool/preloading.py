@@ -18,10 +18,10 @@ import msgspec
 from wingbeat.machine.forkserver.libraries import FORK_SAFE
 from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
-from wingbeat.machine.launches import Launch
+from wingbeat.machine.launch.launches import Launch
+from wingbeat.machine.pool.warm_pool import NotWarm, Recipe, WarmPool
+from wingbeat.machine.pool.zygotes import APART, Zygote
 from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec
-from wingbeat.machine.warm_pool import NotWarm, Recipe, WarmPool
-from wingbeat.machine.zygotes import APART, Zygote
 
 MAX_PROFILES = 1000
 MAX_RESTARTS = 2

@@ -13,12 +13,12 @@ from typing import Literal
 
 import msgspec
 
-from wingbeat.machine import variables
-from wingbeat.machine.copying import copy_tree
-from wingbeat.machine.facts import Exit, Facts
-from wingbeat.machine.processes import DATA_VARIABLE, TOKEN_VARIABLE
+from wingbeat.machine.launch import variables
+from wingbeat.machine.launch.copying import copy_tree
+from wingbeat.machine.launch.facts import Exit, Facts
+from wingbeat.machine.pool.zygotes import Zygote
 from wingbeat.machine.protocol import LaunchSpec, ProcessState, ProcessStatus
-from wingbeat.machine.zygotes import Zygote
+from wingbeat.machine.system.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.scheduling.budget import Claim, size
 
 

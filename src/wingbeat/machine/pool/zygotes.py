@@ -15,13 +15,20 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.crashpoints import crash_point
-from wingbeat.machine import host
 from wingbeat.machine.forkserver.stamps import changed
-from wingbeat.machine.processes import DATA_VARIABLE, NO_TOKEN, TOKEN_VARIABLE, Process, is_alive, send, signal_process
+from wingbeat.machine.system import host
+from wingbeat.machine.system.processes import (
+    DATA_VARIABLE,
+    NO_TOKEN,
+    TOKEN_VARIABLE,
+    Process,
+    is_alive,
+    send,
+    signal_process,
+)
 
-SOURCE = Path(__file__).with_name("zygote.py")
+SOURCE = Path(__file__).parent.with_name("zygote.py")
 PROTOCOL = 1
 TOKEN_ROOM = 160
 START_SECONDS = 120.0
@@ -459,6 +466,3 @@ def _made(interpreter: str) -> list[int]:
     except OSError:
         return []
     return [found.st_ino, found.st_ctime_ns]
-
-
-forward_attributes(__name__)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from wingbeat.machine import host
-from wingbeat.machine.processes import Process
+from wingbeat.machine.system import host
+from wingbeat.machine.system.processes import Process
 
 
 def listening(processes: Iterable[Process]) -> list[int]:

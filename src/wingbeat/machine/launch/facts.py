@@ -19,9 +19,9 @@ from typing import TypeVar
 
 import msgspec
 
-from wingbeat.machine.processes import boot_id
 from wingbeat.machine.protocol import LaunchSpec
-from wingbeat.machine.scratch import remove_tree
+from wingbeat.machine.system.processes import boot_id
+from wingbeat.machine.system.scratch import remove_tree
 
 TOKEN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,119}")
 KEPT = "+kept"

@@ -10,8 +10,8 @@ import os
 from pathlib import Path
 from typing import Literal
 
-from wingbeat.machine import cgroups, delegation
-from wingbeat.machine.processes import cgroup_members
+from wingbeat.machine.system import cgroups, delegation
+from wingbeat.machine.system.processes import cgroup_members
 
 LimitsMode = Literal["auto", "cgroup", "watchdog", "off"]
 

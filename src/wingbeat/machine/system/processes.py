@@ -11,8 +11,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from wingbeat._aliases import forward_attributes
-from wingbeat.machine import host
+from wingbeat.machine.system import host
 
 TOKEN_VARIABLE = "WINGBEAT_TOKEN"
 DATA_VARIABLE = "WINGBEAT_DATA"
@@ -189,6 +188,3 @@ def memory(processes: Iterable[Process], enough: int) -> int:
     pids = [process.pid for process in processes]
     resident = sum(map(host.resident_memory, pids))
     return resident if resident < enough else sum(map(host.used_memory, pids))
-
-
-forward_attributes(__name__)

@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 import psutil
 
-from wingbeat.machine import host
 from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
-from wingbeat.machine.scratch import Scratch
-from wingbeat.machine.zygotes import START_SECONDS, Zygote, ZygoteError, Zygotes
+from wingbeat.machine.pool.zygotes import START_SECONDS, Zygote, ZygoteError, Zygotes
+from wingbeat.machine.system import host
+from wingbeat.machine.system.scratch import Scratch
 from wingbeat.scheduling.budget import Budget, size
 
 MAX_ZYGOTES = 12

@@ -9,9 +9,9 @@ from collections import deque
 from typing import Any
 
 from wingbeat.logs.files import append_note
-from wingbeat.machine import limits
-from wingbeat.machine.launches import Launch, out_of_memory
-from wingbeat.machine.processes import ProcessTable, Root, memory
+from wingbeat.machine.launch.launches import Launch, out_of_memory
+from wingbeat.machine.system import limits
+from wingbeat.machine.system.processes import ProcessTable, Root, memory
 
 
 class MemoryLimits:

@@ -11,8 +11,8 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from wingbeat.machine import cgroups
-from wingbeat.machine.cgroups import Cgroup, read
+from wingbeat.machine.system import cgroups
+from wingbeat.machine.system.cgroups import Cgroup, read
 
 LEAF = "wingbeat-server"
 

@@ -8,7 +8,7 @@ import time
 
 import msgspec
 
-from wingbeat.machine.processes import Process, ProcessTable, Root, send
+from wingbeat.machine.system.processes import Process, ProcessTable, Root, send
 
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.2

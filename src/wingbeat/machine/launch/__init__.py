@@ -1,0 +1,1 @@
+"""One launch, from admission to cleanup. Start with the state machine in `lifecycle.py`."""

@@ -1,0 +1,1 @@
+"""The operating system: processes, cgroups, GPUs and namespaces. Zygotes import this file, so keep it empty."""
