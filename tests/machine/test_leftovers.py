@@ -1,7 +1,7 @@
 """What an interrupted launch or removal leaves on the disk."""
 
 from wingbeat.machine.launch.facts import Facts, all_tokens
-from wingbeat.machine.launch.launches import lay_files
+from wingbeat.machine.launch.spawner import lay_files
 from wingbeat.machine.system.scratch import remove_tree
 
 

@@ -190,9 +190,9 @@ async def test_an_action_that_kills_zygotes_soon_has_one_for_itself_and_harms_no
 async def test_a_zygote_that_is_stuck_keeps_no_server_from_stopping_and_goes_with_it(
     folders: Folders, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wingbeat.machine.local.PROMPT_SECONDS", 0.5)
+    monkeypatch.setattr("wingbeat.machine.launch.executor.PROMPT_SECONDS", 0.5)
     monkeypatch.setattr("wingbeat.machine.pool.zygotes.PROMPT_SECONDS", 0.5)
-    monkeypatch.setattr("wingbeat.machine.local.EXIT_SECONDS", 0.5)
+    monkeypatch.setattr("wingbeat.machine.launch.executor.EXIT_SECONDS", 0.5)
     machine = folders.machine()
     await machine.start()
     await machine.launch(folders.spec("t1", "sh", "-c", "echo up; sleep 600"))

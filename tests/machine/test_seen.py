@@ -9,7 +9,7 @@ import pytest
 from machine_support import ended
 
 from wingbeat.machine import SECRETS_FOLDER
-from wingbeat.machine.local import SEEN
+from wingbeat.machine.launch.spawner import SEEN
 
 pytestmark = pytest.mark.needs("user namespaces")
 

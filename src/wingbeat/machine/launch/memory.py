@@ -1,4 +1,4 @@
-"""Holding launches to their memory limits, by control group or by watching, whichever works here."""
+"""Enforces the memory limit of a launch: with a cgroup where that works, and otherwise by polling."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from collections import deque
 from typing import Any
 
 from wingbeat.logs.files import append_note
-from wingbeat.machine.launch.launches import Launch, out_of_memory
+from wingbeat.machine.launch.facts import Exit, Facts
+from wingbeat.machine.launch.lifecycle import Launch, out_of_memory
+from wingbeat.machine.protocol import LaunchSpec
 from wingbeat.machine.system import limits
 from wingbeat.machine.system.processes import ProcessTable, Root, memory
 
@@ -21,98 +23,71 @@ class MemoryLimits:
         self._log = logger
         self._groups: limits.ControlGroups | None = None
         self._busy: set[str] = set()
-        """Groups that could not be removed yet: a process counts until it has been reaped."""
+        """Cgroups that could not be removed yet, because a process stays in one until it is reaped."""
         self._events = limits.own_events()
         self._kernel_kills = deque([limits.oom_kills(self._events)], maxlen=3)
-        """As counted there at the last looks. What has ended between two of them is told after the second."""
+        """The OOM kill count of the server's cgroup at recent polls. An exit may be reported one poll late."""
 
     def choose(self) -> None:
-        """Find out what works here. Raises LimitsError where what was asked for does not."""
+        """Find out what works here. Raises LimitsError if the requested mode does not."""
         self._groups = limits.choose(self._mode, self._marker)
 
-    def enter(self, launch: Launch) -> list[str]:
-        """Set up the limit, and return the files by which the child enters its control group."""
-        limit = launch.spec.memory_limit
-        if not limit:
-            return []
-        if self._groups is not None and not launch.spec.memory_elsewhere:
+    def enter(self, spec: LaunchSpec) -> list[str]:
+        """Create its cgroup, and return the files by which the child enters it."""
+        if spec.memory_limit and self._groups is not None and not spec.memory_elsewhere:
             try:
-                folder = self._groups.make(launch.spec.token, limit)
-                launch.limited = "cgroup"
-                return [str(folder / "cgroup.procs")]
+                return [str(self._groups.make(spec.token, spec.memory_limit) / "cgroup.procs")]
             except OSError as error:
-                self._log.warning("cgroup_failed", token=launch.spec.token, error=str(error))
-        if self._mode != "off":
-            launch.limited = "watchdog"
+                self._log.warning("cgroup_failed", token=spec.token, error=str(error))
+                self._groups.release(spec.token)
         return []
 
-    def find_again(self, launch: Launch) -> None:
-        """Find what limits a launch that an earlier server started."""
-        if launch.limited or not launch.spec.memory_limit:
-            return
-        if self._groups is not None and self._groups.folder(launch.spec.token).is_dir():
-            launch.limited = "cgroup"
-        elif self._mode != "off":
-            launch.limited = "watchdog"
-
     def root(self, launch: Launch) -> Root:
-        """Where its process tree hangs, its control group included."""
         group = self._groups.folder(launch.spec.token) if self._groups is not None else None
-        return Root(
-            token=launch.spec.token,
-            pid=launch.pid,
-            start=launch.start,
-            cgroup=str(group) if group is not None and group.is_dir() else "",
-        )
+        cgroup = str(group) if group is not None and group.is_dir() else ""
+        return Root(token=launch.spec.token, pid=launch.pid, start=launch.start, cgroup=cgroup)
 
-    async def look(self, running: list[Launch]) -> list[Launch]:
-        """Those that have passed their limits. Raises OSError."""
+    async def over_limit(self, running: list[Launch]) -> list[str]:
+        """The tokens of the launches that have exceeded their limits. Raises OSError."""
         self._kernel_kills.append(limits.oom_kills(self._events))
-        if self._groups is None:
-            over = []
-        else:
+        limited = [(self.root(x), x.spec.memory_limit) for x in running if x.spec.memory_limit and self._mode != "off"]
+        over = []
+        if self._groups is not None:
             self._busy -= {token for token in self._busy if self._groups.release(token)}
-            over = [x for x in running if x.limited == "cgroup" and self._groups.kills(x.spec.token)]
-        watched = [launch for launch in running if launch.limited == "watchdog"]
-        if watched:
-            over += await asyncio.to_thread(self._over, watched)
+            over = [root.token for root, _ in limited if root.cgroup and self._groups.kills(root.token)]
+        if watched := [(root, limit) for root, limit in limited if not root.cgroup]:
+            over += await asyncio.to_thread(self._measure, watched)
         return over
 
-    def _over(self, watched: list[Launch]) -> list[Launch]:
+    def _measure(self, watched: list[tuple[Root, int]]) -> list[str]:
         table = ProcessTable.read(self._marker)
-        return [x for x in watched if memory(table.tree(self.root(x)), x.spec.memory_limit) > x.spec.memory_limit]
+        return [root.token for root, limit in watched if memory(table.tree(root), limit) > limit]
 
-    def leave(self, launch: Launch) -> None:
-        """Its tree is gone: see whether the kernel ended it for want of memory, and remove its group."""
-        token = launch.spec.token
-        grouped = self._groups is not None and self._groups.folder(token).is_dir()
-        if not launch.killed and not launch.out_of_memory:
-            if self._groups is not None and grouped and self._groups.kills(token):
-                self._tell(launch, out_of_memory(launch.spec))
-            elif not launch.spec.memory_limit and self._was_in_the_way(launch):
-                self._tell(launch, "killed: this machine ran out of memory")
-        if self._groups is not None and grouped and not self._groups.release(token):
-            self._busy.add(token)
-
-    def _was_in_the_way(self, launch: Launch) -> bool:
-        """Whether the kernel ended it for want of memory on the whole computer. It does not say whom it has ended; but
-        when it has just ended something, and this was ended by a SIGKILL that is nobody's here, then it was this."""
-        by_force = launch.exit is not None and launch.exit.signal == signal.SIGKILL
-        return by_force and limits.oom_kills(self._events) > self._kernel_kills[0]
-
-    def _tell(self, launch: Launch, note: str) -> None:
-        launch.out_of_memory = True
-        launch.facts.write_kill("out of memory", out_of_memory=True)
+    def release(self, launch: Launch, exit: Exit | None, facts: Facts) -> bool:
+        """Remove the cgroup of a launch whose processes are gone. Returns and records whether the kernel killed it."""
+        spec, note = launch.spec, ""
+        if self._groups is not None and spec.memory_limit:
+            note = out_of_memory(spec) if self._groups.kills(spec.token) else ""
+            if not self._groups.release(spec.token):
+                self._busy.add(spec.token)
+        elif not spec.memory_limit and exit is not None and exit.signal == signal.SIGKILL:
+            # The kernel does not name its victim. An unexplained SIGKILL right after an OOM kill is taken to be it.
+            recent = limits.oom_kills(self._events) > self._kernel_kills[0]
+            note = "killed: this machine ran out of memory" if recent else ""
+        if not note or launch.killed or launch.out_of_memory:
+            return False
+        facts.write_kill("out of memory", out_of_memory=True)
         with contextlib.suppress(OSError):
-            append_note(launch.spec.log_path, note)
+            append_note(spec.log_path, note)
+        return True
 
     def sweep(self, keep: set[str]) -> None:
-        """Remove groups that an earlier server left."""
+        """Remove the cgroups that an earlier server left."""
         if self._groups is not None:
             self._groups.sweep(keep)
 
     def close(self) -> None:
-        """Remove what is left of ours, when nothing runs any more."""
+        """Remove all cgroups, when nothing runs any more."""
         if self._groups is not None:
             self._groups.sweep(set())
             self._groups.close()

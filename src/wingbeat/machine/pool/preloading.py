@@ -11,14 +11,13 @@ import itertools
 import time
 from collections.abc import Hashable
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
 from wingbeat.machine.forkserver.libraries import FORK_SAFE
 from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
-from wingbeat.machine.launch.launches import Launch
 from wingbeat.machine.pool.warm_pool import NotWarm, Recipe, WarmPool
 from wingbeat.machine.pool.zygotes import APART, Zygote
 from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec
@@ -100,18 +99,28 @@ class Key(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self.recipe, steps=profile.steps)
 
 
+class Importer(Protocol):
+    """A launch. `imports` receives the description of what was preloaded."""
+
+    imports: str
+
+    @property
+    def spec(self) -> LaunchSpec: ...
+
+
 class Preloading:
-    def __init__(self, pool: WarmPool, idle_seconds: float) -> None:
+    def __init__(self, pool: WarmPool, idle_seconds: float, *, enabled: bool = True) -> None:
+        self._enabled = enabled
         self._pool = pool
         self._idle_seconds = idle_seconds
         self._profiles: dict[Key, Profile] = {}
         self._keys: dict[str, Key] = {}
         """Of running launches, by token."""
 
-    async def choose(self, launch: Launch, env: dict[str, str]) -> tuple[Zygote | None, dict[str, Any] | None]:
+    async def choose(self, launch: Importer, env: dict[str, str]) -> tuple[Zygote | None, dict[str, Any] | None]:
         """The warm zygote to fork from, if any, and the `imports` field of the launch request. May wait for that zygote
         to start, which takes about as long as the imports themselves."""
-        key = _key(launch.spec, env)
+        key = _key(launch.spec, env) if self._enabled else None
         if key is None:
             return None, None
         token = launch.spec.token
@@ -141,7 +150,7 @@ class Preloading:
         launch.imports = profile.describe()
         return None, None
 
-    def learn(self, launch: Launch, report: str) -> None:
+    def learn(self, launch: Importer, report: str) -> None:
         """Take what a launch reports once its file is imported."""
         token = launch.spec.token
         try:
@@ -157,6 +166,10 @@ class Preloading:
         launch.imports = profile.describe() + ("; restarted in a fresh interpreter" * profile.restarted)
         if token.startswith(APP_TOKEN) and profile.confirmed and profile.steps and not profile.cold:
             self._pool.prepare(key.with_steps(profile), self._idle(token))  # no request should wait for it
+
+    def cancel_wait(self, token: str) -> None:
+        """Make `choose` return without waiting for a warm zygote."""
+        self._pool.release(token)
 
     def ended(self, token: str) -> None:
         self._keys.pop(token, None)

@@ -1,0 +1,117 @@
+"""Connects launches to the budget: queues them, assigns their GPUs, and pauses admission while the disk is full."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+
+import msgspec
+
+from wingbeat.machine.launch.handle import Handle
+from wingbeat.machine.launch.lifecycle import ROOM_BYTES, Admitted
+from wingbeat.machine.protocol import LaunchSpec
+from wingbeat.machine.system import gpus
+from wingbeat.resources import ActionId
+from wingbeat.scheduling.budget import Budget, Claim
+from wingbeat.scheduling.slots import ConcurrencySlots
+
+AHEAD = 16
+"""Queued launches whose requests are written in advance, so that no CPU waits for the disk. The rest need none: their
+owners launch them again after a restart."""
+
+
+class Admitter:
+    def __init__(
+        self,
+        budget: Budget,
+        free_bytes: Callable[[], int],
+        on_admitted: Callable[[Handle, Admitted], object],
+        requeue: Callable[[ActionId], None],
+    ) -> None:
+        self.budget = budget
+        self.slots = ConcurrencySlots(budget, self.admit, requeue)
+        self.free_bytes = free_bytes
+        self.stopping = False
+        self.paused = False
+        """The disk was full. No event reports free space, so the owner must call `admit` periodically."""
+        self._on_admitted = on_admitted
+        self._queued: dict[str, Handle] = {}
+        self._tokens: dict[ActionId, set[str]] = {}
+        self._blocked: set[ActionId] = set()
+
+    def enqueue(self, handle: Handle) -> None:
+        """Put it at the back of the queue, also if it was admitted before."""
+        spec = handle.spec
+        self.budget.remove(spec.token)
+        self.budget.add(self.budget.fit(claim_of(spec))[0])
+        self._queued[spec.token] = handle
+        self._tokens.setdefault(spec.action, set()).add(spec.token)
+
+    def adopt(self, spec: LaunchSpec) -> None:
+        self.budget.adopt(claim_of(spec), devices_of(spec))
+        self._tokens.setdefault(spec.action, set()).add(spec.token)
+
+    def admit(self) -> None:
+        self.paused = self.stopping or self.free_bytes() < ROOM_BYTES
+        if self.paused:
+            return
+        for admission in self.budget.admit():
+            if handle := self._queued.pop(admission.claim.token, None):
+                spec = with_devices(handle.spec, admission.devices) if self.budget.settings.gpus else handle.spec
+                self._on_admitted(handle, Admitted(spec, admission.over_budget))
+            else:
+                self.slots.grant(admission.claim.token)
+        for handle in islice(self._queued.values(), AHEAD):
+            handle.write_request()
+
+    def running(self, spec: LaunchSpec) -> None:
+        if spec.action in self._blocked:
+            self.budget.set_waiting(spec.token, True)
+
+    def ready(self, token: str) -> None:
+        """Free its start-up slot."""
+        self.budget.ready(token)
+        self.admit()
+
+    def set_blocked(self, action: ActionId, blocked: bool) -> None:
+        (self._blocked.add if blocked else self._blocked.discard)(action)
+        for token in self._tokens.get(action, ()):
+            self.budget.set_waiting(token, blocked)
+        self.slots.set_waiting(action, blocked)
+        if blocked:
+            self.admit()
+
+    def release(self, spec: LaunchSpec) -> None:
+        self.budget.remove(spec.token)
+        self._queued.pop(spec.token, None)
+        self._blocked.discard(spec.action)  # the next attempt starts out active
+        if others := self._tokens.pop(spec.action, set()) - {spec.token}:
+            self._tokens[spec.action] = others
+        self.admit()
+
+
+def claim_of(spec: LaunchSpec) -> Claim:
+    return Claim(
+        token=spec.token,
+        name=f"{spec.action.run}/{spec.action.action}",
+        run=str(spec.action.run_id),
+        cpus=spec.cpus,
+        memory=spec.memory,
+        gpus=spec.gpus,
+        depth=spec.depth,
+        queue=spec.queue,
+        run_limit=spec.run_limit,
+        shared=spec.shared,
+    )
+
+
+def with_devices(spec: LaunchSpec, devices: tuple[str, ...]) -> LaunchSpec:
+    """Show it these GPUs and no others. A launch that requests none may name some itself."""
+    if not devices and gpus.VARIABLE in spec.env:
+        return spec
+    return msgspec.structs.replace(spec, env={**spec.env, gpus.VARIABLE: ",".join(devices)})
+
+
+def devices_of(spec: LaunchSpec) -> tuple[str, ...]:
+    """Those that `with_devices` gave it."""
+    return tuple(filter(None, spec.env.get(gpus.VARIABLE, "").split(","))) if spec.gpus else ()

@@ -1,0 +1,59 @@
+"""A launch's current state, with the live objects that the state machine cannot hold."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import time
+
+import msgspec
+
+from wingbeat.machine.launch.facts import Facts
+from wingbeat.machine.launch.lifecycle import Launch, Started
+from wingbeat.machine.pool.zygotes import Zygote
+from wingbeat.machine.protocol import LaunchSpec, ProcessStatus
+
+
+class Handle(msgspec.Struct):
+    launch: Launch
+    facts: Facts
+    zygote: Zygote | None = None
+    imports: str = ""
+    request: asyncio.Task[None] | None = None
+    forked: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    """Set once it is running or terminal."""
+    ended: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+
+    @property
+    def spec(self) -> LaunchSpec:
+        return self.launch.spec
+
+    def write_request(self) -> asyncio.Task[None]:
+        """Start writing the request to disk, once."""
+        if self.request is None:
+            self.request = asyncio.create_task(asyncio.to_thread(self.facts.write_request, self.spec))
+            self.request.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may not be awaited
+        return self.request
+
+    def started(self, pid: int, start: int, note: str = "") -> Started:
+        claim = self.facts.claim()
+        return Started(pid, start, claim.at if claim and claim.pid == pid else time.time(), note)
+
+    def status(self, admission: str) -> ProcessStatus:
+        """`admission` is the budget's reason."""
+        launch, ended = self.launch, self.launch.exit
+        return ProcessStatus(
+            state=launch.state,
+            reason="; ".join(filter(None, (launch.reason if launch.terminal else admission, launch.note))),
+            imports=self.imports,
+            pid=launch.pid,
+            started_at=None if launch.started_at is None else dt.datetime.fromtimestamp(launch.started_at, dt.UTC),
+            ended_at=dt.datetime.fromtimestamp(ended.ended_at, dt.UTC) if ended else None,
+            exit_code=ended.code if ended else None,
+            signal=ended.signal if ended else None,
+            out_of_memory=launch.out_of_memory,
+            killed=launch.killed,
+            disk_full=launch.disk_full,
+            max_rss=ended.max_rss if ended else 0,
+            cpu_seconds=ended.cpu_seconds if ended else 0.0,
+        )

@@ -1,0 +1,176 @@
+"""Turns a launch into a request to a zygote: checks that it can run, and builds its environment and working folder."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import pwd
+import sys
+import tempfile
+import zlib
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.crashpoints import crash_point
+from wingbeat.installation import extra_command
+from wingbeat.machine.launch import variables
+from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE, Confinement
+from wingbeat.machine.launch.copying import copy_tree
+from wingbeat.machine.launch.facts import Exit
+from wingbeat.machine.launch.handle import Handle
+from wingbeat.machine.launch.lifecycle import Event, On
+from wingbeat.machine.launch.memory import MemoryLimits
+from wingbeat.machine.pool.preloading import Preloading
+from wingbeat.machine.pool.zygotes import APART, Zygote, ZygoteError, Zygotes
+from wingbeat.machine.protocol import APP_TOKEN, SCRIPT, SECRETS_FOLDER, LaunchError, LaunchSpec
+from wingbeat.machine.system import host, seen
+from wingbeat.machine.system.processes import DATA_VARIABLE, TOKEN_VARIABLE
+from wingbeat.machine.system.scratch import PrivateFolder, Scratch
+from wingbeat.resources import ActionId
+from wingbeat.scheduling.budget import Budget
+
+SEEN = Path(seen.__file__)
+AT_THE_TOP = "/wingbeat-trial"
+"""A path that does not exist: if a folder can be mounted there, it can be mounted anywhere."""
+SDK_PROGRAMS = ("a0", "fserve", SCRIPT)
+APART_AFTER = 2
+"""An action that loses its zygote this many times in a row may be the cause, and gets a zygote of its own."""
+
+
+@dataclass
+class Spawner:
+    zygotes: Zygotes
+    preloading: Preloading
+    memory: MemoryLimits
+    budget: Budget
+    sockets: PrivateFolder
+    scratch: Scratch
+    host_env: dict[str, str]
+    marker: str
+    confinement: Callable[[], Confinement | None]
+    lost_zygotes: Counter[ActionId] = field(default_factory=Counter)
+    _mount_problems: dict[str, str] = field(default_factory=dict)
+
+    def resolve(self, spec: LaunchSpec) -> LaunchSpec:
+        """The spec with the zygote that it should use. Raises LaunchError if its interpreter is missing."""
+        if not os.access(spec.interpreter, os.X_OK) or not Path(spec.interpreter).is_file():
+            raise LaunchError(
+                "InterpreterNotFound",
+                f"Python interpreter not found at {spec.interpreter}. Specify one that has the flyte package "
+                "installed.",
+            )
+        if self.lost_zygotes[spec.action] < APART_AFTER:
+            return spec
+        return msgspec.structs.replace(spec, preload=(*spec.preload, f"{APART}{zlib.crc32(spec.token.encode()):x}"))
+
+    async def check(self, spec: LaunchSpec) -> None:
+        """Start its zygote. Raises LaunchError if the launch can never run."""
+        hello = (await self.zygote(spec.interpreter, spec.preload)).hello
+        if Path(spec.argv[0]).name in SDK_PROGRAMS and not hello.get("sdk"):
+            raise LaunchError(
+                "MissingPackage",
+                f"The package flyte is not usable in {spec.interpreter}: {hello.get('why') or 'it is not installed'}. "
+                f"Install it: {extra_command('tasks', spec.interpreter)}",
+            )
+        if spec.secret_files and (problem := await self._mount_problem(SECRETS_FOLDER)):
+            raise LaunchError(
+                "SecretFilesUnsupported",
+                f"It requests file secrets in {SECRETS_FOLDER}, but mount namespaces are not available on this "
+                f"machine ({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it "
+                "again: flyte run ...",
+            )
+
+    async def zygote(self, interpreter: str, preload: Sequence[str] = ()) -> Zygote:
+        self.sockets.ensure()
+        try:
+            return await self.zygotes.get(interpreter, preload)
+        except ZygoteError as error:
+            message = f"No process can be started with {interpreter}: {error}"
+            raise LaunchError("InterpreterNotUsable", message) from error
+
+    async def fork(self, handle: Handle) -> Event:
+        """Raises ZygoteError or OSError, possibly after the child was forked."""
+        spec, folder, confinement = handle.spec, handle.facts.folder, self.confinement()
+        if spec.files:
+            await asyncio.to_thread(lay_files, folder / "work", spec.files)
+        self.sockets.ensure()
+        env = self._environment(spec, folder) | (confinement.variables(spec) if confinement else {})
+        warm, imports = await self.preloading.choose(handle, env)
+        handle.zygote = warm or await self.zygotes.get(spec.interpreter, spec.preload)
+        crash_point("launch.before-fork")
+        response = await handle.zygote.request(
+            "launch",
+            token=spec.token,
+            folder=str(folder),
+            argv=spec.argv,
+            env=env,
+            imports=imports,
+            masked=(*spec.masked, CREDENTIAL_VARIABLE) if CREDENTIAL_VARIABLE in env else spec.masked,
+            hide=confinement.mounts(spec, folder) if confinement else None,
+            interpreter=spec.interpreter,
+            attempt=spec.attempt,
+            log_path=spec.log_path,
+            log_limit=spec.log_limit,
+            cgroups=self.memory.enter(spec),
+            secret_files=spec.secret_files,
+            view=[] if spec.view and await self._mount_problem(AT_THE_TOP) else spec.view,
+            ports=spec.ports,
+        )
+        crash_point("launch.after-fork")
+        if response["state"] not in ("started", "known"):  # `known`: it forked this token for an earlier server
+            return On.REFUSED
+        if response.get("ready"):
+            self.budget.ready(spec.token)
+        if response.get("exit"):
+            return msgspec.convert(response["exit"], Exit)
+        note = handle.imports if warm and spec.token.startswith(APP_TOKEN) else ""
+        return handle.started(response["pid"], response["start"], note)
+
+    def _environment(self, spec: LaunchSpec, folder: Path) -> dict[str, str]:
+        """Also creates its temporary folder. Raises OSError."""
+        defaults = dict(self.host_env)
+        if spec.private_tmp:
+            defaults["TMPDIR"] = str(self.scratch.create(spec.token))
+        if spec.threads:
+            defaults |= dict.fromkeys(variables.THREADS, str(min(spec.threads, math.ceil(self.budget.settings.cpus))))
+        return process_environment(spec, folder, self.marker, defaults)
+
+    async def _mount_problem(self, folder: str) -> str:
+        """Why `folder` cannot be mounted in a private namespace; empty if it can. Probed once."""
+        if not host.LINUX:
+            return "mount namespaces need Linux"
+        if folder not in self._mount_problems:
+            with tempfile.TemporaryDirectory(dir=self.sockets.path) as scratch:
+                probe = await asyncio.create_subprocess_exec(
+                    sys.executable, "-I", SEEN, folder, f"{scratch}/view", stdout=asyncio.subprocess.PIPE
+                )
+                output = (await probe.communicate())[0].decode().strip()
+            self._mount_problems[folder] = output or ("the check could not be run" if probe.returncode else "")
+        return self._mount_problems[folder]
+
+
+def process_environment(spec: LaunchSpec, folder: Path, marker: str, defaults: Mapping[str, str]) -> dict[str, str]:
+    """The task's variables and secrets, with those that the machine adds."""
+    env = variables.merge(defaults, {**spec.env, **spec.secret_env})
+    env["PATH"] = os.pathsep.join(
+        [str(Path(spec.interpreter).parent), *spec.command_folders, env.get("PATH") or variables.DEFAULT_PATH]
+    )
+    if not env.get("HOME"):
+        env["HOME"] = str(folder / "work")
+        with contextlib.suppress(KeyError):
+            env["HOME"] = pwd.getpwuid(os.getuid()).pw_dir
+    env.setdefault("PYTHONUNBUFFERED", "1")
+    return env | {TOKEN_VARIABLE: spec.token, DATA_VARIABLE: marker}
+
+
+def lay_files(work: Path, files: tuple[tuple[str, str], ...]) -> None:
+    """Copy an image's files into the working folder. Safe to repeat after a crash."""
+    work.mkdir(mode=0o700, exist_ok=True)
+    for source, below in files:
+        copy_tree(Path(source), work / below)
