@@ -19,18 +19,19 @@ import tempfile
 import time
 import traceback
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from ...sdk.modules import PROGRAMS
 from ..system import host, seen
+from ..system import redirect as redirecting
 from . import libraries
 from .loading import LoadWatcher
+from .monitor import Child
 from .recording import Recorder
+from .replay import Preloaded
 from .sdk import Sdk, load
+from .shutdown import Shutdown
 from .verifying import Verifier, top_level_modules
-
-if TYPE_CHECKING:
-    from .supervisor import Zygote
 
 SCRIPT = "+script"
 """As the first word of a command: the next one is a Python file of Wingbeat's, whose `main(arguments, ready)` is run in
@@ -78,6 +79,20 @@ class Environment:
             with contextlib.suppress(OSError), open("/proc/self/mem", "r+b", buffering=0) as memory:
                 memory.seek(self.address)
                 memory.write(token.encode()[:TOKEN_ROOM].ljust(TOKEN_ROOM, b"\0"))
+
+
+class Parent(Protocol):
+    """What a child inherits from its zygote."""
+
+    configuration: dict[str, Any]
+    children: dict[str, Child]
+    clients: dict[socket.socket, tuple[bytearray, bytearray]]
+    files: tuple[int, int]
+    environment: Environment
+    adapter: Any
+    sdk: Sdk | None
+    preloaded: Preloaded | None
+    shutdown: Shutdown
 
 
 def needs_fresh_interpreter(env: dict[str, str]) -> str:
@@ -142,7 +157,7 @@ def claim(folder: str) -> bool:
 
 
 def run_child(
-    zygote: Zygote,
+    zygote: Parent,
     request: dict[str, Any],
     argv: list[str],
     is_sdk: bool,
@@ -195,8 +210,8 @@ def run_child(
             )
             if request.get("hide"):
                 seen.hide(**request["hide"])
-        if redirect is not None and not enter_redirect(zygote.redirecting, redirect) and is_sdk and not fresh:
-            zygote.redirecting.within_python({int(port): given for port, given in request["ports"].items()})
+        if redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
+            redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if is_sdk and not fresh:
             watcher, require = watcher_for(zygote, request, ready), getattr(zygote.adapter, "require", None)
             code = run_sdk(zygote.sdk, argv, env, ready, watcher, require)  # type: ignore[arg-type]
@@ -212,7 +227,7 @@ def run_child(
         os._exit(code)
 
 
-def run_fresh(zygote: Zygote, request: dict[str, Any]) -> int:
+def run_fresh(zygote: Parent, request: dict[str, Any]) -> int:
     """Replace this process with the command. Returns only if that fails."""
     argv = request["argv"]
     if argv[0] == SCRIPT:
@@ -230,7 +245,7 @@ def run_fresh(zygote: Zygote, request: dict[str, Any]) -> int:
     return execute(argv, request["env"])
 
 
-def watcher_for(zygote: Zygote, request: dict[str, Any], ready: int) -> LoadWatcher | None:
+def watcher_for(zygote: Parent, request: dict[str, Any], ready: int) -> LoadWatcher | None:
     def restart() -> None:
         os.chdir(os.path.join(request["folder"], "work"))
         os._exit(run_fresh(zygote, request))

@@ -1,4 +1,4 @@
-"""The zygote's event loop: serves the control socket, forks children, and records how they exit."""
+"""The zygote's main loop and its requests."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ import sys
 import time
 from typing import Any
 
-from ..system import host, redirect, seen
-from ..system.host import become_subreaper
+from ..system import host, redirect
 from .caches import cache_entry_points, cache_parsers, cache_protocol_members
 from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
 from .masking import Masker
+from .monitor import Child, ChildMonitor
 from .output import Log, SharedLog
 from .replay import Preloaded
 from .sdk import Sdk, Unforkable, adapt, load
@@ -29,47 +29,15 @@ from .shutdown import Shutdown
 from .stamps import site_folders, stamps_of
 
 PROTOCOL = 1
-MAX_REQUEST = 64 * 1024 * 1024
 LONGEST_START = 15.0
 """Seconds after which a start-up counts as over, whatever it does."""
-MAX_REPORT = 2 * 1024 * 1024
-MAX_BACKLOG = 16 * 1024 * 1024
 
 
-def write_json(path: str, value: Any) -> None:
-    """Write a file that is there whole or not at all."""
-    temporary = f"{path}.{os.getpid()}"
-    with open(temporary, "w") as file:
-        json.dump(value, file)
-    os.replace(temporary, path)
-
-
-class Child:
-    def __init__(self, request: dict[str, Any], log: Log) -> None:
-        self.token: str = request["token"]
-        self.folder: str = request["folder"]
-        self.log = log
-        self.output = -1
-        self.ready_pipe = -1
-        self.report = b""
-        self.redirect: Any = None
-        self.ready = False
-        self.watch_threads = False
-        self.pid = 0
-        self.start = 0
-        self.started_at = time.time()
-        self.exited = False
-        self.exit: dict[str, Any] | None = None
-
-
-class Zygote:
+class Zygote(ChildMonitor):
     def __init__(self, configuration: dict[str, Any]) -> None:
         reopen_stderr()
-        self.configuration = configuration
         self.sdk: Sdk | None = None
         self.why = configuration.get("why", "")
-        self.confines = False
-        """It hides files from its children, so they must not be able to ask it for launches."""
         self.adapter: Any = load("_wingbeat_adapter", configuration["adapter"]) if configuration["adapter"] else None
         if configuration["mode"] == "fork":
             try:
@@ -87,27 +55,20 @@ class Zygote:
         self.shutdown = Shutdown()
         self.preloaded: Preloaded | None = None
         self.stamps = stamps_of(site_folders())
-        self.redirecting = redirect
         self.no_redirects: str | None = None if host.LINUX else "port redirection needs Linux"
         self.environment = Environment()
         self.pid = os.getpid()
-        self.selector = selectors.DefaultSelector()
-        self.children: dict[str, Child] = {}
-        self.pids: dict[int, Child] = {}
-        self.clients: dict[socket.socket, tuple[bytearray, bytearray]] = {}
+        super().__init__(configuration)
         self.alone_since = time.monotonic() + 30  # for the server that started us to come
         self.retired = False
         self.ending_at = 0.0
-        self.inode = (0, 0)
         # A few for each child; the children get the limit that we were given.
         self.files = resource.getrlimit(resource.RLIMIT_NOFILE)
         with contextlib.suppress(OSError, ValueError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (self.files[1], self.files[1]))
 
-    # - life -
-
     def run(self) -> None:
-        become_subreaper()
+        host.become_subreaper()
         wake_read, wake_write = os.pipe()
         os.set_blocking(wake_read, False)
         os.set_blocking(wake_write, False)
@@ -135,32 +96,6 @@ class Zygote:
         if self.socket_is_ours():
             os.unlink(self.configuration["socket"])
         listener.close()
-
-    def listen(self, path: str) -> socket.socket:
-        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        temporary = f"{path}.{os.getpid()}"
-        mask = os.umask(0o177)
-        try:
-            listener.bind(temporary)
-        finally:
-            os.umask(mask)
-        listener.listen(16)
-        listener.setblocking(False)
-        os.replace(temporary, path)
-        status = os.stat(path)
-        self.inode = (status.st_dev, status.st_ino)
-        self.selector.register(listener, selectors.EVENT_READ, lambda _: self.accept(listener))
-        return listener
-
-    def socket_is_ours(self) -> bool:
-        try:
-            status = os.stat(self.configuration["socket"])
-        except OSError:
-            return False
-        return (status.st_dev, status.st_ino) == self.inode
-
-    def busy(self) -> bool:
-        return any(not child.exited or child.output >= 0 for child in self.children.values())
 
     def patience(self) -> float:
         if any(child.watch_threads and not child.ready for child in self.pids.values()):
@@ -203,95 +138,6 @@ class Zygote:
         if not self.ending_at:
             self.ending_at = time.monotonic() + 5.0
             self.signal_all(signal.SIGTERM)
-
-    def signal_all(self, number: int) -> None:
-        for child in self.pids.values():
-            with contextlib.suppress(OSError):
-                os.killpg(child.pid, number)
-
-    # - clients -
-
-    def accept(self, listener: socket.socket) -> None:
-        try:
-            client, _ = listener.accept()
-        except OSError:
-            return
-        pid, uid = host.peer(client)
-        if uid != os.getuid() or (self.confines and seen.in_other_user_namespace(pid or 0)):
-            client.close()
-            return
-        client.setblocking(False)
-        self.clients[client] = (bytearray(), bytearray())
-        self.selector.register(client, selectors.EVENT_READ, lambda events: self.serve(client, events))
-
-    def drop(self, client: socket.socket) -> None:
-        if self.clients.pop(client, None) is not None:
-            self.selector.unregister(client)
-            client.close()
-
-    def serve(self, client: socket.socket, events: int) -> None:
-        if client not in self.clients:
-            return None
-        received, pending = self.clients[client]
-        try:
-            if events & selectors.EVENT_WRITE:
-                del pending[: client.send(pending)]
-                self.expect(client, pending)
-            if events & selectors.EVENT_READ:
-                data = client.recv(1 << 20)
-                if not data:
-                    return self.drop(client)
-                received += data
-        except BlockingIOError:
-            return None
-        except OSError:
-            return self.drop(client)
-        if len(received) > MAX_REQUEST:
-            return self.drop(client)
-        while (end := received.find(b"\n")) >= 0:
-            line = bytes(received[:end])
-            del received[: end + 1]
-            self.send(client, self.answer(line))
-        return None
-
-    def expect(self, client: socket.socket, pending: bytearray) -> None:
-        wanted = selectors.EVENT_READ | (selectors.EVENT_WRITE if pending else 0)
-        if self.selector.get_key(client).events != wanted:
-            self.selector.modify(client, wanted, lambda events: self.serve(client, events))
-
-    def send(self, client: socket.socket, message: dict[str, Any]) -> None:
-        if client not in self.clients:
-            return None
-        pending = self.clients[client][1]
-        pending += json.dumps(message).encode() + b"\n"
-        try:
-            del pending[: client.send(pending)]
-        except BlockingIOError:
-            pass
-        except OSError:
-            return self.drop(client)
-        if len(pending) > MAX_BACKLOG:
-            return self.drop(client)
-        return self.expect(client, pending)
-
-    def tell(self, event: str, child: Child, **more: Any) -> None:
-        for client in list(self.clients):
-            message = {"event": event, "token": child.token, "pid": child.pid, "start": child.start}
-            self.send(client, dict(message, exit=child.exit, **more))
-
-    def answer(self, line: bytes) -> dict[str, Any]:
-        number = None
-        try:
-            request = json.loads(line)
-            number = request.get("id")
-            handler = getattr(self, "do_" + str(request.get("op")), None)
-            if handler is None:
-                raise ValueError("unknown zygote request {!r}".format(request.get("op")))
-            return {"id": number, "ok": True, **handler(request)}
-        except Exception as error:
-            return {"id": number, "ok": False, "error": f"{type(error).__name__}: {error}"}
-
-    # - requests -
 
     def hello(self) -> dict[str, Any]:
         return {
@@ -340,7 +186,7 @@ class Zygote:
     def do_redirects(self, _: dict[str, Any]) -> dict[str, Any]:
         """Can a launch listen elsewhere than it believes?"""
         if self.no_redirects is None:
-            self.no_redirects = self.redirecting.why_not()
+            self.no_redirects = redirect.why_not()
         return {"why_not": self.no_redirects}
 
     def do_preload(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -432,167 +278,6 @@ class Zygote:
         self.selector.register(ready_read, selectors.EVENT_READ, lambda _: self.ready_closed(child))
         return {"state": "started", "pid": pid, "start": child.start}
 
-    # - children -
-
-    def redirects(self, child: Child, end: socket.socket, ports: dict[int, int]) -> None:
-        """The child has put itself under a redirection of ports, could not, or has ended before."""
-        self.selector.unregister(end)
-        with end, contextlib.suppress(OSError):
-            _, descriptors, _, _ = socket.recv_fds(end, 1, 1)
-            if descriptors:
-                child.redirect = self.redirecting.Redirect(descriptors[0], ports)
-                self.selector.register(descriptors[0], selectors.EVENT_READ, lambda _: self.redirect(child))
-
-    def redirect(self, child: Child) -> None:
-        listened = child.redirect.listens
-        if child.redirect.answer():
-            if child.redirect.listens and not listened:
-                self.tell("listens", child)
-        else:
-            self.selector.unregister(child.redirect.descriptor)
-            child.redirect.close()
-            child.redirect = None
-
-    def ready_closed(self, child: Child) -> None:
-        self.read_report(child)
-        if not child.watch_threads:
-            self.is_ready(child)
-
-    def read_report(self, child: Child) -> None:
-        """On its ready pipe, a child writes an empty line when it is up, and may write a line about its imports."""
-        with contextlib.suppress(BlockingIOError):
-            while child.ready_pipe >= 0:
-                data = os.read(child.ready_pipe, 1 << 16)
-                *lines, child.report = (child.report + data).split(b"\n")
-                for line in filter(None, lines):
-                    self.tell("imports", child, report=line.decode(errors="replace"))
-                if not data or len(child.report) > MAX_REPORT:
-                    self.close_ready(child)
-
-    def is_ready(self, child: Child) -> None:
-        if not child.ready:
-            child.ready = True
-            if not child.exited:
-                self.tell("ready", child)
-
-    def close_ready(self, child: Child) -> None:
-        if child.ready_pipe >= 0:
-            self.selector.unregister(child.ready_pipe)
-            os.close(child.ready_pipe)
-            child.ready_pipe = -1
-
-    def close_output(self, child: Child) -> None:
-        if child.output >= 0:
-            self.selector.unregister(child.output)
-            os.close(child.output)
-            child.output = -1
-
-    def pump(self, child: Child, rounds: int = 4) -> None:
-        """Move output to the log; a few pieces at a time, so that a flood from one does not starve the others."""
-        for _ in range(rounds):
-            if child.output < 0:
-                return
-            try:
-                data = os.read(child.output, 1 << 16)
-            except BlockingIOError:
-                return
-            if not data:
-                self.close_output(child)
-                child.log.release()
-                if child.exited:
-                    child.log.close()
-                return
-            child.log.feed(data)
-
-    def woken(self, wake: int) -> None:
-        with contextlib.suppress(BlockingIOError):
-            while os.read(wake, 4096):
-                pass
-        while True:
-            try:
-                pid, status, usage = os.wait4(-1, os.WNOHANG)
-            except ChildProcessError:
-                return
-            if pid == 0:
-                return
-            child = self.pids.pop(pid, None)
-            if child is not None:
-                self.reaped(child, status, usage)
-
-    def strays(self, child: Child) -> bool:
-        """Does anything of the launch seem to live on? Errs on the side of yes; the server looks closely then."""
-        if child.output >= 0:
-            return True
-        try:
-            os.killpg(child.pid, 0)
-            return True
-        except OSError:
-            pass
-        children = host.adopted_children()
-        return children is None or any(pid not in self.pids for pid in children)
-
-    def reaped(self, child: Child, status: int, usage: Any) -> None:
-        self.read_report(child)
-        self.close_ready(child)
-        self.pump(child, rounds=1 << 12)
-        code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else None
-        number = os.WTERMSIG(status) if os.WIFSIGNALED(status) else None
-        if not self.claimed_by(child):
-            # Another process had this token before, or it was called off: this one ran no user code.
-            child.exited = True
-            self.close_output(child)
-            child.log.close()
-            self.children.pop(child.token, None)
-            return self.tell("refused", child)
-        child.exit = {
-            "pid": child.pid,
-            "start": child.start,
-            "code": code,
-            "signal": number,
-            "started_at": child.started_at,
-            "ended_at": time.time(),
-            "max_rss": usage.ru_maxrss * host.MAX_RSS_UNIT,
-            "cpu_seconds": usage.ru_utime + usage.ru_stime,
-            "strays": self.strays(child),
-            "free": free_bytes(child.folder),
-        }
-        with contextlib.suppress(OSError):
-            write_json(os.path.join(child.folder, "exit.json"), child.exit)
-        if number is not None:
-            child.log.note(f"killed by signal {number} ({signal_name(number)})")
-        elif code:
-            child.log.note(f"exited with code {code}")
-        # From here on, the end of the output closes the log.
-        child.exited = True
-        if child.output < 0:
-            child.log.close()
-        return self.tell("exit", child)
-
-    @staticmethod
-    def claimed_by(child: Child) -> bool:
-        try:
-            with open(os.path.join(child.folder, "start.json")) as file:
-                claim = json.load(file)
-            return bool(claim["pid"] == child.pid and claim["start"] == child.start)
-        except (OSError, ValueError, KeyError):
-            return False
-
-
-def free_bytes(folder: str) -> int | None:
-    """On the disk now: whoever hears of the end later cannot know whether there was room for outputs."""
-    try:
-        disk = os.statvfs(folder)
-    except OSError:
-        return None
-    return disk.f_bavail * disk.f_frsize
-
-
-def signal_name(number: int) -> str:
-    try:
-        return signal.Signals(number).name
-    except ValueError:
-        return "unknown"
-
 
 def versions(interpreter: str) -> tuple[str, str]:
     """The versions of Python and of the SDK (empty if it is missing) in an environment."""
@@ -611,3 +296,9 @@ def versions(interpreter: str) -> tuple[str, str]:
 def masker_of(request: dict[str, Any]) -> Masker:
     values = [os.fsencode(request["env"].get(name, "")) for name in request.get("masked", ())]
     return Masker([*values, *map(base64.b64decode, request.get("secret_files", {}).values())])
+
+
+if __name__ == "wingbeat.machine.forkserver.supervisor":  # The zygote imports it under another name, without Wingbeat.
+    from wingbeat._aliases import forward_attributes
+
+    forward_attributes(__name__)
