@@ -11,7 +11,7 @@ from wingbeat.plugins.reusable.connection import Connection
 from wingbeat.plugins.reusable.pool import Policy
 from wingbeat.plugins.reusable.warm import WarmProcesses
 from wingbeat.resources import ActionId
-from wingbeat.sdk.worker import CommandLine
+from wingbeat.sdk.reusable.execution import CommandLine
 
 ACTION = ActionId("local", "default", "development", "run", "a1")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import wingbeat
-from wingbeat.sdk.worker import unmet
+from wingbeat.sdk.needs import unmet
 
 SOURCE = Path(wingbeat.__file__).parent
 PRIVATE = re.compile(r"\bflyte(\.\w+)*[.:]_[a-zA-Z]")

@@ -10,7 +10,8 @@ from flyteidl2.core.artifact_id_pb2 import Granularity
 
 from wingbeat.control.rpc import wire
 from wingbeat.resources.taskaction import TaskAction
-from wingbeat.sdk.worker import NEEDS, unmet
+from wingbeat.sdk.needs import unmet
+from wingbeat.sdk.reusable.execution import NEEDS
 
 SECRET_LIMIT = 256 * 1024
 BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")

@@ -5,10 +5,11 @@ from __future__ import annotations
 import importlib
 from typing import NamedTuple
 
-from . import worker
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .modules import LOADERS, PROGRAMS
-from .worker import resolve as resolve
+from .needs import resolve as resolve
+from .needs import unmet
+from .reusable.execution import NEEDS
 
 
 class Feature(NamedTuple):
@@ -64,7 +65,7 @@ FEATURES = {
         "tasks with secrets are refused",
         required=True,
     ),
-    "reusable environments": Feature(worker.NEEDS, "their tasks fail", required=True),
+    "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
     "container task errors": Feature(
         ("flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),
         "a failed container task reports an exit code instead of its error",
@@ -112,7 +113,7 @@ FEATURES.update((name, Feature(*row)) for name, row in CLIENT_FEATURES.items())
 
 def problem(feature: str) -> str:
     """Why the installed SDK does not fit `feature`; empty if it does."""
-    return worker.unmet(FEATURES[feature].needs)
+    return unmet(FEATURES[feature].needs)
 
 
 def installed() -> set[str]:

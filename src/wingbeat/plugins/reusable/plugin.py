@@ -27,7 +27,7 @@ from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Replicas
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
-from wingbeat.sdk.worker import CONTROLLER_LOST, UNABLE
+from wingbeat.sdk.reusable.server import CONTROLLER_LOST, UNABLE
 from wingbeat.storage import Storage
 
 STATE_VERSION = 1

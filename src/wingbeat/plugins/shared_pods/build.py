@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -31,7 +30,7 @@ from wingbeat.plugins.reusable.warm import ACTION_VARIABLES
 Json = dict[str, Any]
 PORT = 7461
 CONTAINER = "worker"
-SOURCE = Path(wingbeat.sdk.worker.__file__).read_text()
+SOURCE = wingbeat.sdk.worker.pod_source()
 """Goes into the pod as an argument: the image needs Python and `flyte`, as for every task."""
 LABEL_ENVIRONMENT = "wingbeat.dev/environment"
 """Its name, for people."""

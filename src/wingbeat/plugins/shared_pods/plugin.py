@@ -24,7 +24,7 @@ from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
 from wingbeat.plugins.shared_pods.build import Json, command_line
 from wingbeat.plugins.shared_pods.workers import End, PodWorkers
 from wingbeat.resources import LOG_TAIL, ActionId, ErrorInfo, ErrorKind, PluginPhase
-from wingbeat.sdk.worker import CONTROLLER_LOST
+from wingbeat.sdk.reusable.server import CONTROLLER_LOST
 
 GRACE_SECONDS = 5.0
 """For an action to let itself be cancelled, before its pod is ended."""

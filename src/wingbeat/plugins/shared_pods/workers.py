@@ -43,7 +43,7 @@ from wingbeat.plugins.shared_pods.build import (
     told_policy,
 )
 from wingbeat.resources import ActionId, ErrorKind, PluginPhase
-from wingbeat.sdk.worker import UNABLE, notice_silence
+from wingbeat.sdk.reusable.server import UNABLE, notice_silence
 from wingbeat.supervisor import supervise
 
 SECRETS = Resource("", "v1", "secrets")

@@ -1,0 +1,1 @@
+"""The worker of reusable environments. Pods get only the modules that `worker.py` lists, so import no others."""

@@ -1,0 +1,259 @@
+"""The worker's server: runs many actions of one reusable environment, concurrently if its policy allows.
+
+Wingbeat connects through a Unix socket, or a port in a pod, and sends one JSON object per line:
+
+    -> run     token, argv (as of `a0`), base, identity, attempt, log, log_limit; number: of the log, if it has one
+    -> cancel  token
+    -> forget  tokens
+    -> end     if it runs nothing
+    <- hello   runs: every one that is not forgotten, as in its last event
+    <- run     token, state (`running`, `ended`, `stuck`), started_at, ended_at, code, wrote
+
+A token is run once, however often it is asked for, and never after its `cancel`. `stuck` answers a `cancel` that
+cannot be done: a synchronous function runs in a thread, and no thread can be ended alone.
+
+In a pod the first line of the server is a key, of which the pod knows the digest alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import hmac
+import importlib
+import importlib.util
+import itertools
+import json
+import os
+import shutil
+import socket
+import sys
+import time
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from ..needs import unmet
+from .execution import NEEDS, TaskRunner, follow_attempts, follow_threads, repeat_names
+from .output import Output, Run, Stream, current
+
+CONTROLLER_LOST = 75
+"""Exit code when the SDK's connection to the server is beyond repair."""
+UNABLE = 76
+"""Exit code where this environment can run no reusable environments at all."""
+ALONE_SECONDS = 600.0
+"""In a pod: without a server for so long, and with nothing to run, it ends by itself."""
+KEY_BYTES = 65
+"""Of the line with the key."""
+KEY_SECONDS = 10.0
+REMEMBERED = 10_000
+"""Tokens that are known to have run, after the server has forgotten them."""
+
+
+def notice_silence(writer: asyncio.StreamWriter) -> None:
+    """Have a connection break within a minute or so when the other end, or what is between, is gone without a word."""
+    connection = writer.get_extra_info("socket")
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (("KEEPIDLE", 30), ("KEEPINTVL", 10), ("KEEPCNT", 3), ("USER_TIMEOUT", 60_000)):
+        option = getattr(socket, "TCP_" + name, None)
+        if option is not None:
+            connection.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+class Worker(TaskRunner):
+    def __init__(self, path: str, concurrency: int) -> None:
+        super().__init__()
+        self.folder = os.getcwd()
+        self.path = path
+        """Of the socket; or the number of the port."""
+        self.key = os.environ.get("WINGBEAT_WORKER_KEY", "") if path.isdigit() else ""
+        self.forgotten: dict[str, None] = {}
+        self.alone = concurrency == 1
+        self.output = Output()
+        self.runs: dict[str, Run] = {}
+        self.numbers = itertools.count(1)
+        self.clients: set[asyncio.StreamWriter] = set()
+
+    async def serve(self, ready: Callable[[], None]) -> int:
+        """Until the SDK's connection is lost for good; the server ends this process otherwise."""
+        insecure = os.environ.get("_U_INSECURE") != "false"
+        self.controller = await self.rusty.create_controller(endpoint=os.environ["_U_EP_OVERRIDE"], insecure=insecure)
+        if self.path.isdigit():
+            host = os.environ["WINGBEAT_WORKER_HOST"]
+            server = await asyncio.start_server(self.client, host, int(self.path), limit=1 << 26)
+            ending = asyncio.get_running_loop().create_task(self.end_alone())
+        else:
+            ending = None
+            temporary = f"{self.path}.{os.getpid()}"
+            server = await asyncio.start_unix_server(self.client, temporary, limit=1 << 26)
+            os.chmod(temporary, 0o600)
+            os.replace(temporary, self.path)
+        ready()
+        try:
+            await self.controller.watch_for_errors()
+        except Exception:
+            traceback.print_exc()
+        if ending is not None:
+            ending.cancel()
+        server.close()
+        return CONTROLLER_LOST
+
+    async def end_alone(self) -> None:
+        """No pod stays for ever that nobody knows."""
+        since = time.monotonic()
+        while time.monotonic() - since < ALONE_SECONDS:
+            await asyncio.sleep(ALONE_SECONDS / 100)
+            if self.clients or self.busy:
+                since = time.monotonic()
+        os._exit(0)
+
+    @property
+    def busy(self) -> bool:
+        return any(run.task is not None for run in self.runs.values())
+
+    async def client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self.key:
+            notice_silence(writer)
+            if not await self.knows(reader):
+                writer.close()
+                return
+        self.clients.add(writer)
+        self.tell(writer, {"event": "hello", "runs": [run.state for run in self.runs.values()]})
+        try:
+            while line := await reader.readline():
+                request = json.loads(line)
+                getattr(self, "do_" + request["op"])(request)
+        except (OSError, ValueError):
+            pass
+        finally:
+            self.clients.discard(writer)
+            writer.close()
+
+    async def knows(self, reader: asyncio.StreamReader) -> bool:
+        """Whether the other end shows the key. Who does not gets little time and memory."""
+        try:
+            shown = await asyncio.wait_for(reader.readexactly(KEY_BYTES), KEY_SECONDS)
+        except (OSError, EOFError, asyncio.TimeoutError):
+            return False
+        return hmac.compare_digest(hashlib.sha256(shown.strip()).hexdigest(), self.key)
+
+    def tell(self, writer: asyncio.StreamWriter, message: dict[str, Any]) -> None:
+        with contextlib.suppress(OSError, RuntimeError):
+            writer.write(json.dumps(message).encode() + b"\n")
+
+    def changed(self, run: Run) -> None:
+        for writer in list(self.clients):
+            self.tell(writer, {"event": "run", **run.state})
+
+    def do_run(self, request: dict[str, Any]) -> None:
+        run = self.runs.get(request["token"])
+        if run is None:
+            if request["token"] in self.forgotten:
+                return  # a server that is out of date
+            run = self.runs[request["token"]] = Run(request.get("number") or next(self.numbers), request)
+            run.task = asyncio.get_running_loop().create_task(self.run(run))
+        self.changed(run)
+
+    def do_cancel(self, request: dict[str, Any]) -> None:
+        run = self.runs.get(request["token"])
+        if run is None:
+            run = self.runs[request["token"]] = Run(0, request)
+            run.state = {**run.state, "state": "ended", "ended_at": time.time(), "wrote": "nothing"}
+        if run.task is None or run.state["state"] == "ended":
+            self.changed(run)
+            return
+        if run.threaded:
+            run.state["state"] = "stuck"
+            self.changed(run)
+        else:
+            run.task.cancel()
+
+    def do_forget(self, request: dict[str, Any]) -> None:
+        for token in request["tokens"]:
+            run = self.runs.get(token)
+            if run is not None and run.state["state"] == "ended":
+                del self.runs[token]
+                self.forgotten[token] = None
+        while len(self.forgotten) > REMEMBERED:
+            del self.forgotten[next(iter(self.forgotten))]
+
+    def do_end(self, request: dict[str, Any]) -> None:
+        if not self.busy:
+            os._exit(0)
+
+    async def run(self, run: Run) -> None:
+        current.set(run)
+        request = run.request
+        self.output.write(b"open %d %d %s" % (run.number, request["log_limit"], os.fsencode(request["log"])))
+        self.output.say("note", run, f"attempt {request['attempt']} started, in the reused process {os.getpid()}")
+        if self.alone:
+            # What its code may read there is that of the one action that runs.
+            os.environ.update(request["env"])
+        code, wrote = 1, ""
+        try:
+            wrote = await self.execute(request)
+            code = 0
+        except asyncio.CancelledError:
+            self.output.say("note", run, "cancelled")
+        except SystemExit as error:
+            code = error.code if isinstance(error.code, int) else int(error.code is not None)
+        except BaseException:
+            traceback.print_exc()
+        for stream in (sys.stdout, sys.stderr):
+            stream.flush()
+        self.output.say("close", run)
+        if self.alone:
+            with contextlib.suppress(OSError):
+                os.chdir(self.folder)
+        run.state = {**run.state, "state": "ended", "ended_at": time.time(), "code": code, "wrote": wrote}
+        run.task = None
+        self.changed(run)
+
+
+def use_interpreter_of_a0() -> None:
+    """The `python3` of an image need not be the one that tasks run in. Returns where there is no other."""
+    found = shutil.which("a0")
+    if found is None or "WINGBEAT_TRIED" in os.environ:
+        return
+    with open(found, "rb") as script:
+        first = os.fsdecode(script.readline()).strip()
+    if first.startswith("#!/") and " " not in first and "python" in first:
+        os.environ["WINGBEAT_TRIED"] = "1"
+        os.execv(first[2:], [first[2:], *sys.orig_argv[1:]])
+
+
+def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
+    """`argv`: the path of the socket or the number of the port, the policy's concurrency, and the file that adapts the
+    SDK, if any."""
+    path, concurrency, *adapters = argv
+    if problem := unmet(NEEDS):
+        if path.isdigit():
+            use_interpreter_of_a0()
+        print(
+            f"wingbeat: this version of flyte cannot run reusable environments: {problem}. Install the server's "
+            "version of flyte in the image, or remove `reusable` from the environment",
+            file=sys.stderr,
+        )
+        sys.exit(UNABLE)
+    for adapter in adapters:
+        spec = importlib.util.spec_from_file_location("_wingbeat_adapter", adapter)
+        assert spec is not None and spec.loader is not None
+        module = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(module)
+        why_not = module.install()
+        if why_not:
+            print(f"wingbeat: {adapter}: {why_not}", file=sys.stderr)
+    follow_attempts()
+    follow_threads()
+    repeat_names()
+    sys.path.insert(0, ".")
+
+    async def serve() -> int:
+        worker = Worker(path, int(concurrency))
+        sys.stdout, sys.stderr = Stream(worker.output, 1), Stream(worker.output, 2)
+        return await worker.serve(ready)
+
+    # Threads of user code may never end; nothing here waits for them.
+    code = asyncio.run(serve())
+    os._exit(code)
