@@ -12,6 +12,7 @@ import msgspec
 from tests.simulation import simulator, world
 
 from wingbeat.engine import caching, controller, decide, draft, gathering
+from wingbeat.machine.launch import lifecycle
 from wingbeat.plugins import Transition
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
 
@@ -33,6 +34,23 @@ def _answers(target: Any, name: str, change: Callable[..., Any]) -> Any:
         return change(real(*args, **kwargs))
 
     return mock.patch.object(target, name, changed)
+
+
+@mutant
+def a_lost_launch_keeps_its_processes() -> Iterator[None]:
+    with _answers(lifecycle, "_finish", lambda step: (step[0], [x for x in step[1] if x != lifecycle.KillTree()])):
+        yield
+
+
+@mutant
+def recovery_ignores_the_exit_status() -> Iterator[None]:
+    real = lifecycle.recover
+
+    def recover(spec: Any, evidence: Any) -> Any:
+        return None if evidence.exit else real(spec, evidence)
+
+    with mock.patch.object(lifecycle, "recover", recover):
+        yield
 
 
 @mutant

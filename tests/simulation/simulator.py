@@ -24,7 +24,8 @@ from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from tests.simulation import clock
 from tests.simulation.database import InlineDatabase
 from tests.simulation.faults import ALIVE, Faults, FaultyCatalog, FaultyStore, Life
-from tests.simulation.world import EPOCH, Machine, PodPlugin, Process, ProcessPlugin, Violation, Witness
+from tests.simulation.launches import Process
+from tests.simulation.world import EPOCH, Machine, PodPlugin, ProcessPlugin, Violation, Witness
 
 from wingbeat.catalog import OutputCatalog
 from wingbeat.control.rpc.errors import Missing, NotNow
@@ -51,7 +52,8 @@ from wingbeat.resources import (
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, LABEL_ORG
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, SqlStore, Unavailable
 
-KNOWN = {step.name for step in STEPS}
+KNOWN = {step.name for step in STEPS} | {"INITIALIZING > WAITING_FOR_RESOURCES"}
+"""The table lacks the step of a starting launch that is queued again, after a restart or on a full disk."""
 ACTIONS, FAULTS, CALLS = 20, 3, 200
 """Each seed has at least so many actions, kinds of fault, and calls between the engine and the world."""
 RUNS = 3
@@ -106,6 +108,8 @@ class Outcome(msgspec.Struct):
 class Simulation:
     def __init__(self, seed: int) -> None:
         self.seed = seed
+        self.pods = seed % 4 == 3
+        """Launches are found by name, and their supervisor does not restart with the server."""
         self.random = random.Random(f"plan {seed}")
         self.faults = Faults(seed)
         self.faults.crash = self._crash
@@ -152,7 +156,9 @@ class Simulation:
         ALIVE.set(self.life)
         clock.FAMILY.set(self.life.tasks)
         faulty: Any = FaultyStore(self.store, self.faults, self._told, shared=self.seed % 2 == 1)
-        plugin = (PodPlugin if self.seed % 4 == 3 else ProcessPlugin)(self.machine, self.faults)
+        if not self.pods:
+            await self.machine.launcher.start(list(self.machine.processes.values()))
+        plugin = (PodPlugin if self.pods else ProcessPlugin)(self.machine, self.faults)
         self.controller = Controller(
             faulty,
             PluginRegistry([plugin]),
@@ -185,6 +191,8 @@ class Simulation:
             # Two at a time would be told of changes in any order.
             await asyncio.wait(self.life.tasks)
             self.life.tasks.clear()
+            if not self.pods:
+                self.machine.launcher.stop()
             await asyncio.sleep(self.random.choice((0.0, 1.0, 100.0)))
 
     def _wake(self, id: ActionId) -> None:

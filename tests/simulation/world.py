@@ -4,7 +4,6 @@ nothing happens that must not."""
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import datetime as dt
 import random
 from collections.abc import Callable
@@ -12,9 +11,12 @@ from typing import Any
 
 import msgspec
 from tests.simulation.faults import Faults
+from tests.simulation.launches import Launcher, Process
 
 from wingbeat.engine import read_state
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.machine.launch.lifecycle import Launch
+from wingbeat.machine.protocol import ProcessState
 from wingbeat.plugins import Transition
 from wingbeat.resources import ActionId, ErrorInfo, PluginPhase, TaskAction
 from wingbeat.storage import ObjectMissing, StorageUnavailable
@@ -41,29 +43,6 @@ class Witness:
             violation = Violation(text.format(*values))
             self.first = self.first or violation
             raise violation
-
-
-class Process(msgspec.Struct, kw_only=True):
-    """An attempt at work, known by the name that the engine wrote down before it was started."""
-
-    token: str
-    action: ActionId
-    attempt: int
-    state: str = "waiting"
-    """waiting, starting, running, succeeded, failed, broken (the machine's fault), killed."""
-    error: ErrorInfo | None = None
-    started_at: dt.datetime | None = None
-    ended_at: dt.datetime | None = None
-    work: asyncio.Task[None] | None = None
-    finalized: bool = False
-    named: bool = False
-    """Nothing is lost where nobody cleans up after it: it goes with its action."""
-    lasted: bool = False
-    """It ran for so long that it counts as progress."""
-
-    @property
-    def live(self) -> bool:
-        return self.state in ("waiting", "starting", "running")
 
 
 Work = Callable[[Process], Any]
@@ -96,7 +75,7 @@ class Checkpoints:
 
 
 class Machine:
-    """Runs processes. It does not die with a server, and it knows what a server had asked for."""
+    """Checks each launch against what the engine has stored, and runs it. Processes survive a server."""
 
     def __init__(
         self, seed: int, clock: Callable[[], dt.datetime], persisted: Callable[[ActionId], Any], witness: Witness
@@ -107,6 +86,7 @@ class Machine:
         self._persisted = persisted
         """Reads the action as it is stored, whatever any server believes."""
         self.processes: dict[str, Process] = {}
+        self.launcher = Launcher(self._random, witness.must, self._run, self._changed)
         self.checkpoints = Checkpoints(seed)
         self.work: Work = _nothing
         self.not_before: Callable[[TaskExecutionContext], dt.datetime] = lambda context: EPOCH
@@ -120,6 +100,8 @@ class Machine:
         if token in self.processes:
             known = self.processes[token]
             self.witness.must(not known.finalized, "{} was launched again, after it was over and cleaned up", token)
+            if known.live:
+                self.launcher.launch(known)  # a restart forgets what had not started
             return
         stored: TaskAction | None = await self._persisted(context.id)
         state = read_state(stored) if stored is not None else None
@@ -136,55 +118,55 @@ class Machine:
             )
         for other in self.processes.values():
             if other.action == context.id:
-                must(not other.live, "{} was launched while {} is {}", token, other.token, other.state)
+                must(not other.live, "{} was launched while {} is {}", token, other.token, self.state(other))
         must(stored and not stored.terminal, "{} was launched for an action that is at its end", token)
         must(self._clock() >= self.not_before(context), "{} was launched before its back-off was over", token)
         attempt, most = context.attempt, context.max_attempts
         must(attempt <= most, "{} is attempt {} of {}", token, attempt, most)
         mine = [p for p in self.processes.values() if p.action == context.id and p.attempt == context.attempt]
         failures = 0
-        for broken in (p for p in mine if p.state == "broken"):
+        for broken in (p for p in mine if p.result == "broken"):
             failures = 1 if broken.lasted else failures + 1
         must(failures <= FAILURES_IN_A_ROW, "{} is launched after {} that the machine let down", token, failures)
         given, newest = context.paths.previous_checkpoint, context.generation and self.checkpoints.newest(context)
         must(given == (newest or ""), "{} resumes from {!r}, but the newest checkpoint is {!r}", token, given, newest)
         self.checkpoints.maybe_save(context.paths.checkpoint)
-        process = Process(token=token, action=context.id, attempt=context.attempt, named=named)
-        self.processes[token] = process
-        # In a context of its own: it does not end with the server that has asked for it.
-        process.work = asyncio.get_running_loop().create_task(self._live(process), context=contextvars.Context())
+        process = self.processes[token] = Process(token=token, action=context.id, attempt=context.attempt, named=named)
+        self.launcher.launch(process)
 
-    async def _live(self, process: Process) -> None:
-        await asyncio.sleep(self._random.choice((0.0, 0.01, 1.0, 30.0)))
-        if self._random.random() < 0.3:
-            process.state = "starting"
-            self._tell(process)
-            await asyncio.sleep(self._random.choice((0.01, 10.0, 100.0)))
-        process.state, process.started_at = "running", self._clock()
-        self._tell(process)
+    async def _run(self, process: Process) -> int | None:
         cursed = self.cursed(process.action)
         if cursed or self._random.random() < 0.04:
             await asyncio.sleep(self._random.uniform(0, 50 if cursed else 100))
-            process.lasted = (self._clock() - process.started_at).total_seconds() >= PROGRESS
-            state, error = "broken", ErrorInfo("simulated: the machine let it down", code="MachineLost", kind="SYSTEM")
-        else:
-            state, error = await self.work(process)
-        process.state, process.error, process.ended_at = state, error, self._clock()
-        self._tell(process)
+            return None
+        result, process.error = await self.work(process)
+        return int(result == "failed")
+
+    def _changed(self, process: Process, launch: Launch) -> None:
+        now = self._clock()
+        if launch.state is ProcessState.RUNNING:
+            process.started_at = process.started_at or now
+        if launch.terminal and process.live:
+            process.ended_at = now
+            process.lasted = (now - (process.started_at or now)).total_seconds() >= PROGRESS
+            if launch.exit is not None and launch.exit.code is not None:
+                process.result = "failed" if launch.exit.code else "succeeded"
+            elif launch.killed:
+                process.result = "killed"
+            elif launch.out_of_memory:
+                process.result, process.error = "failed", ErrorInfo("simulated", code="OOMKilled", kind="USER")
+            else:
+                process.result, process.error = "broken", ErrorInfo(launch.reason, code="MachineLost", kind="SYSTEM")
+        self.changed(process.action)
 
     async def kill(self, token: str) -> None:
         process = self.processes.get(token)
-        if process is None or not process.live:
-            return
-        await asyncio.sleep(self._random.choice((0.0, 0.1, 5.0)))
-        if process.live:
-            assert process.work is not None
-            process.work.cancel()
-            process.state, process.ended_at = "killed", self._clock()
-            self._tell(process)
+        if process is not None and (process.live or process.alive):
+            await self.launcher.kill(process)
 
-    def _tell(self, process: Process) -> None:
-        self.changed(process.action)
+    def state(self, process: Process) -> str:
+        launch = self.launcher.launches.get(process.token)
+        return process.result or (launch.state if launch else "waiting")
 
 
 async def _nothing(process: Process) -> tuple[str, ErrorInfo | None]:
@@ -218,8 +200,8 @@ class ProcessPlugin:
         if context.state:
             process = self._machine.processes.get(context.state["token"])
             if process is not None:
-                live = process.live
-                self._machine.witness.must(not live, "{} was cleaned up while it is {}", process.token, process.state)
+                state = self._machine.state(process)
+                self._machine.witness.must(not process.live, "{} was cleaned up while it is {}", process.token, state)
                 process.finalized = True
 
     async def _handle(self, context: TaskExecutionContext) -> Transition:
@@ -228,11 +210,11 @@ class ProcessPlugin:
         token = context.state["token"]
         await self._machine.launch(context, token)
         process = self._machine.processes[token]
-        match process.state:
+        match self._machine.state(process):
             case "waiting":
                 reason = "waits for the machine"
                 return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=60)
-            case "starting":
+            case "starting" | "unknown":
                 return Transition(phase=PluginPhase.INITIALIZING, check_after=60, can_wait=True)
             case "running":
                 at = process.started_at
