@@ -55,7 +55,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     interpreter); anything else is executed as a command found on the environment's PATH."""
     env: dict[str, str]
     """The whole environment of the process, except what the machine itself adds (its marker, PATH of the
-    environment, HOME, TMPDIR and those of variables.py)."""
+    environment, HOME, TMPDIR and those of launch/variables.py)."""
     cpus: float = 1.0
     threads: int = 0
     """Default size of thread pools; 0 leaves it to the libraries."""
@@ -80,7 +80,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Folders whose content is copied into the working folder before the start, and where below it (`.`: itself)."""
     view: tuple[tuple[str, str], ...] = ()
     """Folders, and the absolute paths that the process tree sees them at as well, where the kernel allows it
-    (see seen.py)."""
+    (see system/seen.py)."""
     secret_env: dict[str, str] = {}
     """Added to the environment of the process, never written to disk."""
     secret_files: dict[str, str] = {}

@@ -250,7 +250,7 @@ class Zygotes:
         """Connect to every zygote that an earlier server left; those that are gone leave only a socket, removed."""
         found = []
         for path in sorted(self._dir.glob("z-*.sock")):
-            zygote = Zygote(path, self._event, self._gone)
+            zygote = Zygote(path, self._on_event, self._gone)
             try:
                 await zygote.connect()
             except ZygoteError as error:
@@ -373,7 +373,7 @@ class Zygotes:
             raise ZygoteError(
                 f"{interpreter} exited with status {process.returncode} during start-up: {' / '.join(tail)}"
             )
-        zygote = Zygote(path, self._event, self._gone)
+        zygote = Zygote(path, self._on_event, self._gone)
         await zygote.connect()
         zygote.process = process
         self._by_path[path] = zygote
@@ -400,9 +400,6 @@ class Zygotes:
                 cwd="/",
                 start_new_session=True,
             )
-
-    def _event(self, zygote: Zygote, message: dict[str, Any]) -> None:
-        self._on_event(zygote, message)
 
     def _gone(self, zygote: Zygote) -> None:
         zygote.reap()

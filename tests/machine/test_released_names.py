@@ -1,0 +1,41 @@
+"""Released classes whose live successors have other names or arguments."""
+
+import asyncio
+import sys
+
+from machine_support import action, reached
+from wingbeat.machine.facts import Facts
+from wingbeat.machine.launches import Launch, environment, status_of
+from wingbeat.machine.memory import MemoryLimits
+
+from wingbeat.machine import Budget, BudgetSettings, ProcessState, Queue, Turn, Turns
+
+
+def test_turns_are_granted_by_the_callers_own_admission_loop():
+    budget, woken = Budget(BudgetSettings(cpus=0, memory=0, queues={"one": Queue(limit=1)})), []
+
+    def admit():
+        for admission in budget.admit():
+            turns.came(admission.claim.token)
+
+    turns = Turns(budget, admit, tell=woken.append)
+    first, second = (Turn(token=name, action=action(name), queue="one") for name in "ab")
+    assert turns.ask(first) == "" and "reached its limit" in turns.ask(second)
+    turns.leave("a")
+    assert woken == [action("a"), action("b")]
+
+
+async def test_the_memory_watchdog_takes_the_mutable_launch(folders):
+    async with folders.running() as machine:
+        await machine.launch(folders.spec("t1", sys.executable, "-c", "import time; time.sleep(600)"))
+        await reached(machine, "t1", ProcessState.RUNNING)
+        spec = folders.spec("t1", "true", memory_limit=1)
+        launch = Launch(spec=spec, facts=Facts(folders.state, "t1"), state=ProcessState.RUNNING)
+        limits = MemoryLimits("watchdog", folders.marker, None)
+        assert (limits.enter(launch), launch.limited) == ([], "watchdog")
+        while not (over := await limits.look([launch])):
+            await asyncio.sleep(0.01)
+        assert over == [launch]
+        limits.leave(launch)
+        assert not status_of(launch, "").out_of_memory
+        assert environment(launch, "marker")["WINGBEAT_TOKEN"] == "t1"
