@@ -72,6 +72,8 @@ class Launcher:
         self._run = run
         self._changed = changed
         self.launches: dict[str, Launch] = {}
+        self.requeued: set[ActionId] = set()
+        """A full disk or a restart sent a launch of theirs back to the queue, before it had a claim."""
         self._tasks: list[asyncio.Task[None]] = []
         self._signals: defaultdict[tuple[str, str], asyncio.Event] = defaultdict(asyncio.Event)
 
@@ -164,6 +166,7 @@ class Launcher:
                 )
                 return lifecycle.Lost("simulated: the zygote did not respond") if chance() < 0.01 else STARTED
             case Do.REQUEUE:
+                self.requeued.add(process.action)
                 self._spawn(self._admit(process))
             case Do.REVOKE_CLAIM if process.request:
                 process.claim = process.claim or REVOKED

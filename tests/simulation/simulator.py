@@ -52,8 +52,9 @@ from wingbeat.resources import (
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, LABEL_ORG
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, SqlStore, Unavailable
 
-KNOWN = {step.name for step in STEPS} | {"INITIALIZING > WAITING_FOR_RESOURCES"}
-"""The table lacks the step of a starting launch that is queued again, after a restart or on a full disk."""
+KNOWN = {step.name for step in STEPS}
+REQUEUED = {"INITIALIZING > WAITING_FOR_RESOURCES", "RUNNING > WAITING_FOR_RESOURCES", "RUNNING > INITIALIZING"}
+"""Steps that the table lacks. They are accepted only for a launch that was queued again before it ran user code."""
 ACTIONS, FAULTS, CALLS = 20, 3, 200
 """Each seed has at least so many actions, kinds of fault, and calls between the engine and the world."""
 RUNS = 3
@@ -408,7 +409,8 @@ class Simulation:
             must(not back, "{} went back from attempt {} to {}", id, before and before[0], event.attempt)
             was = "NEW" if before is None else _phase(before)
             step = f"{was} > {_phase(key)}"
-            must(step in KNOWN, "{}: {} is not in the table of steps", id, step)
+            requeued = step in REQUEUED and id in self.machine.launcher.requeued
+            must(step in KNOWN or requeued, "{}: {} is not in the table of steps", id, step)
             self.transitions[step] += 1
             if event.phase is ActionPhase.PAUSED and self.plans[event.id].eager:
                 self.asked.put_nowait(event.id)

@@ -100,7 +100,9 @@ class Machine:
         if token in self.processes:
             known = self.processes[token]
             self.witness.must(not known.finalized, "{} was launched again, after it was over and cleaned up", token)
-            if known.live:
+            if known.live and token not in self.launcher.launches:
+                if known.claim is None:
+                    self.launcher.requeued.add(known.action)
                 self.launcher.launch(known)  # a restart forgets what had not started
             return
         stored: TaskAction | None = await self._persisted(context.id)
