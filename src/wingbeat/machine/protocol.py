@@ -9,14 +9,13 @@ from __future__ import annotations
 import datetime as dt
 import enum
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
 from wingbeat.resources import ActionId
-
-if TYPE_CHECKING:
-    from wingbeat.machine.turns import Turns
+from wingbeat.scheduling.budget import LaunchError as LaunchError
+from wingbeat.scheduling.slots import ConcurrencySlots
 
 APP_TOKEN = "app."
 """Tokens of apps begin with it, and those of tasks never do, since no run may have a dot in its name."""
@@ -56,7 +55,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     interpreter); anything else is executed as a command found on the environment's PATH."""
     env: dict[str, str]
     """The whole environment of the process, except what the machine itself adds (its marker, PATH of the
-    environment, HOME, TMPDIR and those of variables.py)."""
+    environment, HOME, TMPDIR and those of launch/variables.py)."""
     cpus: float = 1.0
     threads: int = 0
     """Default size of thread pools; 0 leaves it to the libraries."""
@@ -74,14 +73,14 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     run_limit: int = 0
     """Launches of its run that may be active at once; 0: any number."""
     shared: bool = False
-    """It runs actions that take turns of their own (`Machine.turns`), and so counts for no run and no queue."""
+    """It runs actions that have concurrency slots of their own (`Machine.turns`), and so needs none."""
     log_path: str
     log_limit: int = 64 * 1024 * 1024
     files: tuple[tuple[str, str], ...] = ()
     """Folders whose content is copied into the working folder before the start, and where below it (`.`: itself)."""
     view: tuple[tuple[str, str], ...] = ()
     """Folders, and the absolute paths that the process tree sees them at as well, where the kernel allows it
-    (see seen.py)."""
+    (see system/seen.py)."""
     secret_env: dict[str, str] = {}
     """Added to the environment of the process, never written to disk."""
     secret_files: dict[str, str] = {}
@@ -125,8 +124,8 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 class Machine(Protocol):
     @property
-    def turns(self) -> Turns:
-        """For actions that are no launches of their own: the limits of runs and queues hold for them, too."""
+    def turns(self) -> ConcurrencySlots:
+        """Concurrency slots for actions that are not launches of their own."""
 
     async def start(self) -> None:
         """Take up what an earlier server left running; afterwards `observe` is right about every token."""
@@ -164,15 +163,6 @@ class Machine(Protocol):
     def on_change(self, callback: Callable[[ActionId], None]) -> None:
         """Call `callback(action)` on the event loop whenever the state of one of its processes changes, and when one
         begins to listen on a port that was redirected."""
-
-
-class LaunchError(Exception):
-    """A launch that can never work. `code` and `message` are for the user who wrote the task."""
-
-    def __init__(self, code: str, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-        self.message = message
 
 
 def impossible(argv: Sequence[str], env: Mapping[str, str]) -> str:

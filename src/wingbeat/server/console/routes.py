@@ -19,8 +19,8 @@ from wingbeat.control.pruning.retention import Pruned
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
 from wingbeat.database import Database, Records
-from wingbeat.machine.budget import Budget
 from wingbeat.resources import RunId
+from wingbeat.scheduling.budget import Budget
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console import action, apps, artifacts, files, logs, runs, signals, site
 from wingbeat.server.console import query as q

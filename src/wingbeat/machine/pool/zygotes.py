@@ -15,13 +15,20 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from wingbeat._aliases import forward_attributes
 from wingbeat.crashpoints import crash_point
-from wingbeat.machine import host
 from wingbeat.machine.forkserver.stamps import changed
-from wingbeat.machine.processes import DATA_VARIABLE, NO_TOKEN, TOKEN_VARIABLE, Process, is_alive, send, signal_process
+from wingbeat.machine.system import host
+from wingbeat.machine.system.processes import (
+    DATA_VARIABLE,
+    NO_TOKEN,
+    TOKEN_VARIABLE,
+    Process,
+    is_alive,
+    send,
+    signal_process,
+)
 
-SOURCE = Path(__file__).with_name("zygote.py")
+SOURCE = Path(__file__).parent.with_name("zygote.py")
 PROTOCOL = 1
 TOKEN_ROOM = 160
 START_SECONDS = 120.0
@@ -243,7 +250,7 @@ class Zygotes:
         """Connect to every zygote that an earlier server left; those that are gone leave only a socket, removed."""
         found = []
         for path in sorted(self._dir.glob("z-*.sock")):
-            zygote = Zygote(path, self._event, self._gone)
+            zygote = Zygote(path, self._on_event, self._gone)
             try:
                 await zygote.connect()
             except ZygoteError as error:
@@ -366,7 +373,7 @@ class Zygotes:
             raise ZygoteError(
                 f"{interpreter} exited with status {process.returncode} during start-up: {' / '.join(tail)}"
             )
-        zygote = Zygote(path, self._event, self._gone)
+        zygote = Zygote(path, self._on_event, self._gone)
         await zygote.connect()
         zygote.process = process
         self._by_path[path] = zygote
@@ -393,9 +400,6 @@ class Zygotes:
                 cwd="/",
                 start_new_session=True,
             )
-
-    def _event(self, zygote: Zygote, message: dict[str, Any]) -> None:
-        self._on_event(zygote, message)
 
     def _gone(self, zygote: Zygote) -> None:
         zygote.reap()
@@ -459,6 +463,3 @@ def _made(interpreter: str) -> list[int]:
     except OSError:
         return []
     return [found.st_ino, found.st_ctime_ns]
-
-
-forward_attributes(__name__)

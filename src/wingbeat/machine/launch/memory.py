@@ -1,0 +1,93 @@
+"""Enforces the memory limit of a launch: with a cgroup where that works, and otherwise by polling."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+from collections import deque
+from typing import Any
+
+from wingbeat.logs.files import append_note
+from wingbeat.machine.launch.facts import Exit, Facts
+from wingbeat.machine.launch.lifecycle import Launch, out_of_memory
+from wingbeat.machine.protocol import LaunchSpec
+from wingbeat.machine.system import limits
+from wingbeat.machine.system.processes import ProcessTable, Root, memory
+
+
+class MemoryLimits:
+    def __init__(self, mode: limits.LimitsMode, marker: str, logger: Any) -> None:
+        self._mode = mode
+        self._marker = marker
+        self._log = logger
+        self._groups: limits.ControlGroups | None = None
+        self._busy: set[str] = set()
+        """Cgroups that could not be removed yet, because a process stays in one until it is reaped."""
+        self._events = limits.own_events()
+        self._kernel_kills = deque([limits.oom_kills(self._events)], maxlen=3)
+        """The OOM kill count of the server's cgroup at recent polls. An exit may be reported one poll late."""
+
+    def choose(self) -> None:
+        """Find out what works here. Raises LimitsError if the requested mode does not."""
+        self._groups = limits.choose(self._mode, self._marker)
+
+    def enter(self, spec: LaunchSpec) -> list[str]:
+        """Create its cgroup, and return the files by which the child enters it."""
+        if spec.memory_limit and self._groups is not None and not spec.memory_elsewhere:
+            try:
+                return [str(self._groups.make(spec.token, spec.memory_limit) / "cgroup.procs")]
+            except OSError as error:
+                self._log.warning("cgroup_failed", token=spec.token, error=str(error))
+                self._groups.release(spec.token)
+        return []
+
+    def root(self, launch: Launch) -> Root:
+        group = self._groups.folder(launch.spec.token) if self._groups is not None else None
+        cgroup = str(group) if group is not None and group.is_dir() else ""
+        return Root(token=launch.spec.token, pid=launch.pid, start=launch.start, cgroup=cgroup)
+
+    async def over_limit(self, running: list[Launch]) -> list[str]:
+        """The tokens of the launches that have exceeded their limits. Raises OSError."""
+        self._kernel_kills.append(limits.oom_kills(self._events))
+        limited = [(self.root(x), x.spec.memory_limit) for x in running if x.spec.memory_limit and self._mode != "off"]
+        over = []
+        if self._groups is not None:
+            self._busy -= {token for token in self._busy if self._groups.release(token)}
+            over = [root.token for root, _ in limited if root.cgroup and self._groups.kills(root.token)]
+        if watched := [(root, limit) for root, limit in limited if not root.cgroup]:
+            over += await asyncio.to_thread(self._measure, watched)
+        return over
+
+    def _measure(self, watched: list[tuple[Root, int]]) -> list[str]:
+        table = ProcessTable.read(self._marker)
+        return [root.token for root, limit in watched if memory(table.tree(root), limit) > limit]
+
+    def release(self, launch: Launch, exit: Exit | None, facts: Facts) -> bool:
+        """Remove the cgroup of a launch whose processes are gone. Returns and records whether the kernel killed it."""
+        spec, note = launch.spec, ""
+        if self._groups is not None and spec.memory_limit:
+            note = out_of_memory(spec) if self._groups.kills(spec.token) else ""
+            if not self._groups.release(spec.token):
+                self._busy.add(spec.token)
+        elif not spec.memory_limit and exit is not None and exit.signal == signal.SIGKILL:
+            # The kernel does not name its victim. An unexplained SIGKILL right after an OOM kill is taken to be it.
+            recent = limits.oom_kills(self._events) > self._kernel_kills[0]
+            note = "killed: this machine ran out of memory" if recent else ""
+        if not note or launch.killed or launch.out_of_memory:
+            return False
+        facts.write_kill("out of memory", out_of_memory=True)
+        with contextlib.suppress(OSError):
+            append_note(spec.log_path, note)
+        return True
+
+    def sweep(self, keep: set[str]) -> None:
+        """Remove the cgroups that an earlier server left."""
+        if self._groups is not None:
+            self._groups.sweep(keep)
+
+    def close(self) -> None:
+        """Remove all cgroups, when nothing runs any more."""
+        if self._groups is not None:
+            self._groups.sweep(set())
+            self._groups.close()
