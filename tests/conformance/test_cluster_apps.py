@@ -21,9 +21,9 @@ import pytest
 from cluster import KOURIER_INTERNAL, NAMESPACE
 from kubernetes_server import build
 from websockets.sync.client import connect
-from wingbeat.apps.knative.kourier_config import kourier_settings
 
 from wingbeat.apps.conditions import IDLE
+from wingbeat.apps.knative.kourier_config import kourier_settings
 from wingbeat.apps.knative.objects import KOURIER, PRIVATE, VISIBILITY
 from wingbeat.apps.local.certificates import Certificates
 from wingbeat.apps.local.dataplane import Ingress

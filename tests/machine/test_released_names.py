@@ -4,11 +4,11 @@ import asyncio
 import sys
 
 from machine_support import action, reached
+
+from wingbeat.machine import Budget, BudgetSettings, ProcessState, Queue, Turn, Turns
 from wingbeat.machine.facts import Facts
 from wingbeat.machine.launches import Launch, environment, status_of
 from wingbeat.machine.memory import MemoryLimits
-
-from wingbeat.machine import Budget, BudgetSettings, ProcessState, Queue, Turn, Turns
 
 
 def test_turns_are_granted_by_the_callers_own_admission_loop():

@@ -2,6 +2,7 @@ import json
 from urllib.parse import quote_plus
 
 import pytest
+
 from wingbeat.storage.masking import masked
 
 
