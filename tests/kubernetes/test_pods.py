@@ -132,6 +132,25 @@ async def test_a_pod_gets_the_checkpoint_that_an_evicted_pod_saved_in_its_grace_
     assert (await checkpoints("r1-a0-2-g3"))[1] == own, "attempt 2 never saved"
 
 
+async def test_a_task_that_succeeds_in_the_grace_period_of_an_eviction_is_not_run_again(cluster: World) -> None:
+    action = await cluster.create()
+    await cluster.runs()
+    await cluster.phase(ActionPhase.RUNNING)
+    path = f"/api/v1/namespaces/{cluster.namespace}/pods/r1-a0-0"
+    await cluster.client.request("POST", path + "/binding", body=_binding("r1-a0-0"))
+    await cluster.client.request("DELETE", path)
+
+    async def waits() -> bool:
+        return "to terminate" in str((await cluster.store.get(action.id)).status.conditions)
+
+    await cluster.until(waits, "the relaunch waits for the evicted pod")
+    await cluster.writes_outputs()
+    await cluster.ends()
+    record = await cluster.phase(ActionPhase.SUCCEEDED)
+    assert record.attempts == 1 and await cluster.storage.get(record.output_uri + "/outputs.pb") == b""
+    assert "r1-a0-0-g1" not in str(await cluster.pods())
+
+
 def _binding(pod: str) -> dict[str, Any]:
     """Only a pod that is bound to a node has a grace period."""
     return {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": pod}, "target": {"kind": "Node", "name": "n"}}

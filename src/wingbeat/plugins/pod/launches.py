@@ -31,7 +31,7 @@ from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
-from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, PodRecord
+from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, PodRecord, Reason
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 
 STATE_VERSION = 1
@@ -195,6 +195,8 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         if before is not None:
             return self._wait_for(before)
         if context.generation:
+            if context.generation >= context.attempt and (finished := await self._finished_meanwhile(context)):
+                return finished
             for uri in (context.paths.error, context.paths.outputs, context.paths.report):
                 await self._storage.delete_prefix(uri)
         template = await self._pod_template(context.template.metadata.pod_template_name)
@@ -221,6 +223,20 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             state=self._state(made),
             can_wait=True,
             check_after=self._settings.pod_pending_timeout or None,
+        )
+
+    async def _finished_meanwhile(self, context: TaskExecutionContext) -> Transition | None:
+        """The result of an evicted launch that succeeded within its grace period. Running it again would repeat its
+        side effects. A raw container's outputs are uploaded whatever became of it, so they prove nothing."""
+        paths = context.paths
+        stored = await self._storage.existing(paths.error, paths.outputs, paths.report)
+        if paths.outputs not in stored or paths.error in stored or data_config(context.template) is not None:
+            return None
+        return Transition(
+            phase=PluginPhase.SUCCESS,
+            output_uri=paths.prefix,
+            report_uri=paths.report if paths.report in stored else "",
+            reasons=(Reason("not relaunched: the task finished while its pod was terminating", context.now),),
         )
 
     def _wait_for(self, pod: str) -> Transition:
