@@ -83,7 +83,7 @@ class Admission:
         try:
             address = await self._resolver.address(self._upstream or target.host)
         except OSError as error:
-            text = f"The app gateway cannot resolve {self._upstream or target.host}: {error}\n"
+            text = f"The app has not started, or the gateway cannot resolve {self._upstream or target.host}: {error}\n"
             return AuthResponse(503, text, {"retry-after": "5"})
         kept = {name.decode(): value.decode() for name, value in decision.headers}
         changes = {name: kept.get(name, "") for name in ("authorization", "cookie") if kept.get(name) != sent.get(name)}

@@ -17,6 +17,7 @@ from wingbeat.plugins.pod import Condition, Pod
 
 PROXY = "queue-proxy"
 """Knative's own container in each pod."""
+CRASH_LOOP_RESTARTS = 2
 _CRASHED = ("CrashLoopBackOff", "RunContainerError")
 _NO_IMAGE = ("ImagePullBackOff", "ErrImagePull", "InvalidImageName", "ContainerMissing")
 _REASONS = {**dict.fromkeys(_CRASHED, "CrashLoop"), **dict.fromkeys(_NO_IMAGE, "ImageMissing")}
@@ -24,8 +25,9 @@ _REASONS = {**dict.fromkeys(_CRASHED, "CrashLoop"), **dict.fromkeys(_NO_IMAGE, "
 
 def see(app: AppId, service: Object, revisions: Iterable[Object], pods: Iterable[Pod]) -> Observation:
     """`revisions` and `pods` are those of the Service."""
+    pods = sorted(pods, key=lambda pod: pod.metadata.name)
     known = sorted((each for each in revisions if each.number), key=lambda each: each.generation)
-    replicas = tuple(replica(app, pod) for pod in sorted(pods, key=lambda pod: pod.metadata.name))
+    replicas = tuple(replica(app, pod) for pod in pods)
     if service.stopped:
         numbers = dict.fromkeys(each.number for each in known)
         retired = tuple(RevisionStatus(number=number, phase=RevisionPhase.RETIRED) for number in numbers)
@@ -34,7 +36,7 @@ def see(app: AppId, service: Object, revisions: Iterable[Object], pods: Iterable
     last = max(newest, default=0)
     serving = _serving(service, known)
     told = tuple(
-        _newest(service, each, replicas)
+        _newest(service, each, [pod for pod, one in zip(pods, replicas, strict=True) if one.revision == number])
         if number == last
         else RevisionStatus(number=number, phase=RevisionPhase.READY if number == serving else RevisionPhase.RETIRED)
         for number, each in sorted(newest.items())
@@ -55,7 +57,7 @@ def _serving(service: Object, revisions: list[Object]) -> int:
     return next((each.number for each in revisions if each.metadata.name == name), 0)
 
 
-def _newest(service: Object, revision: Object, replicas: tuple[Replica, ...]) -> RevisionStatus:
+def _newest(service: Object, revision: Object, pods: list[Pod]) -> RevisionStatus:
     number, own = revision.number, revision.status.condition("Ready")
     if own.status == "True":
         # It has to be reached too.
@@ -65,15 +67,34 @@ def _newest(service: Object, revision: Object, replicas: tuple[Replica, ...]) ->
         failed = service.settled and route.status == "False"
         phase = RevisionPhase.FAILED if failed else RevisionPhase.DEPLOYING
         return RevisionStatus(number=number, phase=phase, reason=route.reason, message=route.message)
-    if own.status == "False":
+    if own.status == "False" and own.reason != "Unschedulable":  # An autoscaler may be adding a node.
         reason, said = _REASONS.get(own.reason, own.reason), _said(own)
         if code := own.reason.removeprefix("ExitCode") if own.reason.startswith("ExitCode") else "":
             printed = said.removeprefix("Container failed with:").strip()
-            reason, said = "CrashLoop", f"it exited with code {code}" + (f":\n{printed}" if printed else "")
+            reason, said = "CrashLoop", _exited(code, printed)
         return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason=reason, message=said)
     # Knative waits for minutes before it gives up; what its pods say is known at once.
-    trouble = next((each.reason for each in replicas if each.revision == number and each.reason), "")
+    live = [pod for pod in pods if pod.metadata.deletion_timestamp is None]
+    if live and all(crashes := [_crash_loop(pod) for pod in live]):
+        return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason="CrashLoop", message=crashes[0])
+    states = [_state(pod) for pod in live]
+    trouble = next((reason for _, reason in states if reason), "")
+    if not trouble and any(state is ReplicaState.DEPLOYING for state, _ in states):
+        trouble = "waiting for the app to respond on its port"
     return RevisionStatus(number=number, phase=RevisionPhase.DEPLOYING, message=trouble or _said(own))
+
+
+def _crash_loop(pod: Pod) -> str:
+    """The last exit of a container that keeps crashing. It stays the same while the container is restarted."""
+    for each in pod.status.container_statuses:
+        ended = each.state.terminated or each.last_state.terminated
+        if each.name != PROXY and not each.ready and each.restart_count >= CRASH_LOOP_RESTARTS and ended:
+            return _exited(ended.exit_code, ended.message.strip())
+    return ""
+
+
+def _exited(code: int | str, printed: str) -> str:
+    return f"it exited with code {code}" + (f":\n{printed}" if printed else "")
 
 
 def _said(condition: Condition) -> str:
