@@ -48,7 +48,9 @@ def why(action: str, domain: str, output: str, endpoint: str | None, **values: A
         story = _ask(server.endpoint, server.headers, server.project, domain or server.domain, run, name or "a0")
     except CliError as error:
         raise CliError(error.message, suggest(error.next_command), error.exit_code) from None
-    story = msgspec.structs.replace(story, next=suggest(story.next))
+    on_cluster = endpoint and story.next == "wingbeat status"  # which shows the budget of one machine
+    next_command = f"flyte get action {run} {name or 'a0'}" if on_cluster else story.next
+    story = msgspec.structs.replace(story, next=suggest(next_command))
     click.echo(msgspec.json.format(msgspec.json.encode(story)).decode() if output == "json" else _text(story))
 
 
