@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from machine_support import Folders, action, ended, reached, until
 
-from wingbeat.machine import LaunchError, ProcessState
+from wingbeat.machine import BudgetSettings, LaunchError, ProcessState
 from wingbeat.machine.launch.facts import Facts, Request
 
 SERVER = Path(__file__).with_name("server_process.py")
@@ -240,6 +240,26 @@ async def test_a_server_that_lets_go_keeps_everything_running(folders: Folders) 
         assert (await second.observe("t1")).state is ProcessState.RUNNING
         await second.kill("t1", why="abort")
         assert not folders.alive()
+
+
+async def test_a_gpu_that_a_launch_waited_for_stays_assigned_to_it_after_a_restart(folders: Folders) -> None:
+    budget = BudgetSettings(cpus=4, memory=1 << 32, startups=4, gpus=2, devices=("0", "1"))
+
+    def on_a_gpu(token: str):
+        return folders.spec(token, "sh", "-c", "echo $CUDA_VISIBLE_DEVICES; exec sleep 600", gpus=1)
+
+    first = folders.machine(budget=budget)
+    await first.start()
+    for token in ("t1", "t2", "queued"):
+        await first.launch(on_a_gpu(token))
+    await first.kill("t1", why="abort")
+    await until(lambda: folders.output("queued"))
+    await first.stop(keep=True)
+    async with folders.running(budget=budget) as second:
+        await second.kill("t2", why="abort")
+        await second.launch(on_a_gpu("next"))
+        await until(lambda: folders.output("next"))
+        assert (folders.output("queued"), folders.output("next")) == (["0"], ["1"])
 
 
 async def test_an_abandoned_zygote_ends_by_itself_once_it_has_no_children(folders: Folders) -> None:

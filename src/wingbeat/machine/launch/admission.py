@@ -62,7 +62,8 @@ class Admitter:
             else:
                 self.slots.grant(admission.claim.token)
         for handle in islice(self._queued.values(), AHEAD):
-            handle.write_request()
+            if not handle.spec.gpus:  # The request must name its devices, for the next server to adopt.
+                handle.write_request()
 
     def running(self, spec: LaunchSpec) -> None:
         if spec.action in self._blocked:
