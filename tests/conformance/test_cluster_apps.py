@@ -40,7 +40,7 @@ def create(server, path, name, **body):
 
 def kubectl(server, *arguments):
     command = [build(("kubectl",)) / "kubectl", f"--kubeconfig={server.api.kubeconfig}", f"--cache-dir={server.home}"]
-    return subprocess.run([*command, *arguments], check=True, capture_output=True, text=True).stdout
+    return subprocess.run([*command, *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 def configure(server, name, data):
@@ -179,7 +179,7 @@ LISTENERS = (
     """
 import json, urllib.request
 dump = json.load(urllib.request.urlopen("http://127.0.0.1:9901/config_dump?resource=dynamic_listeners"))
-print([each["active_state"] for each in dump["configs"]])
+print([each.get("active_state") for each in dump["configs"]])  # A warming or draining listener has none.
 """,
 )
 """Prints the listeners of Kourier's Envoy."""
