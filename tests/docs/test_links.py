@@ -8,7 +8,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = (".ci", "benchmarks", "deploy", "docs", "examples", "scripts", "src", "tests")
-DOCS_PATH = re.compile(r"(?<![\w/.-])docs/[\w/-]+(?:\.md(?:#[\w-]+)?)?")
+DOCS_PATH = re.compile(r"(?<![\w/.-])docs/[\w/-]+(?:\.md(?:#[\w-]+)?|\.json)?")
 FOREIGN = {"docs/rseq.md"}
 """Paths in other projects' documentation."""
 
