@@ -19,13 +19,18 @@ class Prices(BaseHTTPRequestHandler):
 
 class Shop(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        with urlopen(prices.endpoint, timeout=120) as response:
-            respond(self, {"customer": self.headers["X-Flyte-User"], "prices": json.load(response)})
+        try:
+            with urlopen(prices.endpoint, timeout=120) as response:
+                found = json.load(response)
+        except OSError as error:
+            respond(self, {"error": f"prices is not available: {error}"}, 503)
+        else:
+            respond(self, {"customer": self.headers["X-Flyte-User"], "prices": found})
 
 
-def respond(handler: BaseHTTPRequestHandler, content: object) -> None:
+def respond(handler: BaseHTTPRequestHandler, content: object, status: int = 200) -> None:
     body = f"{json.dumps(content)}\n".encode()
-    handler.send_response(200)
+    handler.send_response(status)
     handler.send_header("Content-Type", "application/json")
     handler.send_header("Content-Length", str(len(body)))
     handler.end_headers()

@@ -47,7 +47,7 @@ def test_apps_guide(cluster, user):
 
 def test_protected_apps_call_each_other(cluster, user):
     cluster.shell("flyte serve --root-dir programs programs/web.py front")
-    assert user.app(f"https://{FRONT}/count", **user.bearer).text == "5"
+    until(lambda: user.app(f"https://{FRONT}/count", **user.bearer).text == "5", 120, "its dependency is up too", 1)
     assert user.app(f"https://{FRONT}/", **user.bearer, **{"x-flyte-user": "forged"}).json() == "admin"
     assert user.app(f"https://{FRONT}/").status_code == 401
     service = "front-default-development.wingbeat"
