@@ -17,7 +17,8 @@ count = ContainerTask(
         "-c",
         "echo counting {{.inputs.word}} >&2; grep -c {{.inputs.word}} /var/inputs/text > /var/outputs/found; "
         "cat /var/inputs/numbers/1 > /var/outputs/second; cp /var/inputs/text /var/outputs/copy.txt; "
-        "mkdir /var/outputs/folder; echo deep > /var/outputs/folder/file; cat /var/inputs/inputs.json >&2",
+        "mkdir /var/outputs/folder; echo deep > /var/outputs/folder/file; cat /var/inputs/inputs.json >&2; "
+        "sleep 1",  # containerd 1.6 can drop the output of a container that exits at once.
     ],
     inputs={"word": str, "text": File, "numbers": list[int]},
     outputs={"found": int, "second": float, "copy": File, "folder": Dir},
