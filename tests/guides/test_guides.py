@@ -89,7 +89,8 @@ def test_drain(cluster, user):
     user.reconnect()
     assert user.result("drained") == [92]
     cluster.shell("kubectl uncordon node2")
-    assert cluster.shell(f"flyte get logs drained {action}").count("working in") == 2
+    assert cluster.shell(f"flyte get logs drained {action}").count("working in") == 1  # It ended in the grace period.
+    assert "relaunched in pod" in cluster.shell("flyte get logs drained a0")
     cluster.neighbour.assert_unharmed()
 
 
