@@ -129,7 +129,7 @@ def test_a_server_that_is_killed_on_a_full_disk_opens_when_there_is_room_again(c
     make_room(disk)
     server.up("--cpus", "4")
     seen = server.summary(run)
-    assert (seen["phase"], seen["outputs"]) == ("SUCCEEDED", [flock.expected(N)])
+    assert (seen["phase"], seen["outputs"]) == ("SUCCEEDED", [flock.expected(N)]), server.ask("failure", run=run)
     assert not [pair for each in stamps(folder).values() for pair in overlaps(each)]
     check_nothing_left(server)
     check_database(server)
