@@ -82,7 +82,12 @@ def test_a_grpc_server_may_speak_first(cluster, user):
 
 
 def test_drain(cluster, user):
+    def launches_of_long():
+        return user.api("/wingbeat/v1/default/development/log?run=long&action=a0&attempt=1")[1].count("working in")
+
     with cluster.scheduling_on(cluster.nodes[1]):
+        user.start("long", "work --seconds 3000")
+        until(lambda: launches_of_long() == 1, PATIENCE, "the long task runs", 1)
         user.start("drained", "main --seconds 45")
         action, _ = user.child_running("drained")
     cluster.shell(blocks("pods.md", "Node maintenance")[0].replace("NODE", "node2"), timeout=300)
@@ -90,7 +95,8 @@ def test_drain(cluster, user):
     assert user.result("drained") == [92]
     cluster.shell("kubectl uncordon node2")
     assert cluster.shell(f"flyte get logs drained {action}").count("working in") == 1  # It ended in the grace period.
-    assert "relaunched in pod" in cluster.shell("flyte get logs drained a0")
+    until(lambda: launches_of_long() == 2, PATIENCE, "the long task is relaunched", 1)
+    cluster.shell("flyte abort run long")
     cluster.neighbour.assert_unharmed()
 
 
