@@ -67,7 +67,7 @@ class Neighbour:
         """It has answered every request, and still answers."""
         enough = self.answers + 10
         until(lambda: self.failures or self.answers >= enough, 120, "ten more answers")
-        assert self.failures == []
+        assert not self.failures, f"the neighbour failed at these times: {self.failures}"
 
     def forget_failures(self):
         """After an outage of the cluster, once it answers again."""
