@@ -25,7 +25,7 @@ class World:
                 self.slots.grant(admission.claim.token)
 
     def ask(self, name: str, **fields: object) -> str:
-        return self.slots.acquire(SlotRequest(token=name, action=action(name), queue="few"), **fields)  # type: ignore[arg-type]
+        return self.slots.acquire(SlotRequest(token=name, action=action(name), queue="few"), **fields)
 
     def start(self, name: str, **fields: object) -> bool:
         """Whether a process of the queue gets to start."""
