@@ -45,6 +45,7 @@ ALIASES |= {
     "wingbeat.apps.knative.authorizer": "wingbeat._legacy.kourier_authorizer",
     "wingbeat.apps.knative.kourier": "wingbeat._legacy.kourier",
     "wingbeat.apps.knative.kourier_config": "wingbeat._legacy.kourier_config",
+    "wingbeat.plugins.operators.runner": "wingbeat.plugins.operators.vital",
     "wingbeat.execution.usage": "wingbeat._legacy.usage",
 }
 ALIASES |= {"wingbeat.frames": "wingbeat.sdk.client.plugin", "wingbeat.uris": "wingbeat.sdk.client.uris"}

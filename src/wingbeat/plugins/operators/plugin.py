@@ -15,9 +15,8 @@ from wingbeat.plugins.operators.build import build_job
 from wingbeat.plugins.operators.kinds import Json, Kind, failed
 from wingbeat.plugins.operators.objects import JobObject, decode_job
 from wingbeat.plugins.operators.pods import telling, with_pods
-from wingbeat.plugins.operators.runner import lost
 from wingbeat.plugins.operators.shared import BeingDeleted, SharedObjects
-from wingbeat.plugins.operators.vital import VitalPods, is_cause, loss
+from wingbeat.plugins.operators.vital import VitalPods, is_cause, loss, lost
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
     LABEL_GENERATION,

@@ -1,4 +1,4 @@
-"""Detects the loss of a pod that a job cannot survive, such as Ray's head, where the operator would replace it."""
+"""Detects the loss of a pod that a job cannot survive, such as Ray's head or Dask's job runner."""
 
 from __future__ import annotations
 
@@ -7,8 +7,20 @@ from collections.abc import Iterable
 
 import msgspec
 
+from wingbeat.kubernetes import ApiError
 from wingbeat.plugins.operators.kinds import failed
-from wingbeat.plugins.pod import LABEL_GENERATION, Pod, PodSettings, Verdict, classify, disruption, primary_of
+from wingbeat.plugins.pod import (
+    LABEL_GENERATION,
+    Cluster,
+    Pod,
+    PodSettings,
+    Verdict,
+    classify,
+    decode_pod,
+    disruption,
+    primary_of,
+)
+from wingbeat.plugins.pod.watch import PODS
 from wingbeat.resources import ErrorKind
 
 
@@ -59,3 +71,20 @@ def loss(pod: Pod, settings: PodSettings, now: dt.datetime) -> Verdict:
     if error.kind == ErrorKind.USER:
         error = msgspec.structs.replace(error, message=f"{container} failed in pod {name}: {error.message}")
     return msgspec.structs.replace(verdict, error=error)
+
+
+async def lost(name: str, cluster: Cluster, now: dt.datetime) -> Verdict | None:
+    """The end of the launch if the pod `name` is terminating or gone. Its operator never deletes or replaces it, so
+    the current state is reliable."""
+    pod = cluster.pods.cache.get(name)
+    if pod is None:  # The watch of pods may be behind that of jobs.
+        try:
+            pod = decode_pod(await cluster.client.request("GET", PODS.path(cluster.namespace, name)))
+        except ApiError as error:
+            if error.status != 404:
+                raise
+            message = f"pod {name} no longer exists; it was deleted externally"
+            return failed(message, code="ResourceDeletedExternally", kind=ErrorKind.SYSTEM)
+    if pod.metadata.deletion_timestamp is None:
+        return None
+    return classify(pod, primary_of(pod), cluster.settings, now)
