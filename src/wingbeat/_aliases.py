@@ -72,6 +72,7 @@ ALIASES |= {f"wingbeat.{old}": f"wingbeat.{new}" for new, olds in _MERGES.items(
 
 _NAME_MOVES = (
     # from, to, names; `*` is every public name
+    ("apps.conditions", "_legacy.helpers", "PLAIN"),
     ("apps.knative.logs", "_legacy.logs", "SILENCE_SECONDS"),
     ("apps.knative.backend", "apps.knative.parts", "T"),
     ("apps.knative.objects", "_legacy.kourier_server", "ingress_class"),

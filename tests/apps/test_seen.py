@@ -5,10 +5,15 @@ import os
 import re
 
 import httpx
+import msgspec
 import pytest
 from flyteidl2.app.app_definition_pb2 import IngressConfig, Status
 from tests.support.commands import run_command
 
+from wingbeat.apps import records
+from wingbeat.apps.backend import Observation
+from wingbeat.apps.conditions import OPEN
+from wingbeat.apps.overview import view
 from wingbeat.apps.settings import Addresses
 from wingbeat.control.data.logs import NoLogs
 from wingbeat.control.workflow.feed import Feed
@@ -87,6 +92,29 @@ async def test_a_list_of_apps_notes_what_is_no_matter_of_course(start, make):
         notes = {app.app.name: app.note for app in await serving.serving.overview()}
     assert notes["plain"] == ""
     assert notes["shop"].startswith("this server does not let the app 'shop' use the custom domain 'shop.test'")
+
+
+@pytest.mark.parametrize(
+    ("stored", "message", "note"),
+    [
+        (f"running; {OPEN}", "", ""),
+        ("running; replicas are let go", "running; replicas are let go", ""),
+        (f"running; no such domain; {OPEN}", "running; no such domain", "no such domain"),
+        ("running out of disk", "running out of disk", "running out of disk"),
+    ],
+)
+async def test_a_status_stored_by_an_earlier_release_is_decoded(serving, make, stored, message, note):
+    await serving.deploy("web", make.spec())
+    await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
+    (current,) = await serving.serving.overview()
+    old = [{"at": current.since, "status": S.DEPLOYMENT_STATUS_ACTIVE, "message": stored, "revision": 1}]
+
+    def read_old_row(c):
+        c.execute("UPDATE apps SET conditions = ?", (msgspec.msgpack.encode(old),))
+        return records.find(c, current.app)
+
+    shown = view(await serving.db.write(read_old_row), Observation(), serving.serving.settings)
+    assert (shown.message, shown.note) == (message, note)
 
 
 async def test_there_is_no_page_of_an_app_that_is_not_there(serving, site):

@@ -16,6 +16,16 @@ from wingbeat.sdk.reusable.execution import NEEDS
 SECRET_LIMIT = 256 * 1024
 BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")
 """Headers that the proxy sets for the app."""
+PLAIN = (
+    "running; more replicas are starting",
+    "running; replicas are let go",
+    "waking up",
+    "running",
+    "starting",
+    "idle: the next request starts it",
+    "waiting to be started",
+)
+"""App status messages that say no more than the status."""
 PROC = Path("/proc")
 REDIRECT = Path(__file__).parent.with_name("machine") / "system" / "redirect.py"
 """Loaded by the zygote."""

@@ -10,6 +10,7 @@ import datetime as dt
 import msgspec
 from flyteidl2.app.app_definition_pb2 import Status
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Observation, ReplicaState, RevisionPhase, RevisionStatus
 
 MAX_HISTORY = 50
@@ -28,8 +29,6 @@ _SCALING = {
     "from-zero": (Status.SCALING_FROM_ZERO, "waking up"),
 }
 WAITING, STARTING, IDLE = "waiting to be started", "starting", "idle: the next request starts it"
-PLAIN = (*(text for _, text in _SCALING.values()), "running", STARTING, IDLE, WAITING)
-"""Sentences that say no more than the status does."""
 OPEN = "requires_auth is not enforced on this server: the app is open to anyone who can reach its address"
 
 
@@ -39,6 +38,14 @@ class Told(msgspec.Struct, frozen=True):
     status: int
     substate: int = Status.SUBSTATE_UNSPECIFIED
     message: str = ""
+    note: str | None = None
+    """What the message says beyond the status. None: all of it."""
+
+    def noting(self, *notes: str) -> Told:
+        """With these appended to the message and the note."""
+        note = self.message if self.note is None else self.note
+        message, note = ("; ".join(filter(None, (text, *notes))) for text in (self.message, note))
+        return Told(self.status, self.substate, message, note)
 
 
 class Condition(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,20 +58,21 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     deployment_id: str = ""
     actor: str = ""
     """Who brought it about; empty when nobody did."""
+    note: str | None = None
+    """What the message says beyond the status. Earlier releases did not store it."""
 
 
 def judge(app: AppId, running: bool, revision: int, seen: Observation) -> Told:
     """What to tell of the app, whose newest revision shall run, or which shall be stopped."""
     if not running:
         start = f"flyte update app {app.for_flyte} --activate"
-        return Told(S.DEPLOYMENT_STATUS_STOPPED, message=f"stopped; start it with: {start}")
+        return Told(S.DEPLOYMENT_STATUS_STOPPED, message=f"stopped; start it with: {start}", note="")
     newest = next((r for r in seen.revisions if r.number == revision), None)
     # What is stopped or replaced is told of as such above; until it starts again there is nothing new to tell.
     if newest is None or newest.phase is RevisionPhase.RETIRED:
-        return Told(S.DEPLOYMENT_STATUS_PENDING, message=WAITING)
+        return Told(S.DEPLOYMENT_STATUS_PENDING, message=WAITING, note="")
     if newest.phase is RevisionPhase.READY:
-        told = _ready(seen)
-        return Told(told.status, told.substate, "; ".join(filter(None, (told.message, newest.message))))
+        return Told(S.DEPLOYMENT_STATUS_ACTIVE, *_ready(seen), note="").noting(newest.message)
     text = _sentence(newest)
     if 0 < seen.serving < revision:
         # In front: lines of a log may be what ends the text.
@@ -72,17 +80,14 @@ def judge(app: AppId, running: bool, revision: int, seen: Observation) -> Told:
     if newest.phase is RevisionPhase.FAILED:
         return Told(S.DEPLOYMENT_STATUS_FAILED, _FAILURES.get(newest.reason, Status.SUBSTATE_UNSPECIFIED), text)
     if newest.phase is RevisionPhase.DEPLOYING:
-        return Told(S.DEPLOYMENT_STATUS_DEPLOYING, Status.INITIALIZING, text or STARTING)
-    return Told(S.DEPLOYMENT_STATUS_PENDING, message=text or WAITING)
+        return Told(S.DEPLOYMENT_STATUS_DEPLOYING, Status.INITIALIZING, text or STARTING, text)
+    return Told(S.DEPLOYMENT_STATUS_PENDING, message=text or WAITING, note=text)
 
 
-def _ready(seen: Observation) -> Told:
-    active = S.DEPLOYMENT_STATUS_ACTIVE
+def _ready(seen: Observation) -> tuple[int, str]:
     if any(replica.state is ReplicaState.ACTIVE for replica in seen.replicas):
-        return Told(active, *_SCALING.get(seen.scaling, (Status.RUNNING, "running")))
-    if seen.scaling in ("up", "from-zero"):
-        return Told(active, *_SCALING["from-zero"])
-    return Told(active, Status.SCALED_TO_ZERO, IDLE)
+        return _SCALING.get(seen.scaling, (Status.RUNNING, "running"))
+    return _SCALING["from-zero"] if seen.scaling in ("up", "from-zero") else (Status.SCALED_TO_ZERO, IDLE)
 
 
 def _sentence(status: RevisionStatus) -> str:
@@ -103,9 +108,13 @@ def extend(
         revision=revision,
         deployment_id=deployment_id,
         actor=actor,
+        note=told.noting().note,
     )
     if last is None or (last.status, last.revision) != (new.status, new.revision):
         # Never before the one it follows, whatever the clock does.
         new = msgspec.structs.replace(new, at=max(at, last.at)) if last else new
         return [*history, new][-MAX_HISTORY:]
     return [*history[:-1], msgspec.structs.replace(new, at=last.at, actor=last.actor)]
+
+
+forward_attributes(__name__)

@@ -282,11 +282,9 @@ class Keeper:
             spec = specs.parse(record.spec)
             # It was accepted under other settings, and does not answer there any more.
             lost = specs.domain_refused(record.id, spec.ingress, self._settings)
-            warning = OPEN if specs.unprotected(spec, self._settings) else ""
             stored = (spec, specs.parse_meta(record.meta))
             ignored = dict.fromkeys(each.warning for part in stored for each in review(part, self._settings.mode))
-            parts = (told.message, lost, *ignored, warning)
-            told = msgspec.structs.replace(told, message="; ".join(filter(None, parts)))
+            told = told.noting(lost, *ignored)
         conditions = extend(
             record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id
         )

@@ -23,7 +23,7 @@ from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import to_micros
 
-STARTING = Told(S.DEPLOYMENT_STATUS_PENDING, message="waiting to be started")
+STARTING = Told(S.DEPLOYMENT_STATUS_PENDING, message="waiting to be started", note="")
 
 
 def missing_app(app: AppId) -> Missing:

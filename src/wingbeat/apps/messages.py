@@ -33,8 +33,9 @@ def app(record: AppRecord, seen: Observation, settings: AppSettings) -> Any:
     if not spec.HasField("creator"):
         spec.creator.CopyFrom(wire.identity(record.created_by))
     conditions = [_condition(condition) for condition in record.conditions]
-    # The stored condition says so only once the app is active, which is after the deploy has returned.
-    if settings.cluster and record.running and specs.unprotected(spec, settings) and OPEN not in conditions[-1].message:
+    # On a cluster, the deploy returns before the app is active.
+    warn = record.running if settings.cluster else record.status == Status.DEPLOYMENT_STATUS_ACTIVE
+    if warn and specs.unprotected(spec, settings):
         conditions[-1].message += f"; {OPEN}"
     return App(
         metadata=meta,

@@ -10,7 +10,7 @@ from flyteidl2.app.app_definition_pb2 import Status
 
 from wingbeat.apps import messages, specs
 from wingbeat.apps.backend import AppId, Observation, ReplicaState
-from wingbeat.apps.conditions import OPEN, PLAIN, Condition, S
+from wingbeat.apps.conditions import Condition, S
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 
@@ -72,12 +72,6 @@ def state_of(condition: Condition | None) -> str:
     return _ACTIVE_WORDS.get(condition.substate, word) if word == "running" else word
 
 
-def _beyond(message: str) -> str:
-    """Of what is told of an app, what its state does not say."""
-    plain = max((text for text in PLAIN if f"{message};".startswith(f"{text};")), key=len, default="")
-    return message.removeprefix(plain).removeprefix("; ")
-
-
 def _traffic(record: AppRecord, spec: Any, settings: AppSettings) -> tuple[Part, ...]:
     percents = {record.revision: 100 - sum(share.percent for share in record.traffic)}
     tags: dict[int, dict[str, str]] = {}
@@ -94,8 +88,6 @@ def _traffic(record: AppRecord, spec: Any, settings: AppSettings) -> tuple[Part,
 
 def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView:
     last = record.conditions[-1] if record.conditions else None
-    if last:  # Pages and listings have their own warning, from `wants_auth` and `asks_for_key`.
-        last = msgspec.structs.replace(last, message=last.message.removesuffix(f"; {OPEN}"))
     spec: Any = specs.parse(record.spec)
     shown = messages.ingress(record, spec, settings, seen)
     url = shown.public_url or shown.vpc_url
@@ -105,7 +97,7 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView
         app=record.id,
         state=state_of(last),
         message=last.message if last and last.message != state_of(last) else "",
-        note=_beyond(last.message) if last and last.status != S.DEPLOYMENT_STATUS_STOPPED else "",
+        note=(last.note or "") if last else "",
         since=last.at if last else None,
         revision=record.revision,
         serving=seen.serving,

@@ -12,6 +12,7 @@ from wingbeat.apps.addresses import key
 from wingbeat.apps.backend import AppId, Share
 from wingbeat.apps.conditions import Condition
 from wingbeat.database import Connection, Database
+from wingbeat.database.old_events import decode_app_status
 from wingbeat.database.times import from_micros, optional_micros, optional_time, to_micros
 
 TOPIC = "apps"
@@ -66,6 +67,13 @@ class RevisionRecord(msgspec.Struct, frozen=True, kw_only=True):
 _decode = msgspec.msgpack.Decoder(list[Condition]).decode
 
 
+def _with_note(condition: Condition) -> Condition:
+    if condition.note is not None:
+        return condition
+    message, note = decode_app_status(condition.message)
+    return msgspec.structs.replace(condition, message=message, note=note)
+
+
 def _record(row: Sequence[Any]) -> AppRecord:
     return AppRecord(
         id=AppId(*row[:4]),
@@ -76,7 +84,7 @@ def _record(row: Sequence[Any]) -> AppRecord:
         deployment_id=row[8],
         spec=bytes(row[9]),
         meta=bytes(row[10]),
-        conditions=_decode(bytes(row[11])),
+        conditions=[_with_note(condition) for condition in _decode(bytes(row[11]))],
         created_by=row[12],
         created_at=from_micros(row[13]),
         updated_at=from_micros(row[14]),
