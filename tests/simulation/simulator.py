@@ -52,9 +52,8 @@ from wingbeat.resources import (
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, LABEL_ORG
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, SqlStore, Unavailable
 
-KNOWN = {step.name for step in STEPS}
-REQUEUED = {"INITIALIZING > WAITING_FOR_RESOURCES", "RUNNING > WAITING_FOR_RESOURCES", "RUNNING > INITIALIZING"}
-"""Steps that the table lacks. They are accepted only for a launch that was queued again before it ran user code."""
+KNOWN = {step.name for step in STEPS if not step.requeued}
+REQUEUED = {step.name for step in STEPS if step.requeued}
 ACTIONS, FAULTS, CALLS = 20, 3, 200
 """Each seed has at least so many actions, kinds of fault, and calls between the engine and the world."""
 RUNS = 3

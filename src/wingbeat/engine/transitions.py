@@ -6,6 +6,8 @@ here, and on one that is here and never happens. The picture in docs/reference/p
 
 from __future__ import annotations
 
+from itertools import combinations
+
 import msgspec
 
 from wingbeat.resources import ActionPhase as P
@@ -20,6 +22,8 @@ class Step(msgspec.Struct, frozen=True):
     """The phase ends an attempt, and the action goes on with the next one."""
     shortcut: bool = False
     """What lies between was too quick to be seen; pictures leave it out."""
+    requeued: bool = False
+    """Taken only when a full disk or a restart sends a launch back to the queue before it has run user code."""
 
     @property
     def name(self) -> str:
@@ -72,6 +76,8 @@ def _forward() -> tuple[Step, ...]:
         steps.append(Step(before, P.TIMED_OUT, "a timeout expired"))
         steps.append(Step(before, P.ABORTED, "its run or its parent was aborted, or its parent ended"))
     steps.append(Step(P.WAITING_FOR_RESOURCES, P.WAITING_FOR_RESOURCES, "the reason for waiting changed"))
+    for before, after in combinations(live[:0:-1], 2):
+        steps.append(Step(before, after, "its launch was requeued", shortcut=True, requeued=True))
     steps.append(Step(P.RUNNING, P.TIMED_OUT, "the attempt timed out and retries are left", retried=True))
     steps.append(Step(P.FAILED, P.QUEUED, "the next attempt"))
     steps.append(Step(P.TIMED_OUT, P.QUEUED, "the next attempt"))
