@@ -7,7 +7,7 @@ import contextlib
 import socket
 from abc import ABC, abstractmethod
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypedDict
 from urllib.parse import urlsplit
 
 import structlog
@@ -16,9 +16,12 @@ from prometheus_client import REGISTRY
 from wingbeat.apps.service import AppServing
 from wingbeat.auth.locations import Locations
 from wingbeat.catalog import OutputCatalog
-from wingbeat.control import ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
+from wingbeat.control import Builder, ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
+from wingbeat.control.data.images import Images
 from wingbeat.control.pruning.retention import RunLogs
 from wingbeat.control.tenancy.organizations import accept_any_organization
+from wingbeat.control.tenancy.secrets import SecretKeeper
+from wingbeat.control.workflow.waiting import SetWaiting
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.scheduling.budget import Budget
@@ -48,11 +51,31 @@ if TYPE_CHECKING:
 log = structlog.get_logger("wingbeat.server")
 
 
+class DataOptions(TypedDict, total=False):
+    host: str
+    port: int
+    url: str
+
+
+class ControlOptions(TypedDict, total=False):
+    secrets: SecretKeeper
+    set_waiting: SetWaiting
+    images: Images
+    builder: Builder
+
+
+class PageOptions(TypedDict, total=False):
+    data_folder: str
+    first_command: str
+
+
 class Assembly(ABC):
     """Each command is a subclass that chooses the store, the compute back end and whether the control plane runs."""
 
     command: ClassVar[str]
     has_control_plane: ClassVar[bool] = True
+    serves_storage: ClassVar[bool] = False
+    """Clients that cannot see a storage folder get its files from the server."""
     store: Store
     controller: Controller
     logs: LogSource
@@ -68,9 +91,9 @@ class Assembly(ABC):
         self.tracing: Tracing | None = None
         self.access: Access | None = None
         # A back end's own arguments for DataServer, ControlPlane and Pages.
-        self.data_options: dict[str, Any] = {}
-        self.control_options: dict[str, Any] = {}
-        self.page_options: dict[str, Any] = {}
+        self.data_options: DataOptions = {}
+        self.control_options: ControlOptions = {}
+        self.page_options: PageOptions = {}
         self._stack = contextlib.AsyncExitStack()
 
     @abstractmethod
@@ -184,7 +207,7 @@ class Assembly(ABC):
         self.storage = open_storage(settings.storage_uri)
         await self._check_storage()
         if self.has_control_plane:
-            options = {"allow_hosts": settings.allow_host, **self.data_options}
+            options: dict[str, Any] = {"allow_hosts": settings.allow_host, **self.data_options}
             if settings.auth:
                 from wingbeat.server.access.service import Access
 
@@ -259,9 +282,10 @@ class Assembly(ABC):
         first_command = (
             f"flyte --endpoint {self.endpoint.partition('://')[2] or self.endpoint} --insecure run hello.py main"
         )
-        facts = {"data_folder": self.storage.base_uri, "first_command": first_command, **self.page_options}
+        facts: PageOptions = {"data_folder": self.storage.base_uri, "first_command": first_command}
+        facts |= self.page_options
         pages = Pages(control.records, self.storage, self.logs, control.artifacts, self.apps, **facts)
-        monitor = AppMonitor(self.apps, counts_requests=self.command == "up")
+        monitor = AppMonitor(self.apps, counts_requests=self.apps.settings.cluster is None)
         self.background("app history", monitor.run)
         files = Files(self.storage, Locations(self.storage.base_uri, settings.domains), self._links)
         console = Console(
@@ -271,6 +295,6 @@ class Assembly(ABC):
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)
-        if self.command == "up":
+        if self.serves_storage:
             services = with_remote_data(services, self.storage, settings, self._links)
         return services, routes

@@ -57,6 +57,7 @@ class Server(Assembly):
     """Everything of one data folder. The caller holds the folder's lock."""
 
     command = "up"
+    serves_storage = True
     logs: LogFolder
 
     def __init__(self, settings: Settings, listener: socket.socket) -> None:
