@@ -29,8 +29,13 @@ class Apps:
     def get(self, name: str, path: str = "", **parameters: str | int) -> httpx.Response:
         """The answer of an app to a request, which waits until the app is there."""
         answer = httpx.get(f"{self.endpoint(name)}{path}", params=parameters, timeout=100, follow_redirects=True)
-        assert answer.status_code == 200, (answer.text, self.server.reader.ask("app", name=name))
+        assert answer.status_code == 200, f"{answer.text}\n{self.diagnose(name)}"
         return answer
+
+    def diagnose(self, name: str) -> str:
+        logs = sorted((self.server.data / "apps" / "replicas").glob(f"{name}-*/logs/*.log"))
+        tails = (log.read_text()[-3000:] for log in logs)
+        return "\n".join((str(self.server.reader.ask("app", name=name)), self.server.log_tail(), *tails))
 
     def seen(self, name: str, condition: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
         end = time.monotonic() + 100
