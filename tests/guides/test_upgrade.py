@@ -22,8 +22,6 @@ def app_key(cluster, user):
     shell, checkout = cluster.shell, images.released_checkout()
     for node in cluster.nodes:
         node.load(images.released_image())
-    # First: under the release, a host that is busy with a build can make Kourier's check time out.
-    shell.follow("install.md", "1. Build the image")
     shell.follow("install.md", "2. Create the namespace and its Secrets")
     shell("kubectl label namespace wingbeat pod-security.kubernetes.io/enforce-")
     values = {
@@ -56,6 +54,7 @@ def app_key(cluster, user):
 
 def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     shell = cluster.shell
+    shell.follow("install.md", "1. Build the image")
     user.start("flight", "reviewed")
     paused = (
         "import flyte, flyte.remote; flyte.init_from_config()\n"
