@@ -1,4 +1,4 @@
-"""`python -m benchmarks.compare CHECKOUT`: start-up and engine speed beside another checkout with its own .venv."""
+"""`python -m benchmarks.compare CHECKOUT`: start-up, engine and fan-out beside another checkout with its own .venv."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pathlib import Path
 
 from benchmarks.table import Row, markdown
 
-ROUNDS = 10
+ROUNDS = 7
 ONE_ROUND = """
 import uvloop
-from benchmarks import engine, start
+from benchmarks import engine, fanout, start
 from benchmarks.serving import Server, folder
 
 async def rate(home):
@@ -28,7 +28,11 @@ with folder() as home:
         seconds = start.once(server)[1]
     finally:
         server.stop()
-    print([seconds, uvloop.run(rate(home))])
+    actions = uvloop.run(rate(home))
+with folder() as home, Server(home) as server:
+    server.flyte_run("warm-up", "fan", "one", "--i", "0")
+    server.wait_end("warm-up")
+    print([seconds, actions, 100 / fanout.fan_out(server, 100)["seconds"]])
 """
 
 
@@ -39,7 +43,7 @@ def one_round(checkout: Path) -> list[float]:
 def main(other: Path) -> None:
     here = Path(__file__).parents[1]
     rounds = [(one_round(here), one_round(other)) for _ in range(ROUNDS + 1)][1:]  # The first compiles bytecode.
-    measures = enumerate([("exec to an accepted run", "s"), ("engine", "actions/s")])
+    measures = enumerate([("exec to an accepted run", "s"), ("engine", "actions/s"), ("fan-out of 100", "tasks/s")])
     rows = [Row(*what, [a[at] for a, _ in rounds], [b[at] for _, b in rounds], other.name) for at, what in measures]
     print(markdown(rows))
 
