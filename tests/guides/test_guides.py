@@ -55,7 +55,12 @@ def test_protected_apps_call_each_other(cluster, user):
         assert user.app(f"http://{knative.KOURIER}/", host=host).status_code == 404
 
 
-def test_streams_outlive_the_request_timeout(user):
+def test_streams_outlive_the_request_timeout(cluster, user):
+    # A documented limit: with two public host names, Kourier may close TLS streams whenever it updates its routes.
+    cluster.shell("flyte delete app stock")
+    hosts = "kingress -l wingbeat.dev/ingress-of"
+    until(lambda: len(cluster.get(hosts)["items"]) == 1, PATIENCE, "one public host is left", 1)
+    assert user.app(f"https://{FRONT}/", **user.bearer).status_code == 200
     with ThreadPoolExecutor() as pool:
         events = pool.submit(user.app, f"https://{FRONT}/events", accept="text/event-stream", **user.bearer)
         with connect(f"wss://{FRONT}/echo", ssl=user.trust, additional_headers=user.bearer, proxy=None) as socket:
