@@ -147,7 +147,7 @@ async def test_any_replica_answers(replicas, node):
             await call(leader, "wingbeat/users/revoke", name="grace")
             assert await statuses() == {401}
 
-    assert list((replicas.folder / "storage" / "logs").rglob("1.log"))
+    assert list((replicas.folder / "storage" / "logs").rglob("a0/1/*.held-a0-0.log"))
     where = "--endpoint", f"http://127.0.0.1:{one.ports[0]}", "--data-dir", one.folder
     await replicas.command("wingbeat", "prune", "held", "--yes", *where)
     assert list((replicas.folder / "storage" / "logs").rglob("*.log")) == []
