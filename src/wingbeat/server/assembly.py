@@ -74,8 +74,6 @@ class Assembly(ABC):
 
     command: ClassVar[str]
     has_control_plane: ClassVar[bool] = True
-    serves_storage: ClassVar[bool] = False
-    """Clients that cannot see a storage folder get its files from the server."""
     store: Store
     controller: Controller
     logs: LogSource
@@ -295,6 +293,6 @@ class Assembly(ABC):
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)
-        if self.serves_storage:
+        if self.command == "up":
             services = with_remote_data(services, self.storage, settings, self._links)
         return services, routes

@@ -57,7 +57,6 @@ class Server(Assembly):
     """Everything of one data folder. The caller holds the folder's lock."""
 
     command = "up"
-    serves_storage = True
     logs: LogFolder
 
     def __init__(self, settings: Settings, listener: socket.socket) -> None:
