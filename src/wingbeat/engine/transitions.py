@@ -1,7 +1,7 @@
 """How the phase of an action moves, as clients see it: every step there is, and when it is taken.
 
 The rules themselves are in `decide.py`. This table says what comes of them: the simulation fails on a step that is not
-here, and on one that is here and never happens. The picture in docs/reference/phases.md is drawn from it.
+here, and on one that is here and never happens, unless it is `requeued`. docs/reference/phases.md draws the table.
 """
 
 from __future__ import annotations
