@@ -10,6 +10,7 @@ from wingbeat.machine.protocol import SHARED as SHARED
 from wingbeat.machine.protocol import LaunchError as LaunchError
 from wingbeat.machine.protocol import LaunchSpec as LaunchSpec
 from wingbeat.machine.protocol import Machine as Machine
+from wingbeat.machine.protocol import Mount as Mount
 from wingbeat.machine.protocol import ProcessState as ProcessState
 from wingbeat.machine.protocol import ProcessStatus as ProcessStatus
 from wingbeat.machine.protocol import impossible as impossible

@@ -19,6 +19,7 @@ from wingbeat.machine.budget import BudgetSettings
 from wingbeat.machine.launch import variables
 from wingbeat.machine.launch.admission import Admitter, claim_of
 from wingbeat.machine.launch.confinement import Confinement
+from wingbeat.machine.launch.conflicts import port_conflicts
 from wingbeat.machine.launch.executor import QUICK_SECONDS, Executor, wait
 from wingbeat.machine.launch.facts import TOKEN, Exit, Facts, all_tokens
 from wingbeat.machine.launch.handle import Handle
@@ -26,6 +27,7 @@ from wingbeat.machine.launch.lifecycle import ROOM_BYTES, Evidence, Launch, Lost
 from wingbeat.machine.launch.memory import MemoryLimits
 from wingbeat.machine.launch.spawner import Spawner
 from wingbeat.machine.pool.preloading import Preloading
+from wingbeat.machine.pool.sandboxes import Sandboxes
 from wingbeat.machine.pool.warm_pool import WarmPool
 from wingbeat.machine.pool.zygotes import Zygote, ZygoteError, Zygotes
 from wingbeat.machine.protocol import APP_TOKEN, LaunchError, LaunchSpec, ProcessState, ProcessStatus, impossible
@@ -65,6 +67,7 @@ class LocalMachine:
         pass_env: Sequence[str] = (),
         auto_preload: bool = True,
         logger: Any = None,
+        sandboxes: Sandboxes | None = None,
     ) -> None:
         """`state_dir` holds a folder for each launch. `runtime_dir` holds the sockets, so its path must be short.
         `marker` is the id of the data folder: processes carry it, so that two folders never touch each other's.
@@ -73,7 +76,7 @@ class LocalMachine:
         runs a command of the SDK when it is the script itself). `interpreter_env` is added to the environment of the
         zygotes. With no server for `orphan_seconds`, a zygote without children ends; one without launches for
         `zygote_idle` seconds too, except that of `interpreter`. `pass_env` names more of the server's variables to
-        pass to launches. For `auto_preload`, see pool/preloading.py."""
+        pass to launches. For `auto_preload`, see pool/preloading.py. With `sandboxes`, every launch runs in one."""
         self.confinement: Confinement | None = None
         """Set before `start`."""
         self._state_dir = state_dir
@@ -108,6 +111,7 @@ class LocalMachine:
             on_event=self._on_zygote_message,
             on_lost=self._on_zygote_lost,
             logger=self._log,
+            sandboxes=sandboxes,
         )
         self._warm = WarmPool(self._zygotes, self.budget, self._scratch, self._admitter.ready, self._log)
         self._preloading = Preloading(self._warm, zygote_idle, enabled=auto_preload and mode != "spawn" and host.LINUX)
@@ -121,6 +125,7 @@ class LocalMachine:
             host_env,
             marker,
             lambda: self.confinement,
+            sandboxes,
         )
         self._executor: Executor = Executor(self._admitter, self._spawner, Killer(marker), self._notify, self._log)
 
@@ -290,11 +295,21 @@ class LocalMachine:
                         self._executor.background(self._executor.note(handle, handle.imports))
             case "listens", Handle() as handle:
                 self._notify(handle.spec.action)
+            case "bind_failed", Handle() as handle:
+                self._executor.background(self._report_conflicts(handle, message["ports"]))
             case "refused", Handle() as handle:
                 self._executor.send(handle, On.REFUSED)
             case "exit", Handle() as handle:
                 handle.zygote = zygote
                 self._executor.send(handle, msgspec.convert(message["exit"], Exit))
+
+    async def _report_conflicts(self, handle: Handle, ports: list[int]) -> None:
+        others = [(x.spec, self._memory.root(x.launch)) for x in self._live() if x is not handle and x.launch.active]
+        for warning in await asyncio.to_thread(port_conflicts, self._marker, handle.spec, ports, others):
+            if warning not in handle.warnings:
+                handle.warnings += (warning,)
+                self._notify(handle.spec.action)
+                await self._executor.note(handle, warning)
 
     async def _discover(self, zygote: Zygote, child: dict[str, Any]) -> None:
         """The zygote has only now read a request from an earlier server."""
@@ -318,7 +333,8 @@ class LocalMachine:
             if self._admitter.paused:
                 self._admitter.admit()
             live = self._live()
-            paths = {self._zygotes.path(*key) for key in {(x.spec.interpreter, x.spec.preload) for x in live}}
+            keys = {(x.spec.interpreter, x.spec.preload, self._spawner.scope(x.spec)) for x in live}
+            paths = {self._zygotes.path(*key) for key in keys}
             busy = {x.zygote for x in live if x.zygote} | {each for each in self._zygotes.all() if each.path in paths}
             self._zygotes.stop_idle(busy, after=self._zygote_idle, spare=self._interpreter)
             self._preloading.maintain()

@@ -40,6 +40,24 @@ class ProcessState(enum.StrEnum):
     """It was started and is gone, and nobody saw how (the zygote died too, or the machine restarted)."""
 
 
+class Mount(msgspec.Struct, frozen=True, array_like=True):
+    """A host path that a sandbox sees at `target`. It is left out unless `source` exists and its path has no
+    symbolic link, because a task may have made that link."""
+
+    source: str
+    target: str
+    writable: bool = False
+
+
+class Scope(msgspec.Struct, frozen=True):
+    """What decides the contents of a sandbox, besides the interpreter. Each has its own zygotes."""
+
+    org: str
+    project: str
+    command_folders: tuple[str, ...] = ()
+    mounts: tuple[Mount, ...] = ()
+
+
 class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """All that a launch needs; written to disk before anything is started."""
 
@@ -100,6 +118,22 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     durable: bool = True
     """Whether the launch has to be known after a loss of power, so that it is not made again. What may run again starts
     without waiting for the disk."""
+    mounts: tuple[Mount, ...] = ()
+    """What it sees in a sandbox besides what its project does. Each set is another zygote."""
+    socket: str = ""
+    """A word of `argv` that names a Unix socket, which it creates and the server connects to."""
+    log_folder: str = "/"
+    """For a `shared` launch: the logs of its actions are below this folder."""
+
+    @property
+    def owner(self) -> tuple[str, str, str]:
+        """The organization, project and domain that it runs for."""
+        if not self.shared or self.action.project:
+            return self.action.org, self.action.project, self.action.domain
+        # A reusable worker's action is a placeholder. Tasks cannot override these variables.
+        names = ("_U_ORG_NAME", "FLYTE_INTERNAL_EXECUTION_PROJECT", "FLYTE_INTERNAL_EXECUTION_DOMAIN")
+        org, project, domain = (self.env.get(name, "") for name in names)
+        return org, project, domain
 
 
 class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -120,6 +154,9 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     max_rss: int = 0
     """Bytes."""
     cpu_seconds: float = 0.0
+    sandboxed: bool = False
+    warnings: tuple[str, ...] = ()
+    """For its events, oldest first."""
 
 
 class Machine(Protocol):

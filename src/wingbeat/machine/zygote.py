@@ -9,6 +9,8 @@ start, and where a probe fails the file runs itself again in `spawn` mode, in wh
 Everything else is the same in both: the Unix socket, one JSON object a line, the log files, the start marker and
 `exit.json`.
 
+With `--isolation sandbox`, these two jobs belong to different processes; see `sandbox`.
+
 One thread, always: forking a process with threads copies locks that nobody will ever open.
 
 Facts on disk, in the folder of each launch:
@@ -18,6 +20,13 @@ not run. That makes a start happen at most once, whoever asks and however often.
 """
 
 import sys
+
+_ROLES = {
+    "host": ("forkserver.supervisor", "Zygote"),
+    "sandbox": ("sandbox.supervisor", "SandboxZygote"),
+    "template": ("sandbox.template", "Template"),
+    "probe": ("sandbox.probe", "Probe"),
+}
 
 
 def main() -> None:
@@ -36,7 +45,9 @@ def main() -> None:
     package = importlib.machinery.ModuleSpec("_wingbeat.machine", None, is_package=True)
     package.submodule_search_locations = [folder]
     sys.modules["_wingbeat.machine"] = importlib.util.module_from_spec(package)
-    importlib.import_module("_wingbeat.machine.forkserver.supervisor").Zygote(json.loads(sys.argv[-1])).run()
+    configuration = json.loads(sys.argv[-1])
+    module, name = _ROLES[configuration.get("role", "host")]
+    getattr(importlib.import_module(f"_wingbeat.machine.{module}"), name)(configuration).run()
 
 
 if __name__ == "__main__":

@@ -19,8 +19,9 @@ import tempfile
 import time
 import traceback
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
+from ...sdk import ports
 from ...sdk.modules import PROGRAMS
 from ..system import host, seen
 from ..system import redirect as redirecting
@@ -81,18 +82,26 @@ class Environment:
                 memory.write(token.encode()[:TOKEN_ROOM].ljust(TOKEN_ROOM, b"\0"))
 
 
-class Parent(Protocol):
-    """What a child inherits from its zygote."""
+class Supervising(Protocol):
+    """What a child takes over from the process that supervises it, or must get rid of."""
 
-    configuration: dict[str, Any]
     children: dict[str, Child]
     clients: dict[socket.socket, tuple[bytearray, bytearray]]
-    files: tuple[int, int]
     environment: Environment
+
+
+class Loaded(Protocol):
+    """What a child inherits from the process that has loaded its environment."""
+
+    configuration: dict[str, Any]
     adapter: Any
     sdk: Sdk | None
     preloaded: Preloaded | None
     shutdown: Shutdown
+
+
+class Parent(Supervising, Loaded, Protocol):
+    files: tuple[int, int]
 
 
 def needs_fresh_interpreter(env: dict[str, str]) -> str:
@@ -167,28 +176,10 @@ def run_child(
     redirect: socket.socket | None,
 ) -> None:
     """Never returns."""
-    code = 70
-    try:
-        signal.set_wakeup_fd(-1)
-        for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, signal.SIG_DFL)
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        os.setsid()
-        os.dup2(output, 1)
-        os.dup2(output, 2)
-        # Everything of the zygote's goes: sockets, pipes of other children, the selector.
-        for descriptor in host.open_descriptors():
-            if descriptor > 2 and descriptor not in (ready, redirect.fileno() if redirect else ready):
-                with contextlib.suppress(OSError):
-                    os.close(descriptor)
-        for other in zygote.children.values():
-            other.log.masker.erase()
-        for received, _ in zygote.clients.values():
-            received[:] = bytes(len(received))  # requests of other launches
+
+    def run() -> int:
+        detach(zygote, request, output, {ready, redirect.fileno()} if redirect else {ready})
         resource.setrlimit(resource.RLIMIT_NOFILE, zygote.files)
-        zygote.environment.carry(request["token"])
-        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         host.prefer_for_oom_kill()
         for path in request["cgroups"]:
             with open(path, "w") as file:
@@ -197,10 +188,7 @@ def run_child(
         os.makedirs(work, mode=0o700, exist_ok=True)
         os.chdir(work)
         if not claim(request["folder"]):
-            os._exit(0)
-        env = request["env"]
-        if hasattr(zygote.adapter, "extend_to_children"):
-            zygote.adapter.extend_to_children(env)
+            return 0
         if request.get("secret_files") or request.get("view") or request.get("hide"):
             files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
             seen.enter(
@@ -212,12 +200,19 @@ def run_child(
                 seen.hide(**request["hide"])
         if redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
             redirecting.within_python({int(port): given for port, given in request["ports"].items()})
-        if is_sdk and not fresh:
-            watcher, require = watcher_for(zygote, request, ready), getattr(zygote.adapter, "require", None)
-            code = run_sdk(zygote.sdk, argv, env, ready, watcher, require)  # type: ignore[arg-type]
-            zygote.shutdown.run(code)
-        else:
-            code = run_fresh(zygote, request)
+        if host.LINUX:
+            request["env"][ports.OUTPUT_VARIABLE] = f"/proc/{os.getpid()}/fd/2"
+            ports.install()
+        return run_program(zygote, {**request, "argv": argv}, is_sdk and not fresh, ready)
+
+    exit_after(run)
+
+
+def exit_after(function: Callable[[], int]) -> NoReturn:
+    """End a forked process with the function's result, without unwinding into its parent's code."""
+    code = 70
+    try:
+        code = function()
     except BaseException:
         traceback.print_exc()
     finally:
@@ -227,7 +222,49 @@ def run_child(
         os._exit(code)
 
 
-def run_fresh(zygote: Parent, request: dict[str, Any]) -> int:
+def reset_signals() -> None:
+    signal.set_wakeup_fd(-1)
+    for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_DFL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+def close_descriptors(keep: set[int]) -> None:
+    for descriptor in host.open_descriptors():
+        if descriptor > 2 and descriptor not in keep:
+            with contextlib.suppress(OSError):
+                os.close(descriptor)
+
+
+def detach(zygote: Supervising, request: dict[str, Any], output: int, keep: set[int]) -> None:
+    """Become the first process of a launch, with nothing of other launches and only the descriptors in `keep`."""
+    reset_signals()
+    os.setsid()
+    os.dup2(output, 1)
+    os.dup2(output, 2)
+    close_descriptors(keep)
+    for other in zygote.children.values():
+        other.log.masker.erase()
+    for received, _ in zygote.clients.values():
+        received[:] = bytes(len(received))  # requests of other launches
+    zygote.environment.carry(request["token"])
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+
+def run_program(zygote: Loaded, request: dict[str, Any], forked: bool, ready: int) -> int:
+    """Run the launch's command: in the loaded SDK if `forked`, otherwise by executing it."""
+    if hasattr(zygote.adapter, "extend_to_children"):
+        zygote.adapter.extend_to_children(request["env"])
+    if not forked or zygote.sdk is None:
+        return run_fresh(zygote, request)
+    watcher, require = watcher_for(zygote, request, ready), getattr(zygote.adapter, "require", None)
+    code = run_sdk(zygote.sdk, list(request["argv"]), request["env"], ready, watcher, require)
+    zygote.shutdown.run(code)
+    return code
+
+
+def run_fresh(zygote: Loaded, request: dict[str, Any]) -> int:
     """Replace this process with the command. Returns only if that fails."""
     argv = request["argv"]
     if argv[0] == SCRIPT:
@@ -245,9 +282,11 @@ def run_fresh(zygote: Parent, request: dict[str, Any]) -> int:
     return execute(argv, request["env"])
 
 
-def watcher_for(zygote: Parent, request: dict[str, Any], ready: int) -> LoadWatcher | None:
+def watcher_for(zygote: Loaded, request: dict[str, Any], ready: int) -> LoadWatcher | None:
+    work = os.getcwd()
+
     def restart() -> None:
-        os.chdir(os.path.join(request["folder"], "work"))
+        os.chdir(work)
         os._exit(run_fresh(zygote, request))
 
     imports = request.get("imports") or {}

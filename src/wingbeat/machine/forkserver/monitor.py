@@ -11,11 +11,14 @@ import socket
 import time
 from typing import Any
 
+from ...sdk.ports import failed_binds
 from ..system import host, redirect
 from .control import ControlServer
 from .output import Log
 
 MAX_REPORT = 2 * 1024 * 1024
+MAX_BIND_FAILURES = 10
+"""Per launch. The server reads the process table for each."""
 
 
 def write_json(path: str, value: Any) -> None:
@@ -41,6 +44,7 @@ class Child:
         self.start = 0
         self.started_at = time.time()
         self.exited = False
+        self.bind_failures = 0
         self.exit: dict[str, Any] | None = None
 
 
@@ -132,6 +136,13 @@ class ChildMonitor(ControlServer):
                     child.log.close()
                 return
             child.log.feed(data)
+            self.scan_output(child, data)
+
+    def scan_output(self, child: Child, data: bytes) -> None:
+        """Report the ports that a launch says it could not bind. Another launch may hold them."""
+        if child.bind_failures < MAX_BIND_FAILURES and (failed := failed_binds(data)):
+            child.bind_failures += 1
+            self.tell("bind_failed", child, ports=failed)
 
     def woken(self, wake: int) -> None:
         with contextlib.suppress(BlockingIOError):

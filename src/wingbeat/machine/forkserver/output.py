@@ -111,8 +111,10 @@ class SharedLog(Log):
     byte 30, the token and a blank. All other output (of subprocesses and C libraries) belongs to whatever is open; the
     process's own log has what remains."""
 
-    def __init__(self, path: str, limit: int, token: str, masker: Masker | None = None) -> None:
+    def __init__(self, path: str, limit: int, token: str, masker: Masker | None = None, folder: str = "/") -> None:
+        """The process is not trusted: it can open logs only below `folder`."""
         super().__init__(path, limit, masker)
+        self.folder = os.path.join(os.path.normpath(folder), "")
         self.mark = b"\x1e" + token.encode() + b" "
         self.logs: dict[bytes, Log] = {}
         self.rest = b""
@@ -137,7 +139,10 @@ class SharedLog(Log):
         number, _, said = said.partition(b" ")
         if verb == b"open":
             limit, _, path = said.partition(b" ")
-            self.logs[number] = Log(os.fsdecode(path), int(limit), self.masker)
+            name = os.path.normpath(os.fsdecode(path))
+            allowed = name.startswith(self.folder) and "\0" not in name and number not in self.logs
+            if allowed and limit.isdigit() and len(limit) < 20:
+                self.logs[number] = Log(name, int(limit), self.masker)
         elif verb == b"close":
             log = self.logs.pop(number, None)
             if log is not None:

@@ -7,56 +7,34 @@ import contextlib
 import gc
 import json
 import os
-import platform
 import resource
 import selectors
 import signal
 import socket
-import subprocess
 import sys
 import time
+from collections.abc import Callable
 from typing import Any
 
 from ..system import host, redirect
-from .caches import cache_entry_points, cache_parsers, cache_protocol_members
-from .child import SCRIPT, SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr, run_child, start_time
+from .child import SCRIPT, run_child, start_time
 from .masking import Masker
 from .monitor import Child, ChildMonitor
 from .output import Log, SharedLog
-from .replay import Preloaded
-from .sdk import Sdk, Unforkable, adapt, load
-from .shutdown import Shutdown
-from .stamps import site_folders, stamps_of
+from .runtime import Runtime
+from .runtime import versions as versions
 
 PROTOCOL = 1
 LONGEST_START = 15.0
 """Seconds after which a start-up counts as over, whatever it does."""
+ChildMain = Callable[[int, int], None]
+"""Runs in the fork, with its output and ready pipes, and never returns."""
 
 
-class Zygote(ChildMonitor):
+class Supervisor(ChildMonitor):
+    """A subclass describes its environment, and prepares what each fork does."""
+
     def __init__(self, configuration: dict[str, Any]) -> None:
-        reopen_stderr()
-        self.sdk: Sdk | None = None
-        self.why = configuration.get("why", "")
-        self.adapter: Any = load("_wingbeat_adapter", configuration["adapter"]) if configuration["adapter"] else None
-        if configuration["mode"] == "fork":
-            try:
-                self.sdk = Sdk(configuration["preload"])
-                adapt(configuration["adapter"])
-            except Unforkable as error:
-                # A failed preload may leave threads behind. A fresh start of this file has none.
-                again = dict(configuration, mode="spawn", why=str(error))
-                os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:-1], json.dumps(again)])
-        self.python_version, self.sdk_version = (
-            (platform.python_version(), getattr(sys.modules["flyte"], "__version__", ""))
-            if self.sdk is not None
-            else versions(configuration["interpreter"])
-        )
-        self.shutdown = Shutdown()
-        self.preloaded: Preloaded | None = None
-        self.stamps = stamps_of(site_folders())
-        self.no_redirects: str | None = None if host.LINUX else "port redirection needs Linux"
-        self.environment = Environment()
         self.pid = os.getpid()
         super().__init__(configuration)
         self.alone_since = time.monotonic() + 30  # for the server that started us to come
@@ -144,16 +122,19 @@ class Zygote(ChildMonitor):
             "protocol": PROTOCOL,
             "pid": os.getpid(),
             "start": start_time(os.getpid()),
-            "mode": "fork" if self.sdk is not None else "spawn",
-            "why": self.why,
-            "sdk": self.sdk_version,
-            "python": self.python_version,
-            "lean": self.sdk is not None and self.sdk.lean,
-            "stamps": self.stamps,
+            **self.describe(),
             "marker": self.configuration["marker"],
             "interpreter": self.configuration["interpreter"],
             "preload": self.configuration["preload"],
+            "scope": self.configuration.get("scope"),
         }
+
+    def describe(self) -> dict[str, Any]:
+        raise NotImplementedError
+
+    def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
+        """What the fork runs, and what this process does once it has forked."""
+        raise NotImplementedError
 
     def do_hello(self, _: dict[str, Any]) -> dict[str, Any]:
         return self.hello()
@@ -183,28 +164,6 @@ class Zygote(ChildMonitor):
                 del self.children[token]
         return {}
 
-    def do_redirects(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Can a launch listen elsewhere than it believes?"""
-        if self.no_redirects is None:
-            self.no_redirects = redirect.why_not()
-        return {"why_not": self.no_redirects}
-
-    def do_preload(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Become a warm zygote. Only before the first launch."""
-        if self.sdk is None:
-            raise Unforkable(self.why)
-        self.preloaded = Preloaded(request["steps"])
-        cache_entry_points()
-        cache_protocol_members()
-        cache_parsers(self.sdk.main)
-        self.shutdown = Shutdown()
-        gc.collect()
-        gc.freeze()
-        # In a child, evicting an entry of the type cache would copy the page that holds its name.
-        (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
-        host.collapse_heap()
-        return self.preloaded.describe()
-
     def do_retire(self, _: dict[str, Any]) -> dict[str, Any]:
         """End as soon as no child is left."""
         self.retired = True
@@ -222,25 +181,14 @@ class Zygote(ChildMonitor):
             return {"state": "known", "pid": known.pid, "start": known.start, "ready": known.ready, "exit": known.exit}
         if os.path.exists(os.path.join(request["folder"], "start.json")):
             return {"state": "claimed"}
-        argv = list(request["argv"])
-        program = os.path.basename(argv[0])
-        log, limit = request["log_path"], request["log_limit"]
-        masker = masker_of(request)
-        child = Child(request, SharedLog(log, limit, token, masker) if program == SCRIPT else Log(log, limit, masker))
-        is_sdk = program in SDK_PROGRAMS
-        fresh = is_sdk and (self.sdk is None or needs_fresh_interpreter(request["env"]))
-        if is_sdk and not fresh:
-            try:
-                Sdk.threads()
-            except Unforkable as error:
-                fresh = True
-                child.log.note(f"started with a fresh interpreter, because in the preloaded one {error}")
-        elif fresh and self.sdk is not None:
-            child.log.note(f"started with a fresh interpreter, because the environment sets {fresh}")
+        path, limit, masker = request["log_path"], request["log_limit"], masker_of(request)
+        if request["argv"][0] == SCRIPT:
+            child = Child(request, SharedLog(path, limit, token, masker, request.get("log_folder", "/")))
+        else:
+            child = Child(request, Log(path, limit, masker))
+        main, started = self.prepare(child, request)
         output_read, output_write = os.pipe()
         ready_read, ready_write = os.pipe()
-        ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
-        redirect_ours, redirect_theirs = socket.socketpair() if ports and host.LINUX else (None, None)
         sys.stdout.flush()
         sys.stderr.flush()
         # A signal to the newborn must not run the zygote's handlers in it: it is held until it has its own.
@@ -250,26 +198,18 @@ class Zygote(ChildMonitor):
         except OSError:
             for end in (output_read, output_write, ready_read, ready_write):
                 os.close(end)
-            if redirect_ours is not None and redirect_theirs is not None:
-                redirect_ours.close()
-                redirect_theirs.close()
             child.log.close()
             raise
         finally:
             if os.getpid() == self.pid:
                 signal.pthread_sigmask(signal.SIG_SETMASK, held)
         if pid == 0:
-            run_child(self, request, argv, is_sdk, bool(fresh), output_write, ready_write, redirect_theirs)
+            main(output_write, ready_write)
         os.close(output_write)
         os.close(ready_write)
         child.pid, child.start = pid, start_time(pid)
         child.output, child.ready_pipe = output_read, ready_read
-        if redirect_ours is not None and redirect_theirs is not None:
-            redirect_theirs.close()
-            self.selector.register(
-                redirect_ours, selectors.EVENT_READ, lambda _: self.redirects(child, redirect_ours, ports)
-            )
-        child.watch_threads = program == "a0" and (bool(fresh) or not (self.sdk and self.sdk.reports_ready))
+        started()
         self.children[token] = self.pids[pid] = child
         child.log.note((f"attempt {request['attempt']} " if request["attempt"] else "") + f"started, pid {pid}")
         os.set_blocking(output_read, False)
@@ -279,18 +219,37 @@ class Zygote(ChildMonitor):
         return {"state": "started", "pid": pid, "start": child.start}
 
 
-def versions(interpreter: str) -> tuple[str, str]:
-    """The versions of Python and of the SDK (empty if it is missing) in an environment."""
-    if interpreter == sys.executable:
-        from importlib.metadata import version
+class Zygote(Runtime, Supervisor):
+    """Forks launches from itself, on the host."""
 
-        with contextlib.suppress(Exception):
-            return platform.python_version(), version("flyte")
-        return platform.python_version(), ""
-    code = "import importlib.metadata as m, platform; print(platform.python_version()); print(m.version('flyte'))"
-    output = subprocess.run([interpreter, "-c", code], capture_output=True, text=True, timeout=60).stdout
-    python, _, sdk = output.strip().partition("\n")
-    return python, sdk
+    def __init__(self, configuration: dict[str, Any]) -> None:
+        Runtime.__init__(self, configuration)
+        Supervisor.__init__(self, configuration)
+        self.no_redirects: str | None = None if host.LINUX else "port redirection needs Linux"
+
+    def do_redirects(self, _: dict[str, Any]) -> dict[str, Any]:
+        """Can a launch listen elsewhere than it believes?"""
+        if self.no_redirects is None:
+            self.no_redirects = redirect.why_not()
+        return {"why_not": self.no_redirects}
+
+    def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
+        start = self.plan(request["argv"], request["env"], self.fork_problem())
+        if start.note:
+            child.log.note(start.note)
+        child.watch_threads = start.watch_threads
+        ports = {int(declared): given for declared, given in request.get("ports", {}).items()}
+        ours, theirs = socket.socketpair() if ports and host.LINUX else (None, None)
+
+        def main(output: int, ready: int) -> None:
+            run_child(self, request, request["argv"], start.is_sdk, not start.forked, output, ready, theirs)
+
+        def started() -> None:
+            if ours is not None and theirs is not None:
+                theirs.close()
+                self.selector.register(ours, selectors.EVENT_READ, lambda _: self.redirects(child, ours, ports))
+
+        return main, started
 
 
 def masker_of(request: dict[str, Any]) -> Masker:

@@ -19,6 +19,7 @@ class Handle(msgspec.Struct):
     facts: Facts
     zygote: Zygote | None = None
     imports: str = ""
+    warnings: tuple[str, ...] = ()
     request: asyncio.Task[None] | None = None
     forked: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set once it is running or terminal."""
@@ -56,4 +57,6 @@ class Handle(msgspec.Struct):
             disk_full=launch.disk_full,
             max_rss=ended.max_rss if ended else 0,
             cpu_seconds=ended.cpu_seconds if ended else 0.0,
+            sandboxed=self.zygote is not None and bool(self.zygote.hello.get("scope")),
+            warnings=self.warnings,
         )

@@ -27,8 +27,9 @@ from wingbeat.machine.launch.handle import Handle
 from wingbeat.machine.launch.lifecycle import Event, On
 from wingbeat.machine.launch.memory import MemoryLimits
 from wingbeat.machine.pool.preloading import Preloading
+from wingbeat.machine.pool.sandboxes import Sandboxes
 from wingbeat.machine.pool.zygotes import APART, Zygote, ZygoteError, Zygotes
-from wingbeat.machine.protocol import APP_TOKEN, SCRIPT, SECRETS_FOLDER, LaunchError, LaunchSpec
+from wingbeat.machine.protocol import APP_TOKEN, SCRIPT, SECRETS_FOLDER, LaunchError, LaunchSpec, Scope
 from wingbeat.machine.system import host, seen
 from wingbeat.machine.system.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.machine.system.scratch import PrivateFolder, Scratch
@@ -54,6 +55,7 @@ class Spawner:
     host_env: dict[str, str]
     marker: str
     confinement: Callable[[], Confinement | None]
+    sandboxes: Sandboxes | None = None
     lost_zygotes: Counter[ActionId] = field(default_factory=Counter)
     _mount_problems: dict[str, str] = field(default_factory=dict)
 
@@ -71,7 +73,9 @@ class Spawner:
 
     async def check(self, spec: LaunchSpec) -> None:
         """Start its zygote. Raises LaunchError if the launch can never run."""
-        hello = (await self.zygote(spec.interpreter, spec.preload)).hello
+        if self.sandboxes is not None:
+            self.sandboxes.check(spec)
+        hello = (await self.zygote(spec.interpreter, spec.preload, self.scope(spec))).hello
         if Path(spec.argv[0]).name in SDK_PROGRAMS and not hello.get("sdk"):
             raise LaunchError(
                 "MissingPackage",
@@ -86,10 +90,13 @@ class Spawner:
                 "again: flyte run ...",
             )
 
-    async def zygote(self, interpreter: str, preload: Sequence[str] = ()) -> Zygote:
+    def scope(self, spec: LaunchSpec) -> Scope | None:
+        return None if self.sandboxes is None else Scope(*spec.owner[:2], spec.command_folders, spec.mounts)
+
+    async def zygote(self, interpreter: str, preload: Sequence[str] = (), scope: Scope | None = None) -> Zygote:
         self.sockets.ensure()
         try:
-            return await self.zygotes.get(interpreter, preload)
+            return await self.zygotes.get(interpreter, preload, scope)
         except ZygoteError as error:
             message = f"No process can be started with {interpreter}: {error}"
             raise LaunchError("InterpreterNotUsable", message) from error
@@ -100,16 +107,17 @@ class Spawner:
         if spec.files:
             await asyncio.to_thread(lay_files, folder / "work", spec.files)
         self.sockets.ensure()
-        env = self._environment(spec, folder) | (confinement.variables(spec) if confinement else {})
-        warm, imports = await self.preloading.choose(handle, env)
-        handle.zygote = warm or await self.zygotes.get(spec.interpreter, spec.preload)
+        env, scope = self._environment(spec, folder), self.scope(spec)
+        warm, imports = await self.preloading.choose(handle, env, scope)
+        handle.zygote = warm or await self.zygotes.get(spec.interpreter, spec.preload, scope)
+        env |= confinement.variables(spec) if confinement else {}  # Only now: a warm zygote serves many credentials.
+        sandbox = self.sandboxes.request(spec, env) if self.sandboxes is not None else {}
         crash_point("launch.before-fork")
         response = await handle.zygote.request(
             "launch",
             token=spec.token,
             folder=str(folder),
             argv=spec.argv,
-            env=env,
             imports=imports,
             masked=(*spec.masked, CREDENTIAL_VARIABLE) if CREDENTIAL_VARIABLE in env else spec.masked,
             hide=confinement.mounts(spec, folder) if confinement else None,
@@ -121,6 +129,8 @@ class Spawner:
             secret_files=spec.secret_files,
             view=[] if spec.view and await self._mount_problem(AT_THE_TOP) else spec.view,
             ports=spec.ports,
+            log_folder=spec.log_folder,
+            **{"env": env, **sandbox},
         )
         crash_point("launch.after-fork")
         if response["state"] not in ("started", "known"):  # `known`: it forked this token for an earlier server
@@ -135,7 +145,9 @@ class Spawner:
     def _environment(self, spec: LaunchSpec, folder: Path) -> dict[str, str]:
         """Also creates its temporary folder. Raises OSError."""
         defaults = dict(self.host_env)
-        if spec.private_tmp:
+        if self.sandboxes is not None:
+            defaults = self.sandboxes.variables(spec.owner[1], defaults, {**spec.env, **spec.secret_env})
+        elif spec.private_tmp:
             defaults["TMPDIR"] = str(self.scratch.create(spec.token))
         if spec.threads:
             defaults |= dict.fromkeys(variables.THREADS, str(min(spec.threads, math.ceil(self.budget.settings.cpus))))
@@ -145,6 +157,8 @@ class Spawner:
         """Why `folder` cannot be mounted in a private namespace; empty if it can. Probed once."""
         if not host.LINUX:
             return "mount namespaces need Linux"
+        if self.sandboxes is not None:
+            return ""
         if folder not in self._mount_problems:
             with tempfile.TemporaryDirectory(dir=self.sockets.path) as scratch:
                 probe = await asyncio.create_subprocess_exec(

@@ -20,7 +20,7 @@ from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.pool.warm_pool import NotWarm, Recipe, WarmPool
 from wingbeat.machine.pool.zygotes import APART, Zygote
-from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec
+from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec, Scope
 
 MAX_PROFILES = 1000
 MAX_RESTARTS = 2
@@ -117,10 +117,12 @@ class Preloading:
         self._keys: dict[str, Key] = {}
         """Of running launches, by token."""
 
-    async def choose(self, launch: Importer, env: dict[str, str]) -> tuple[Zygote | None, dict[str, Any] | None]:
+    async def choose(
+        self, launch: Importer, env: dict[str, str], sandbox: Scope | None = None
+    ) -> tuple[Zygote | None, dict[str, Any] | None]:
         """The warm zygote to fork from, if any, and the `imports` field of the launch request. May wait for that zygote
         to start, which takes about as long as the imports themselves."""
-        key = _key(launch.spec, env) if self._enabled else None
+        key = _key(launch.spec, env, sandbox) if self._enabled else None
         if key is None:
             return None, None
         token = launch.spec.token
@@ -192,7 +194,7 @@ class Preloading:
         return self._idle_seconds * (APP_IDLE_FACTOR if token.startswith(APP_TOKEN) else 1)
 
 
-def _key(spec: LaunchSpec, env: dict[str, str]) -> Key | None:
+def _key(spec: LaunchSpec, env: dict[str, str], sandbox: Scope | None) -> Key | None:
     """None for a launch that does not import a task or app through the SDK."""
     argv, program = spec.argv, Path(spec.argv[0]).name
     if program not in ("a0", "fserve") or any(name.startswith(APART) for name in spec.preload):
@@ -207,4 +209,5 @@ def _key(spec: LaunchSpec, env: dict[str, str]) -> Key | None:
     code = (program, resolver, spec.files, *(following.get(name) for name in ("--tgz", "--pkl", "--version")))
     shared = frozenset(item for item in env.items() if item[0] not in PER_ATTEMPT)
     scope = (spec.action.org, spec.action.project, spec.action.domain)
-    return Key((code, frozenset(spec.secret_files.items())), Recipe(spec.interpreter, spec.preload, scope, shared))
+    recipe = Recipe(spec.interpreter, spec.preload, scope, shared, sandbox=sandbox)
+    return Key((code, frozenset(spec.secret_files.items())), recipe)

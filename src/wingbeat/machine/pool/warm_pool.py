@@ -14,6 +14,7 @@ import psutil
 from wingbeat.machine.forkserver.loading import Step
 from wingbeat.machine.forkserver.stamps import changed
 from wingbeat.machine.pool.zygotes import START_SECONDS, Zygote, ZygoteError, Zygotes
+from wingbeat.machine.protocol import Scope
 from wingbeat.machine.system import host
 from wingbeat.machine.system.scratch import Scratch
 from wingbeat.scheduling.budget import Budget, size
@@ -38,6 +39,7 @@ class Recipe(msgspec.Struct, frozen=True):
     scope: tuple[str, ...]
     env: frozenset[tuple[str, str]]
     steps: tuple[Step, ...] = ()
+    sandbox: Scope | None = None
 
 
 class Warm(msgspec.Struct, kw_only=True):
@@ -61,6 +63,14 @@ class NotWarm(Exception):
     def __init__(self, reason: str, *, lasting: bool = True) -> None:
         super().__init__(reason)
         self.lasting = lasting
+
+
+def _memory(pid: int) -> int:
+    """With its descendants: in a sandbox, one of them holds the libraries."""
+    try:
+        return sum(map(host.used_memory, [pid, *(each.pid for each in psutil.Process(pid).children(recursive=True))]))
+    except psutil.Error as error:
+        raise ZygoteError("the zygote exited") from error
 
 
 class WarmPool:
@@ -164,11 +174,12 @@ class WarmPool:
         zygote, name = None, f"+warm-{secrets.token_hex(8)}"
         try:
             env = {name: value for name, value in recipe.env if name not in APPLIED_BY_CHILD}
-            env["TMPDIR"] = str(self._scratch.create(name))
-            zygote = await self._zygotes.start_private(recipe.interpreter, recipe.preload, env)
+            if recipe.sandbox is None:
+                env["TMPDIR"] = str(self._scratch.create(name))
+            zygote = await self._zygotes.start_private(recipe.interpreter, recipe.preload, env, recipe.sandbox)
             zygote.cleanup = lambda: self._scratch.remove(name)
             answer = await zygote.request("preload", timeout=START_SECONDS, steps=recipe.steps)
-            memory = host.used_memory(zygote.hello["pid"])
+            memory = _memory(zygote.hello["pid"])
             if memory <= self._limit:
                 self.make_room(memory)
             if not self._fits(memory):

@@ -11,12 +11,20 @@ import secrets
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
-from wingbeat.crashpoints import crash_point
-from wingbeat.machine.forkserver.stamps import changed
+import msgspec
+
+from wingbeat.machine.pool.connection import ANSWER_SECONDS as ANSWER_SECONDS
+from wingbeat.machine.pool.connection import FORGET_SECONDS as FORGET_SECONDS
+from wingbeat.machine.pool.connection import PROTOCOL as PROTOCOL
+from wingbeat.machine.pool.connection import Zygote as Zygote
+from wingbeat.machine.pool.connection import ZygoteError as ZygoteError
+from wingbeat.machine.pool.sandboxes import Sandboxes
+from wingbeat.machine.protocol import Scope
 from wingbeat.machine.system import host
 from wingbeat.machine.system.processes import (
     DATA_VARIABLE,
@@ -29,154 +37,15 @@ from wingbeat.machine.system.processes import (
 )
 
 SOURCE = Path(__file__).parent.with_name("zygote.py")
-PROTOCOL = 1
 TOKEN_ROOM = 160
 START_SECONDS = 120.0
-ANSWER_SECONDS = 30.0
 PROMPT_SECONDS = 5.0
 """For what a zygote answers at once unless it is stuck, and nothing is lost when it does not."""
-FORGET_SECONDS = 0.1
 LONGEST_SOCKET_PATH = host.MAX_SOCKET_PATH
 APART = "wingbeat_apart_"
 """Begins a name among the modules to import that no module has: it makes another zygote, and nothing else."""
 INHERITED = frozenset({"HOME", "LD_LIBRARY_PATH", "PATH", "SSL_CERT_DIR", "SSL_CERT_FILE", "TMPDIR"})
 """What a zygote takes from the server's own environment; its children get theirs from the launch."""
-
-
-class ZygoteError(Exception):
-    """A zygote did not start, did not answer, or refused."""
-
-
-class Zygote:
-    """A connection to one zygote."""
-
-    def __init__(
-        self, path: Path, on_event: Callable[[Zygote, dict[str, Any]], None], on_lost: Callable[[Zygote], None]
-    ) -> None:
-        self.path = path
-        self.hello: dict[str, Any] = {}
-        self.process: subprocess.Popen[bytes] | None = None
-        self.lost = False
-        self.retired = False
-        self.private = False
-        """Started by `start_private`, whose caller decides when it retires."""
-        self.cleanup: Callable[[], None] = lambda: None
-        """Called when it has exited."""
-        self._on_event = on_event
-        self._on_lost = on_lost
-        self._answers: dict[int, asyncio.Future[dict[str, Any]]] = {}
-        self._forgotten: list[str] = []
-        self._number = 0
-        self._writer: asyncio.StreamWriter | None = None
-        self._task: asyncio.Task[None] | None = None
-
-    @property
-    def mode(self) -> str:
-        return str(self.hello.get("mode", ""))
-
-    def usable(self) -> bool:
-        """False if its socket was removed, or packages were installed after it imported them."""
-        return not self.lost and self.path.exists() and not changed(self.hello.get("stamps", {}))
-
-    async def connect(self) -> None:
-        """Raises ZygoteError when nothing answers there, or something of another user's."""
-        try:
-            reader, writer = await asyncio.open_unix_connection(str(self.path), limit=64 * 1024 * 1024)
-        except OSError as error:
-            raise ZygoteError(f"cannot connect to {self.path}: {error}") from error
-        pid, uid = host.peer(writer.get_extra_info("socket"))
-        if uid != os.getuid():
-            writer.close()
-            raise ZygoteError(f"{self.path} belongs to another user (uid {uid})")
-        self._writer = writer
-        self._task = asyncio.create_task(self._read(reader), name=f"zygote-{self.path.name}")
-        try:
-            self.hello = await self.request("hello", timeout=10.0)
-            if self.hello.get("protocol") != PROTOCOL:
-                raise ZygoteError(f"the zygote on {self.path} uses protocol {self.hello.get('protocol')}")
-        except ZygoteError:
-            if pid and self.hello == {} and not self.lost:
-                # It holds the socket and does not answer: stopped, or stuck. Nothing will come of it.
-                with contextlib.suppress(OSError):
-                    os.kill(pid, signal.SIGKILL)
-            await self.close()
-            raise
-
-    async def request(self, op: str, *, timeout: float = ANSWER_SECONDS, **fields: Any) -> dict[str, Any]:
-        """Ask, and return the answer. Raises ZygoteError."""
-        if self._writer is None or self.lost:
-            raise ZygoteError(f"the zygote on {self.path} is gone")
-        self._number = number = self._number + 1
-        answer: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        line = json.dumps({"id": number, "op": op, **fields}).encode() + b"\n"
-        try:
-            self._writer.write(line)
-        except (OSError, RuntimeError) as error:
-            # Its end has closed the connection, and the loop has not told us yet.
-            raise ZygoteError(f"the zygote on {self.path} is gone: {error}") from error
-        self._answers[number] = answer
-        if op == "launch":
-            crash_point("launch.sent")
-        try:
-            message = await asyncio.wait_for(answer, timeout)
-        except TimeoutError:
-            raise ZygoteError(f"the zygote on {self.path} did not respond to {op} within {timeout:g} s") from None
-        finally:
-            self._answers.pop(number, None)
-        if not message.get("ok"):
-            raise ZygoteError(str(message.get("error", "refused")))
-        return message
-
-    def forget(self, token: str) -> None:
-        """Nobody will ask for this launch any more. Told soon, for many at once."""
-        if not self._forgotten:
-            asyncio.get_running_loop().call_later(FORGET_SECONDS, self._tell_forgotten)
-        self._forgotten.append(token)
-
-    def _tell_forgotten(self) -> None:
-        tokens, self._forgotten = self._forgotten, []
-        self.notify("forget", tokens=tokens)
-
-    def notify(self, op: str, **fields: Any) -> None:
-        """Send a request without waiting for the response."""
-        if self._writer is not None and not self.lost:
-            with contextlib.suppress(OSError, RuntimeError):
-                self._writer.write(json.dumps({"id": 0, "op": op, **fields}).encode() + b"\n")
-
-    async def _read(self, reader: asyncio.StreamReader) -> None:
-        try:
-            while line := await reader.readline():
-                message = json.loads(line)
-                if "event" in message:
-                    self._on_event(self, message)
-                else:
-                    answer = self._answers.get(message.get("id"))
-                    if answer is not None and not answer.done():
-                        answer.set_result(message)
-        except (OSError, ValueError):
-            pass
-        finally:
-            self.lost = True
-            for answer in self._answers.values():
-                if not answer.done():
-                    answer.set_exception(ZygoteError(f"the zygote on {self.path} is gone"))
-            if self._writer is not None:
-                self._writer.close()
-        self._on_lost(self)
-
-    async def close(self) -> None:
-        """Let go of it; it lives on."""
-        self._on_lost = lambda _: None
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
-        if self._writer is not None:
-            self._writer.close()
-
-    def reap(self) -> None:
-        """Collect its exit status if it was ours and has ended."""
-        if self.process is not None:
-            self.process.poll()
 
 
 class Zygotes:
@@ -195,7 +64,10 @@ class Zygotes:
         on_event: Callable[[Zygote, dict[str, Any]], None],
         on_lost: Callable[[Zygote], None],
         logger: Any,
+        sandboxes: Sandboxes | None = None,
     ) -> None:
+        """With `sandboxes`, every zygote is for one `Scope`. Methods that get none use the default one."""
+        self._sandboxes = sandboxes
         self._dir = runtime_dir
         self._marker = marker
         self._mode = mode
@@ -215,12 +87,12 @@ class Zygotes:
         self._stopping: dict[Path, asyncio.Task[None]] = {}
         self._used: dict[Path, float] = {}
 
-    def path(self, interpreter: str, preload: Sequence[str] = ()) -> Path:
+    def path(self, interpreter: str, preload: Sequence[str] = (), scope: Scope | None = None) -> Path:
         """The socket of the zygote for an interpreter. Another configuration, another version of the zygote's source,
         or an environment that was made anew at the same place, is another socket, so that an old zygote keeps its
         children and gets no new ones."""
         made = _made(interpreter)
-        key = (interpreter, *made, *preload)
+        key = (interpreter, scope, *made, *preload)
         if (known := self._paths.get(key)) is not None:
             return known
         configuration = [
@@ -231,6 +103,8 @@ class Zygotes:
             sorted(self._env.items()),
             self._marker,
         ]
+        if self._sandboxes is not None:
+            configuration.append(msgspec.to_builtins([self._sandboxes.revision, scope or self._sandboxes.default]))
         digest = hashlib.sha256(json.dumps(configuration).encode() + self._source).hexdigest()
         path = self._dir / f"z-{digest[:12]}.sock"
         if len(os.fsencode(path)) + 9 > LONGEST_SOCKET_PATH:
@@ -259,16 +133,17 @@ class Zygotes:
                 continue
             self._by_path[path] = zygote
             found.append(zygote)
-            if path != self.path(str(zygote.hello.get("interpreter", "")), zygote.hello.get("preload", [])):
+            scope = msgspec.convert(zygote.hello.get("scope"), Scope | None)
+            if path != self.path(str(zygote.hello.get("interpreter", "")), zygote.hello.get("preload", []), scope):
                 # Of another configuration or version of ours. It keeps its children and ends after them.
                 zygote.retired = True
                 with contextlib.suppress(ZygoteError):
                     await zygote.request("retire")
         return found
 
-    async def get(self, interpreter: str, preload: Sequence[str] = ()) -> Zygote:
+    async def get(self, interpreter: str, preload: Sequence[str] = (), scope: Scope | None = None) -> Zygote:
         """The zygote for an interpreter, started if need be. Raises ZygoteError."""
-        path = self.path(interpreter, preload)
+        path = self.path(interpreter, preload, scope)
         while path in self._stopping:
             await asyncio.wait({self._stopping[path]})
         zygote = self._by_path.get(path)
@@ -276,18 +151,22 @@ class Zygotes:
             if zygote.usable():
                 return zygote
             self.retire(zygote)
-        return await self._started(interpreter, path, preload, self._env)
+        return await self._started(interpreter, path, preload, self._env, scope)
 
-    async def start_private(self, interpreter: str, preload: Sequence[str], env: dict[str, str]) -> Zygote:
+    async def start_private(
+        self, interpreter: str, preload: Sequence[str], env: dict[str, str], scope: Scope | None = None
+    ) -> Zygote:
         """A new zygote with these variables, which `get` never returns. Raises ZygoteError."""
-        zygote = await self._started(interpreter, self._random_path(), preload, env)
+        zygote = await self._started(interpreter, self._random_path(), preload, env, scope)
         zygote.private = True
         return zygote
 
-    async def _started(self, interpreter: str, path: Path, preload: Sequence[str], env: dict[str, str]) -> Zygote:
+    async def _started(
+        self, interpreter: str, path: Path, preload: Sequence[str], env: dict[str, str], scope: Scope | None
+    ) -> Zygote:
         if path not in self._starting:
             self._starting[path] = asyncio.create_task(
-                self._start(interpreter, path, preload, env), name=f"start-{path.name}"
+                self._start(interpreter, path, preload, env, scope), name=f"start-{path.name}"
             )
             self._starting[path].add_done_callback(lambda _: self._starting.pop(path, None))
         return await asyncio.shield(self._starting[path])
@@ -336,14 +215,14 @@ class Zygotes:
         finally:
             del self._stopping[zygote.path]
 
-    async def _start(self, interpreter: str, path: Path, preload: Sequence[str], more: dict[str, str]) -> Zygote:
-        env = {name: os.environ[name] for name in INHERITED if name in os.environ}
-        env["FSSPEC_FILE"] = '{"auto_mkdir": true}'
-        env |= more
-        env[DATA_VARIABLE] = self._marker
+    async def _start(
+        self, interpreter: str, path: Path, preload: Sequence[str], more: dict[str, str], scope: Scope | None
+    ) -> Zygote:
+        inherited = {name: os.environ[name] for name in INHERITED if name in os.environ}
         # Room that each forked child fills with its own token, see `Environment` in forkserver/child.py.
-        env[TOKEN_VARIABLE] = NO_TOKEN * TOKEN_ROOM
-        configuration = {
+        marks = {DATA_VARIABLE: self._marker, TOKEN_VARIABLE: NO_TOKEN * TOKEN_ROOM}
+        env = {**inherited, "FSSPEC_FILE": '{"auto_mkdir": true}', **more, **marks}
+        configuration: dict[str, Any] = {
             "socket": str(path),
             "interpreter": interpreter,
             "marker": self._marker,
@@ -354,7 +233,14 @@ class Zygotes:
         }
         log = path.with_suffix(".log")
         try:
-            process = self._popen(interpreter, configuration, env, log)
+            python, sandbox = interpreter if host.LINUX else sys.executable, b""
+            if self._sandboxes is not None:
+                # Neither the environment's code nor a task's variables may reach a process on the host.
+                scope = scope or self._sandboxes.default
+                sandbox = await asyncio.to_thread(self._sandboxes.describe, interpreter, scope, env)
+                configuration |= {"role": "sandbox", "scope": msgspec.to_builtins(scope)}
+                python, env = sys.executable, inherited | marks
+            process = self._popen(python, configuration, env, log, sandbox)
         except OSError as error:
             raise ZygoteError(f"{interpreter} does not run: {error}") from error
         assert process.stdout is not None
@@ -387,13 +273,13 @@ class Zygotes:
 
     @staticmethod
     def _popen(
-        interpreter: str, configuration: dict[str, Any], env: dict[str, str], log: Path
+        interpreter: str, configuration: dict[str, Any], env: dict[str, str], log: Path, given: bytes
     ) -> subprocess.Popen[bytes]:
         # Not asyncio's: that one ends the process together with the loop.
-        with open(log, "wb") as errors:
+        with open(log, "wb") as errors, _input(given) as stdin:
             return subprocess.Popen(
-                [interpreter if host.LINUX else sys.executable, str(SOURCE), json.dumps(configuration)],
-                stdin=subprocess.DEVNULL,
+                [interpreter, str(SOURCE), json.dumps(configuration)],
+                stdin=stdin,
                 stdout=subprocess.PIPE,
                 stderr=errors,
                 env=env,
@@ -453,6 +339,16 @@ class Zygotes:
         if is_alive(pid, start):
             send(Process(pid=pid, parent=0, session=0, start=start, zombie=False), signal.SIGKILL)
             await self._wait_gone(zygote)
+
+
+def _input(data: bytes) -> IO[bytes]:
+    """In memory, because it may hold secrets."""
+    if not data:
+        return open(os.devnull, "rb")
+    file = tempfile.TemporaryFile(dir="/dev/shm")  # noqa: SIM115
+    file.write(data)
+    file.seek(0)
+    return file
 
 
 def _made(interpreter: str) -> list[int]:

@@ -39,3 +39,26 @@ def select(count: int | None) -> tuple[str, ...]:
     if devices:
         raise ValueError(f"--gpus is {count}, but this machine has {len(devices)}; lower --gpus, or leave it out")
     return tuple(map(str, range(count)))
+
+
+def isolate(assigned: tuple[str, ...], root: Path = Path("/")) -> tuple[list[str], tuple[str, ...]]:
+    """The device nodes that a sandbox needs for these GPUs, and their names for CUDA when it sees only those nodes.
+    A MIG instance or a WSL device has no node of its own: then the sandbox gets all, and the names stay."""
+    if not assigned:
+        return [], ()
+    nodes = {int(path.name[6:]): path for path in root.glob("dev/nvidia[0-9]*") if path.name[6:].isdigit()}
+    control = sorted({*root.glob("dev/nvidia*"), *root.glob("dev/dxg")} - {*nodes.values()})
+    usable = [minor for minor in sorted(nodes) if os.access(nodes[minor], os.R_OK | os.W_OK)]
+    minors, in_bus_order = {}, []
+    for file in sorted(root.glob("proc/driver/nvidia/gpus/*/information")):
+        fields = dict(re.findall(r"^([^:]+):\s*(.*)$", file.read_text(), re.MULTILINE))
+        if (minor := fields.get("Device Minor", "")).isdigit() and int(minor) in usable:
+            minors[fields.get("GPU UUID", "")] = int(minor)
+            in_bus_order.append(int(minor))
+    minors |= {str(index): minor for index, minor in enumerate(in_bus_order or usable)}
+    # CUDA accepts any unique prefix of a UUID.
+    chosen = [minors.get(name, next((minors[x] for x in minors if x.startswith(name)), None)) for name in assigned]
+    if None in chosen:
+        return [*map(str, (*control, *nodes.values()))], assigned
+    own = [nodes[minor] for minor in chosen if minor is not None]
+    return [*map(str, (*control, *own))], tuple(map(str, range(len(own))))

@@ -106,10 +106,10 @@ def used_memory(pid: int) -> int:
     return 0
 
 
-def _tcp_table() -> Iterator[tuple[int, int, bytes, str]]:
-    """Local port, remote port, state and /proc link target of every TCP socket."""
+def _tcp_table(process: int | str = "self") -> Iterator[tuple[int, int, bytes, str]]:
+    """Local port, remote port, state and /proc link target of every TCP socket in a process's network namespace."""
     for name in ("net/tcp", "net/tcp6"):
-        for row in map(bytes.split, _proc(name).splitlines()[1:]):
+        for row in map(bytes.split, _proc(f"{process}/{name}").splitlines()[1:]):
             yield int(row[1][-4:], 16), int(row[2][-4:], 16), row[3], f"socket:[{row[9].decode()}]"
 
 
@@ -124,13 +124,15 @@ def _tcp_sockets(processes: Iterable[int]) -> Iterator[tuple[int, int, str]]:
 def listening_ports(processes: Iterable[int]) -> list[int]:
     if not LINUX:
         return sorted({port for port, _, state in _tcp_sockets(processes) if state == "LISTEN"})
-    held = set()
+    networks: dict[str, tuple[int, set[str]]] = {}
     for pid in processes:
         with contextlib.suppress(OSError):
+            _, held = networks.setdefault(os.readlink(f"/proc/{pid}/ns/net"), (pid, set()))
             for name in os.listdir(f"/proc/{pid}/fd"):
                 with contextlib.suppress(OSError):
                     held.add(os.readlink(f"/proc/{pid}/fd/{name}"))
-    return sorted({port for port, _, state, link in _tcp_table() if state == b"0A" and link in held})
+    rows = ((row, held) for pid, held in networks.values() for row in _tcp_table(pid))
+    return sorted({port for (port, _, state, link), held in rows if state == b"0A" and link in held})
 
 
 def connections_to(port: int) -> int:

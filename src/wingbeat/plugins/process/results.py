@@ -10,6 +10,7 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import ProcessStatus
+from wingbeat.machine.sandbox.hints import with_sandbox_hint
 from wingbeat.plugins.common.classify import (
     NO_SPACE,
     SHUTDOWN,
@@ -49,6 +50,9 @@ class Results:
             tail = await self._log_tail(self._log_path(context.id, context.attempt), TAIL_LINES)
             limit = enforced_memory_limit(context) if status.out_of_memory else 0
             outcome = classify_exit(status, memory_limit=limit, tail=tail)
+        if status.sandboxed and outcome.error is not None:
+            error = msgspec.structs.replace(outcome.error, message=with_sandbox_hint(outcome.error.message))
+            outcome = msgspec.structs.replace(outcome, error=error)
         return ended(context, outcome, status, paths.report if paths.report in files else "")
 
     async def left(self, context: TaskExecutionContext, status: ProcessStatus) -> Outcome | None:

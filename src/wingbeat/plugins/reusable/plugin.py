@@ -116,7 +116,8 @@ class ReusablePlugin:
         what, _, report = run.wrote.partition("+")
         if what == "outputs":
             return ended(context, Outcome(), status, context.paths.report if report else "")
-        return await self._results.transition(context, status)
+        sandboxed = await self.replicas.is_sandboxed(str((context.state or {}).get("replica")))
+        return await self._results.transition(context, msgspec.structs.replace(status, sandboxed=sandboxed))
 
     async def _process_ended(self, context: TaskExecutionContext, end: End) -> Transition:
         """Its process is gone. What it wrote before stands; otherwise who was to blame decides."""

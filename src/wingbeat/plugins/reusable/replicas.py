@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import secrets
 from collections.abc import Callable
@@ -155,6 +156,8 @@ class Replicas(WarmProcesses[End]):
                         env=env,
                         log_path=self._settings.log_path(id, 1),
                         shared=True,
+                        socket=str(self._socket(token)),
+                        log_folder=self._log_folder(context.id),
                     )
                 )
             except BaseException as error:
@@ -183,6 +186,14 @@ class Replicas(WarmProcesses[End]):
             lambda run: self._heard(pool, name, run),
             lambda: self._ready(pool, name),
         )
+
+    def _log_folder(self, id: ActionId) -> str:
+        """Holds the logs of all runs in the action's project and domain."""
+        other = msgspec.structs.replace(id, run=f"{id.run}-")
+        return os.path.commonpath([self._settings.log_path(each, 1) for each in (id, other)])
+
+    async def is_sandboxed(self, name: str) -> bool:
+        return (await self._machine.observe(name)).sandboxed
 
     def _socket(self, token: str) -> Path:
         return self._dir / f"r-{token.split('-')[2]}.sock"

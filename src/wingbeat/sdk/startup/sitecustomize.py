@@ -14,7 +14,7 @@ _FOLDER = os.path.dirname(os.path.abspath(__file__))
 
 
 class _Finder:
-    """Finds the package `_wingbeat`, and adds the patches to the import of `flyte`."""
+    """Finds the package `_wingbeat`, and adds the patches to the imports of `flyte` and `socket`."""
 
     def find_spec(self, name: str, path: "Any" = None, target: "Any" = None) -> "Any":
         if name == "_wingbeat":
@@ -23,7 +23,7 @@ class _Finder:
             package = ModuleSpec(name, None, is_package=True)
             package.submodule_search_locations = [os.path.dirname(os.path.dirname(_FOLDER))]
             return package
-        if name != "flyte":
+        if name not in ("flyte", "socket"):
             return None
         others = (each for each in sys.meta_path if not isinstance(each, _Finder) and hasattr(each, "find_spec"))
         spec: Any = next(filter(None, (each.find_spec(name, path, target) for each in others)), None)
@@ -42,10 +42,11 @@ class _Loader:
     def exec_module(self, module: "Any") -> None:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
-        if hasattr(module, "TaskEnvironment"):  # not another module of that name
-            from importlib import import_module
-
-            import_module("_wingbeat.sdk.task").require(main=False)
+        # The attributes rule out other modules with these names.
+        if hasattr(module, "TaskEnvironment"):
+            __import__("_wingbeat.sdk.task", fromlist=["require"]).require(main=False)
+        elif hasattr(module, "SocketIO") and sys.version_info >= (3, 10) and "_WINGBEAT_OUTPUT" in os.environ:  # noqa: UP036
+            __import__("_wingbeat.sdk.ports", fromlist=["install"]).install()
 
 
 def _import_shadowed() -> None:

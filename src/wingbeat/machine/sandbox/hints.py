@@ -1,0 +1,41 @@
+"""Names the setting that would give a sandbox what its error says is missing."""
+
+from __future__ import annotations
+
+import re
+
+from . import layout
+
+_PATH_ERROR = re.compile(r"no such file|not exist|not ?found|read-only file system|unable to open|cannot open", re.I)
+_PATH = re.compile(r"""(?<![\w.:/~>-])/[\w.-][^\s'":,;()]*""")
+_PORT_ERROR = re.compile(
+    r"connection refused|ECONNREFUSED|connect call failed|all connection attempts failed|"
+    r"(cannot|could not|couldn't|can't|failed to|unable to) connect",
+    re.I,
+)
+_LOOPBACK_PORT = re.compile(r"(?:localhost|127\.0\.0\.1|::1)\W{0,4}(?:port\W?)?\s?(\d{2,5})\b")
+_OTHER_HOST = re.compile(r"host=['\"]|\d+\.\d+\.\d+\.\d+|://")
+_SEARCHED = 20_000
+
+
+def with_sandbox_hint(message: str) -> str:
+    """A parent's error often quotes its child's, so the hint is added only once."""
+    if "--share" in message:
+        return message
+    text = message[-_SEARCHED:]
+    for line in filter(_PATH_ERROR.search, reversed(text.splitlines())):
+        for path in (each.rstrip(".") for each in _PATH.findall(line)):
+            if not any(layout.is_below(path, own) for own in (layout.HOME, "/dev", "/proc", "/usr", "/bin")):
+                suffix = ":rw" if "read-only" in line.lower() else ""
+                return (
+                    f"{message}\nThis ran in a sandbox, which sees only the host paths that the server shares. If "
+                    f"{path} is on the host, an administrator can share it or its folder: wingbeat up --share "
+                    f"PATH{suffix}"
+                )
+    port = _LOOPBACK_PORT.search(text)
+    if _PORT_ERROR.search(text) and (port or not _OTHER_HOST.search(text)):
+        return (
+            f"{message}\nThis ran in a sandbox, which has its own localhost. If the service is on the host's, an "
+            f"administrator can share its port: wingbeat up --share-port {port[1] if port else 'PORT'}"
+        )
+    return message

@@ -1,0 +1,22 @@
+"""What every sandbox looks like from inside."""
+
+from __future__ import annotations
+
+USER, USER_ID = "flyte", 65532
+HOME = "/home/flyte"
+"""Also the working directory, as in the SDK's images."""
+TMP = "/tmp"
+CACHES = "/var/cache/wingbeat"
+"""Download caches, shared within a project."""
+SCRATCH = "/run/wingbeat/scratch"
+PRIVATE = "/run/wingbeat/private"
+"""Backs a launch's private folders other than HOME and TMP, and holds its socket."""
+SOCKET = "worker.sock"
+OWN = (HOME, TMP, "/dev")
+"""Each launch mounts its own folder over these."""
+DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
+
+
+def is_below(path: str, folder: str) -> bool:
+    """Also true for the folder itself."""
+    return f"{path}/".startswith(f"{folder.rstrip('/')}/")

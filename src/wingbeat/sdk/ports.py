@@ -1,0 +1,57 @@
+"""Notices that a task could not bind a port, from its output. On a shared network, another task may hold it.
+
+Servers print that error themselves. Python's is written to the launch's output here, because its message does not
+name the port, and because a subprocess's output is often discarded.
+"""
+
+from __future__ import annotations
+
+import _socket
+import errno
+import os
+import sys
+
+TYPE_CHECKING = False  # Every Python subprocess that uses sockets imports this module, so it imports little.
+if TYPE_CHECKING:
+    from typing import Any
+
+OUTPUT_VARIABLE = "_WINGBEAT_OUTPUT"
+"""Environment variable with a path that leads to the launch's output."""
+_FAILURE = rb"(?i)already in use|EADDRINUSE|(not|n't|failed to|unable to) bind"
+
+
+def failed_binds(output: bytes) -> list[int]:
+    """The numbers that could be ports, in lines that report a failed bind."""
+    if not any(word in output for word in (b" in use", b"EADDRINUSE", b" bind")):
+        return []
+    import re
+
+    lines = b" ".join(line for line in output.splitlines() if re.search(_FAILURE, line))
+    return sorted({int(number) for number in re.findall(rb"\b\d{2,5}\b", lines)})[:100]
+
+
+def install() -> None:
+    """After `socket` is imported."""
+    reported = set()
+
+    def bind(self: Any, address: Any, /) -> None:
+        try:
+            _socket.socket.bind(self, address)
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE and isinstance(address, tuple) and len(reported) < 3:
+                if address[1] not in reported:
+                    _report(address[1])
+                reported.add(address[1])
+            raise
+
+    kind = sys.modules["socket"].socket
+    if "bind" not in vars(kind):
+        kind.bind = bind
+
+
+def _report(port: int) -> None:
+    try:
+        with open(os.open(os.environ[OUTPUT_VARIABLE], os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK), "w") as output:
+            output.write(f"wingbeat: port {port} is already in use\n")
+    except (OSError, KeyError):
+        pass
