@@ -329,6 +329,17 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
         yield Finding("mount namespaces", Level.OK, "available")
 
 
+def _isolation(settings: Settings) -> Iterator[Finding]:
+    from wingbeat.server.local.isolation import sandbox_obstacle, wants_sandbox
+
+    obstacle = sandbox_obstacle(settings)
+    if obstacle and wants_sandbox(settings, DataFolder(settings.data_dir)):
+        level = Level.FAIL if settings.isolation == "sandbox" else Level.WARN
+        yield Finding("isolation", level, "tasks and apps cannot run in sandboxes", obstacle)
+    else:
+        yield Finding("isolation", Level.OK, f"no sandboxes: {obstacle}" if obstacle else "sandboxes are available")
+
+
 def _budget(settings: Settings) -> Iterator[Finding]:
     from wingbeat.machine import BudgetSettings
 
@@ -414,6 +425,7 @@ CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _memory_limits,
     _budget,
     _namespaces,
+    _isolation,
     _names,
     _proxies,
 )

@@ -72,6 +72,8 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
     }
     if info.client_url:
         lines["Team endpoint"] = f"{info.client_url} (uploads on port {folder.kept_port('transfer/port')})"
+    if info.client_url or info.isolation != "host":
+        lines["Isolation"] = info.isolation
     if info.app_proxy:
         lines["App proxy"] = info.app_proxy
     if info.retention:

@@ -44,7 +44,7 @@ def installed(minor: str = "") -> list[Python]:
     """Every usable one (of a minor version), the newest first; each installation once. The server's own comes before
     its equals."""
     found: dict[str, Python] = {}
-    for path in _candidates():
+    for path in candidates():
         # Asking an interpreter takes a while, and most say in their name what they are.
         named = _NAME.fullmatch(Path(os.path.realpath(path)).name)
         if minor and named and named[1] and f"3{named[1]}" != minor:
@@ -134,14 +134,15 @@ def _own() -> str:
     return str(getattr(sys, "_base_executable", sys.executable))
 
 
-def _candidates() -> Iterator[Path]:
+def managed_folder() -> Path:
+    """Where uv installs the Pythons that it fetches."""
+    return Path(os.environ.get("UV_PYTHON_INSTALL_DIR") or Path.home() / ".local/share/uv/python")
+
+
+def candidates() -> Iterator[Path]:
+    """Every interpreter that an environment may be built on."""
     yield Path(_own())
-    home = Path.home()
-    roots = [
-        Path(os.environ.get("PYENV_ROOT") or home / ".pyenv") / "versions",
-        Path(os.environ.get("UV_PYTHON_INSTALL_DIR") or home / ".local/share/uv/python"),
-    ]
-    for root in roots:
+    for root in (Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv") / "versions", managed_folder()):
         if root.is_dir():
             yield from (folder / "bin" / "python3" for folder in sorted(root.iterdir()))
     for entry in (*os.environ.get("PATH", "").split(os.pathsep), "/usr/local/bin", "/usr/bin"):

@@ -18,6 +18,7 @@ from wingbeat.apps.local.launcher import Launcher, token_of
 from wingbeat.apps.local.state import Instance
 from wingbeat.logs.files import tail_log
 from wingbeat.machine import LaunchError, Machine, ProcessState, ProcessStatus
+from wingbeat.machine.sandbox.hints import with_sandbox_hint
 
 LAUNCH_AGAIN = 2.0
 """Seconds until a launch is tried again for which the computer lacked something."""
@@ -159,6 +160,8 @@ class Replica:
             self.started_at = status.started_at
             if status.state in _GONE:
                 self.ending = await self._with_tail(explain(status, self.revision, was_ready=self.instance.ready))
+                if status.sandboxed:
+                    self.ending = msgspec.structs.replace(self.ending, message=with_sandbox_hint(self.ending.message))
                 return
             if status.state is not ProcessState.RUNNING:
                 self._is(ReplicaState.PENDING, status.reason)

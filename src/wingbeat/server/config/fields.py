@@ -18,6 +18,7 @@ from pydantic_settings import NoDecode
 from wingbeat.auth.groups import GroupRoles
 from wingbeat.installation import extra_command
 from wingbeat.server.config import quantities
+from wingbeat.server.config.shares import parse_paths, parse_ports
 
 DEFAULT_PORT = 7878
 DEFAULT_APPS_PORT = 30081
@@ -46,6 +47,8 @@ Seconds = Annotated[float, BeforeValidator(quantities.parse_seconds), Field(ge=0
 Names = Annotated[tuple[str, ...], NoDecode, BeforeValidator(_split)]
 Links = Annotated[tuple[str, ...], NoDecode, BeforeValidator(quantities.split_links)]
 Hosts = Annotated[Names, AfterValidator(lambda names: tuple(" ".join(names).replace(",", " ").split()))]
+Items = Annotated[Names, AfterValidator(lambda items: _split(",".join(items)))]
+"""For a repeatable option, each use of which may be a list."""
 Pair = Annotated[str, _matching(r"[^=]+=[^=]+", "expected comma-separated pairs such as `spark=my-spark`")]
 Pairs = Annotated[tuple[Pair, ...], NoDecode, BeforeValidator(_split)]
 Port = Annotated[int, Field(ge=0, le=65535)]
@@ -222,6 +225,18 @@ class MachineFields:
     startups: int | None = Field(None, ge=1, description="Maximum number of task processes starting at once.")
     mode: Literal["zygote", "spawn"] = Field(
         "zygote", description="Fork tasks from a warm process, or spawn a new interpreter for each."
+    )
+    isolation: Literal["auto", "sandbox", "host"] = Field(
+        "auto",
+        description="sandbox: each task and app has its own files, processes and ports. host: they use this machine's. "
+        "auto: sandbox for a data folder that was created with --auth.",
+    )
+    share: Annotated[Items, _checked(parse_paths)] = Field(
+        (),
+        description="Host path that sandboxes see, read-only unless it ends in `:rw`: [PROJECT=]PATH[:rw]. Repeatable.",
+    )
+    share_port: Annotated[Items, _checked(parse_ports)] = Field(
+        (), description="Loopback port of the host that sandboxes reach: [PROJECT=]PORT. Repeatable."
     )
     client_data: Literal["auto", "server", "paths"] = Field(
         "auto",

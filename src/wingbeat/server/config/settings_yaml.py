@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from difflib import get_close_matches
 from typing import Any, get_args, get_origin
 
@@ -10,6 +11,8 @@ from pydantic.fields import FieldInfo
 
 PAIR_LISTS = ("queues", "plugin_for", "log_links", "deliveries", "oidc_roles")
 """Lists of NAME=VALUE, which may also be written as mappings."""
+PROJECT_LISTS = ("share", "share_port")
+"""Lists of [PROJECT=]VALUE, in which a mapping gives each project a value or a list."""
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]
@@ -40,6 +43,19 @@ def load_yaml(text: str, only: str = "") -> Any:
     return None if node is None else loader.construct_document(node)
 
 
+def _by_project(value: Any, prefix: str = "") -> Iterator[str]:
+    if isinstance(value, dict) and not prefix:
+        for project, values in value.items():
+            yield from _by_project(values, f"{project}=")
+    elif isinstance(value, list):
+        for each in value:
+            yield from _by_project(each, prefix)
+    elif isinstance(value, str):
+        yield from (prefix + each.strip() for each in value.split(","))
+    else:
+        raise ValueError("expected a list, whose entries may be `PROJECT: [VALUE, ...]`")
+
+
 def normalize(name: str, field: FieldInfo, value: Any) -> Any:
     """`value` in the form that the setting's type validates. Raises ValueError."""
     choices = get_args(field.annotation)
@@ -54,6 +70,8 @@ def normalize(name: str, field: FieldInfo, value: Any) -> Any:
         return ()
     if value is None and field.default == "":
         return ""
+    if isinstance(value, dict | list) and name in PROJECT_LISTS:
+        return tuple(_by_project(value))
     if isinstance(value, dict) and name in PAIR_LISTS:
         if not all(isinstance(each, str) for each in value.values()):
             raise ValueError("each entry needs one value, as in `NAME: VALUE`")

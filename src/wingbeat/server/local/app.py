@@ -15,6 +15,7 @@ import msgspec
 import structlog
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.apps.local.callers import caller_address
 from wingbeat.apps.local.forward_auth import listening
 from wingbeat.apps.service import AppServing
 from wingbeat.control import Builder
@@ -24,6 +25,7 @@ from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine
+from wingbeat.machine.pool.sandboxes import Forward
 from wingbeat.machine.system import delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
@@ -39,6 +41,7 @@ from wingbeat.server.local.apps import app_serving, ingress, resolves
 from wingbeat.server.local.confinement import confine
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.images import build_variables, care_for
+from wingbeat.server.local.sandboxes import sandboxes
 from wingbeat.server.runtime import (
     configure_logging as configure_logging,
 )
@@ -103,6 +106,7 @@ class Server(Assembly):
             memory_limits=settings.memory_limits,
             zygote_idle=settings.zygote_idle,
             interpreter=str(settings.python),
+            sandboxes=sandboxes(settings, self.folder, self._host_ports) if settings.isolation == "sandbox" else None,
         )
         if self.access:
             confine(self.machine, self.access.workloads, settings, self.folder)
@@ -166,6 +170,16 @@ class Server(Assembly):
             await self._stack.enter_async_context(listening(Path(self._ingress.auth_socket), check))
         parts = self.settings, self.folder, self._ingress, self._contract, self.database, self.control, self.machine
         return app_serving(*parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving)
+
+    def _host_ports(self, project: str) -> list[Forward]:
+        """The server's own listeners, which every sandbox reaches."""
+        api, apps = seen_from_here(self.settings.host).strip("[]"), self._ingress
+        return [
+            Forward(api, self.settings.port or 0),
+            Forward(api, self.data_server.port),
+            Forward(seen_from_here(apps.host).strip("[]"), apps.port),
+            Forward("127.0.0.1", apps.internal_port, caller_address(project) if self.access else ""),
+        ]
 
     def keep_running(self) -> bool:
         return self.folder.stop_request().keep_tasks

@@ -36,38 +36,49 @@ def trust_boundary() -> str:
     else:
         hidden = "The database and keys are hidden from them, but not from image builds."
     return (
-        f"Tasks and apps run as the server's user, with its files and the stored data of all projects. {hidden} "
-        "Give the runner role only to people you would give a shell as that user."
+        "Tasks and apps run as the server's user, with its files, and the stored data and apps of all projects. "
+        f"{hidden} Give the runner role only to people you would give a shell as that user."
     )
+
+
+def sandbox_boundary(settings: Settings) -> str:
+    text = "Tasks and apps run in sandboxes. They share this machine's kernel, and reach what its network does."
+    if "://" in settings.storage_uri.removeprefix("file://").removeprefix("local://"):
+        text += " They get the server's credentials for the bucket, and so can read the data of all projects."
+    if os.getuid() == 0:
+        text += " The server runs as root, so they can read /etc and change kernel settings: use an unprivileged user."
+    return text
+
+
+def private_files(settings: Settings) -> list[Path]:
+    """The server's state, keys and settings."""
+    files = [settings.data_dir, *settings.tls_files, *filter(None, [settings.config_file, settings.oidc_secret_file])]
+    if settings.database and "://" not in settings.database:
+        files += [Path(settings.database + suffix) for suffix in ("", "-wal", "-shm")]
+    if settings.apps_certificate not in ("", "local"):
+        files.append(Path(settings.apps_certificate_key or settings.apps_certificate).expanduser())
+    return files
 
 
 def confine(machine: LocalMachine, workloads: Workloads, settings: Settings, folder: DataFolder) -> None:
     def credential(spec: LaunchSpec) -> str:
-        id = spec.action
-        holder = id.org, id.project, id.domain, id.run
-        if spec.shared:
-            # A reusable worker's action is a placeholder. Tasks cannot override these variables.
-            project, domain = (spec.env[f"FLYTE_INTERNAL_EXECUTION_{part}"] for part in ("PROJECT", "DOMAIN"))
-            holder = spec.env["_U_ORG_NAME"], project, domain, spec.token
-        return Workload("process", *holder, launch=spec.token).token(workloads.key)
+        name = spec.token if spec.shared else spec.action.run
+        return Workload("process", *spec.owner, name, launch=spec.token).token(workloads.key)
 
     async def is_running(workload: Workload) -> bool:
         return (await machine.observe(workload.launch)).state in (ProcessState.STARTING, ProcessState.RUNNING)
 
     workloads.checks["process"] = is_running
-    if sandbox_problem():
+    if settings.isolation == "sandbox" or sandbox_problem():
         machine.confinement = Confinement(credential)
         return
-    hidden = [folder.path, *settings.tls_files, *filter(None, [settings.config_file, settings.oidc_secret_file])]
-    if settings.database and "://" not in settings.database:
-        hidden += [Path(settings.database + suffix) for suffix in ("", "-wal", "-shm")]
     images = folder.path / "images"
     images.mkdir(mode=0o700, exist_ok=True)
     storage = Path(settings.storage_uri.removeprefix("file://").removeprefix("local://")).absolute()
     visible = [path for path in (images, storage, settings.python.parent.parent) if folder.path in path.parents]
     machine.confinement = Confinement(
         credential,
-        hidden=tuple(str(path.resolve()) for path in hidden),
+        hidden=tuple(str(path.resolve()) for path in private_files(settings)),
         visible=tuple(map(str, visible)),
         sockets=str(folder.runtime_dir),
     )

@@ -1,0 +1,94 @@
+"""Decides between `--isolation sandbox` and `host` when the server starts."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from wingbeat.machine import zygote
+from wingbeat.machine.sandbox import layout
+from wingbeat.server.config.settings import Settings, SettingsError
+from wingbeat.server.config.shares import parse_paths
+from wingbeat.server.local.folder import DataFolder
+
+_SANDBOX_PATHS = (*layout.OWN, "/proc", layout.CACHES, layout.PRIVATE)
+_GUIDE = "see docs/operations/isolation.md"
+
+
+def choose_isolation(settings: Settings, folder: DataFolder) -> tuple[str, list[str]]:
+    """The mode to use, and warnings. A folder remembers that the sandbox is its default. Raises SettingsError."""
+    shares = ["--share and --share-port apply only to --isolation sandbox"] * bool(
+        settings.share or settings.share_port
+    )
+    if not wants_sandbox(settings, folder):
+        if settings.auth and settings.isolation == "auto":
+            return "host", [
+                "tasks and apps can read each other's data and this user's files, because this data folder does not "
+                f"use sandboxes yet. Switch with --isolation sandbox, or keep this with --isolation host; {_GUIDE}"
+            ]
+        return "host", shares
+    obstacle = sandbox_obstacle(settings)
+    if obstacle and settings.isolation == "sandbox":
+        raise SettingsError(f"--isolation sandbox is not possible: {obstacle}")
+    if not obstacle:
+        _check_shares(settings)
+    if settings.auth:
+        folder.default_to_sandbox()
+    if obstacle:
+        return "host", [f"tasks and apps run WITHOUT sandboxes: {obstacle}. To accept that, set --isolation host"]
+    return "sandbox", []
+
+
+def wants_sandbox(settings: Settings, folder: DataFolder) -> bool:
+    if settings.isolation != "auto":
+        return settings.isolation == "sandbox"
+    used = folder.kept_port() is not None or any((folder.path / x).exists() for x in ("wingbeat.db", "secrets.key"))
+    return settings.auth and (folder.defaults_to_sandbox or not used)
+
+
+def sandbox_obstacle(settings: Settings) -> str:
+    """Why there can be no sandboxes with these settings on this host, and what to do; empty if there can."""
+    for name in ("images", "containers"):
+        if (engine := getattr(settings, name)) in ("podman", "docker"):
+            return f"containers of {engine} would run outside the sandbox; leave out --{name} {engine}"
+    return _host_obstacle()
+
+
+def find_slirp4netns() -> str | None:
+    return shutil.which("slirp4netns") or shutil.which("slirp4netns", path=Path(sys.executable).parent)
+
+
+@functools.cache
+def _host_obstacle() -> str:
+    if sys.platform != "linux":
+        return "sandboxes need Linux"
+    if (program := find_slirp4netns()) is None:
+        return "slirp4netns is not installed (apt-get install slirp4netns, or get it from conda-forge)"
+    if not os.access("/dev/net/tun", os.R_OK | os.W_OK):
+        return "this user cannot open /dev/net/tun (sudo modprobe tun && sudo chmod 666 /dev/net/tun)"
+    trial = [sys.executable, "-I", zygote.__file__, json.dumps({"role": "probe", "slirp4netns": program})]
+    try:
+        done = subprocess.run(trial, capture_output=True, text=True, errors="replace", cwd="/", timeout=60)
+    except subprocess.TimeoutExpired:
+        return "a trial sandbox did not start within 60 s"
+    said = (done.stdout.strip() or done.stderr.strip()).rpartition("\n")[2]
+    return f"this host does not allow them ({said or f'exit code {done.returncode}'})" if done.returncode else ""
+
+
+def _check_shares(settings: Settings) -> None:
+    storage = settings.storage_uri.removeprefix("file://").removeprefix("local://")
+    for _, path, _ in parse_paths(settings.share):
+        real, problem = os.path.realpath(path), ""
+        if not os.access(real, os.F_OK):
+            problem = "does not exist, or this user cannot reach it; create it, or remove it from the setting"
+        elif own := next((x for x in _SANDBOX_PATHS if layout.is_below(x, path) or layout.is_below(x, real)), ""):
+            problem = f"would replace the sandbox's own {own}; share folders below it instead"
+        elif any(layout.is_below(real, os.path.realpath(x)) for x in (settings.data_dir, storage)):
+            problem = "is in the server's data or storage folder; pass stored data to tasks as inputs instead"
+        if problem:
+            raise SettingsError(f"share (from {settings.origins['share']}): {path} {problem}")

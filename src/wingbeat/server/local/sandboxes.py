@@ -1,0 +1,132 @@
+"""What sandboxes see of this machine under `--isolation sandbox`, besides the system's folders."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import wingbeat
+from wingbeat.images import pythons
+from wingbeat.machine import Mount
+from wingbeat.machine.launch.variables import host_variables
+from wingbeat.machine.pool.sandboxes import Forward, Sandboxes
+from wingbeat.machine.protocol import Scope
+from wingbeat.machine.sandbox import layout
+from wingbeat.resources import DEFAULT_ORG
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.config.shares import SharedPath, parse_paths, parse_ports
+from wingbeat.server.local.confinement import private_files
+from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.local.isolation import find_slirp4netns
+from wingbeat.server.local.sandbox_storage import storage_mounts
+from wingbeat.storage import access_variables
+
+_PATH_VARIABLES = (
+    "_FILE",
+    "_DIR",
+    "_BUNDLE",
+    "_CAINFO",
+    "_FILE_PATH",
+    "_CERTS",
+    "_LIBRARY_PATH",
+    "CUDA_HOME",
+    "JAVA_HOME",
+)
+"""Endings of those variables that tasks get from the server by default and that name certificates or libraries."""
+_ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *sys.path]))"
+
+
+def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str], list[Forward]]) -> Sandboxes:
+    """`own_ports` returns the server's listeners for a project."""
+    paths, ports = parse_paths(settings.share), parse_ports(settings.share_port)
+    storage = settings.storage_uri.removeprefix("file://").removeprefix("local://")
+    hidden = [*private_files(settings), folder.runtime_dir, *([] if "://" in storage else [Path(storage)])]
+    hidden_paths = tuple(sorted({os.path.realpath(path) for path in hidden}))
+    access = access_variables(settings.storage_uri, os.environ)
+    endpoints = [urlsplit(value) for name, value in access.items() if "ENDPOINT" in name]
+    programs = functools.cache(lambda: [*_programs(str(settings.python)), *_named_by_variables(access)])
+
+    def shared(project: str) -> list[SharedPath]:
+        return sorted((each for each in paths if each.project in ("", project)), key=lambda each: each.writable)
+
+    def mounts(interpreter: str, scope: Scope) -> list[Mount]:
+        caches = folder.path / "caches" / scope.project
+        caches.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # By name alone: an image's commands can change the links and files in its environment.
+        built = {Path(each).parent for each in (Path(interpreter).parent, *scope.command_folders)}
+        read_only = [*programs(), *(str(each) for each in built if each.parent == folder.path / "images" / "envs")]
+        return [
+            *(mount for path in read_only for mount in _mounts_of(path)),
+            *(mount for each in shared(scope.project) for mount in _mounts_of(each.path, each.writable)),
+            Mount(os.path.realpath(caches), layout.CACHES, True),
+            *storage_mounts(settings, scope),
+        ]
+
+    def forwards(project: str) -> list[Forward]:
+        return [
+            *own_ports(project),
+            *(Forward(url.hostname, url.port) for url in endpoints if url.hostname and url.port),
+            *(Forward("127.0.0.1", each.port) for each in ports if each.project in ("", project)),
+        ]
+
+    revision = [settings.share, settings.auth, settings.storage_uri, settings.domains, hidden_paths]
+    return Sandboxes(
+        slirp4netns=find_slirp4netns() or "slirp4netns",
+        default=Scope(DEFAULT_ORG, settings.project),
+        revision=hashlib.sha256(json.dumps(revision).encode()).hexdigest(),
+        mounts=mounts,
+        shared=lambda project: [each.path for each in shared(project)],
+        forwards=forwards,
+        hidden=hidden_paths,
+    )
+
+
+def _mounts_of(path: str, writable: bool = False) -> list[Mount]:
+    """For a path that the administrator controls: where it is, and where a link calls it."""
+    real = os.path.realpath(path)
+    return [Mount(real, target, writable) for target in {real, os.path.normpath(path)}]
+
+
+def _programs(python: str) -> list[str]:
+    """Wingbeat, the server's and the tasks' Python with their packages, and the Pythons that images may be built on."""
+    found = {str(Path(wingbeat.__file__).parent)}
+    for interpreter in {python, sys.executable}:
+        env = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+        said = subprocess.run([interpreter, "-c", _ASK_PATHS], capture_output=True, text=True, cwd="/", env=env).stdout
+        found |= {path for path in json.loads(said.rstrip().rpartition("\n")[2] or "[]") if path.startswith("/")}
+    for interpreter in {python, sys.executable, *map(str, pythons.candidates())}:
+        found |= {str(link.parent.parent) for link in _links(Path(interpreter))}
+    found.add(str(pythons.managed_folder()))
+    home, data = Path.home().resolve(), Path.home().resolve() / ".local" / "share"
+    # A prefix such as ~/.local holds much more than Python.
+    broad = {path for path in found if any(layout.is_below(str(x), os.path.realpath(path)) for x in (home, data))}
+    found = found - broad | {f"{path}/{name}" for path in broad - {"/"} for name in ("bin", "lib", "lib64", "include")}
+    found -= {"/tmp", "/var", "/run"}
+    return sorted(path for path in found if not any(other != path and _contains(other, path) for other in found))
+
+
+def _contains(folder: str, path: str) -> bool:
+    return layout.is_below(path, folder) and layout.is_below(os.path.realpath(path), os.path.realpath(folder))
+
+
+def _links(path: Path) -> Iterator[Path]:
+    """The path, and each that its symbolic links lead through."""
+    for _ in range(20):
+        yield path
+        if not path.is_symlink():
+            return
+        path = Path(os.path.normpath(path.parent.resolve() / path.readlink()))
+
+
+def _named_by_variables(access: dict[str, str]) -> Iterator[str]:
+    """Certificates, libraries and the storage's credential files."""
+    named = [value for name, value in host_variables().items() if name.endswith(_PATH_VARIABLES)]
+    files = [value for value in access.values() if value.startswith("/") and os.path.isfile(value)]  # noqa: PTH113
+    return (path for value in (*named, *files) for path in value.split(":") if path.startswith("/") and path != "/")
