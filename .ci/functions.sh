@@ -14,6 +14,9 @@ isolated() {
 	unshare "${options[@]}" bash -c '. .ci/functions.sh && ip link set lo up && "$@"' isolated "$@"
 }
 
+# unprivileged COMMAND...: runs it as `nobody` if this user is root.
+unprivileged() { python scripts/unprivileged.py bash -c '. .ci/functions.sh && "$@"' unprivileged "$@"; }
+
 # unlocked RESOLUTION: tests with the dependencies that uv picks by that strategy.
 unlocked() {
 	local venv=$STAGE_TMP/venv

@@ -18,6 +18,7 @@ PROGRAMS = (
     "latency",
     "fanout",
     "auth",
+    "sandbox",
     "libraries",
     "more_libraries",
     "reusable",

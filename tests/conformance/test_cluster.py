@@ -4,6 +4,8 @@ import json
 
 import pytest
 from cluster import NAMESPACE
+from tests.isolation.observations import DIFFERENT, SAME, observe
+from tests.support.server import Server
 
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
 
@@ -63,3 +65,15 @@ def test_an_aborted_container_task_gets_no_time_for_outputs_that_nobody_wants(se
     server.until(run, lambda seen: any((a["task"] or "").endswith("deaf") and a["phase"] == "RUNNING" for a in seen))
     server.flyte("abort", "run", run)
     server.until(run, lambda _: any("initContainers" in pod["spec"] for pod in ending(30)))
+
+
+def test_tasks_observe_the_same_in_sandboxes_as_in_pods_but_for_the_documented_differences(server, tmp_path):
+    local = Server(tmp_path / "data", tmp_path / "home", "--isolation", "sandbox", "--share", f"{tmp_path}:rw")
+    local.up()
+    try:
+        in_sandboxes = observe(local, tmp_path / "sandboxes")
+    finally:
+        local.stop()
+    in_pods = observe(server, tmp_path / "pods")
+    assert {name: value for name, value in in_pods.items() if value == in_sandboxes[name]} == SAME
+    assert {name: (in_sandboxes[name], in_pods[name]) for name in in_pods.keys() - SAME} == DIFFERENT

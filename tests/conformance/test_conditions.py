@@ -67,7 +67,7 @@ def test_signalling_what_is_not_a_condition_or_not_there_says_so(server, outcome
     assert missing.code != 0 and "nosuchaction" in missing.flat
 
 
-def test_a_webhook_is_told_where_to_answer_and_answers(server):
+def test_a_webhook_is_told_where_to_answer_and_answers(server, request):
     told = []
 
     class Site(http.server.BaseHTTPRequestHandler):
@@ -89,6 +89,8 @@ def test_a_webhook_is_told_where_to_answer_and_answers(server):
 
     with http.server.HTTPServer(("127.0.0.1", 0), Site) as site:
         threading.Thread(target=site.serve_forever, daemon=True).start()
+        if server.sandboxed:
+            server = request.getfixturevalue("start_server")("--share-port", str(site.server_port))
         seen = server.go("conditions", "hooked", "--url", f"http://127.0.0.1:{site.server_port}/")
         site.shutdown()
     assert seen["outputs"] == ["approved"]

@@ -4,6 +4,7 @@ import os
 import signal
 
 import pytest
+from tests.support.processes import host_pid
 
 
 def end(action):
@@ -121,8 +122,7 @@ def test_a_process_killed_from_outside_is_launched_again_r11_4(server, started):
     ((run, folder),) = started
     server.until(run, lambda _: list(folder.glob("pid-*")))
     (mark,) = folder.glob("pid-*")
-    pid = int(mark.name.removeprefix("pid-").split(".")[0])
-    os.kill(pid, signal.SIGKILL)
+    os.kill(host_pid(*map(int, mark.name.split(".")[0].split("-")[1:])), signal.SIGKILL)
     seen = server.finish(run)
     assert seen["outputs"] == ["launched again"]
     assert len(list(folder.glob("pid-*"))) == 2

@@ -5,6 +5,7 @@ import os
 import pathlib
 
 import flyte
+from stamps import process
 
 
 def pool(name, memory="100Mi", **policy):
@@ -56,7 +57,7 @@ async def crowd(folder: str, child: str, n: int) -> list[int]:
 @heavy.task
 async def pid(i: int) -> int:
     await asyncio.sleep(0.3)
-    return os.getpid()
+    return process()
 
 
 @env.task

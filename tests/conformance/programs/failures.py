@@ -91,8 +91,8 @@ def killed(folder: str) -> str:
 
 @idle.task
 def waits_to_be_killed(folder: str) -> str:
-    """Says its process id; the test kills it."""
-    stamp(folder, f"pid-{os.getpid()}")
+    """Says its process id and PID namespace; the test kills it."""
+    stamp(folder, f"pid-{os.getpid()}-{os.stat('/proc/self/ns/pid').st_ino}")
     first = count(folder, "pid-*") == 1
     while first:
         time.sleep(0.1)

@@ -3,6 +3,7 @@
 import os
 
 import flyte
+from stamps import process
 
 pool = flyte.TaskEnvironment("pool", reusable=flyte.ReusePolicy(replicas=1, idle_ttl=60))
 env = flyte.TaskEnvironment("versioned", depends_on=[pool])
@@ -17,7 +18,7 @@ def second_attempt() -> str:
 
 @pool.task
 async def pid(i: int) -> int:
-    return os.getpid()
+    return process()
 
 
 @env.task

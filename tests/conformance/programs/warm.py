@@ -5,6 +5,7 @@ import os
 import time
 
 import flyte
+from stamps import process
 
 busy = flyte.TaskEnvironment("busy", reusable=flyte.ReusePolicy(replicas=2, concurrency=8, idle_ttl=60))
 frail = flyte.TaskEnvironment("frail", reusable=flyte.ReusePolicy(replicas=1, concurrency=8, idle_ttl=60))
@@ -15,7 +16,7 @@ env = flyte.TaskEnvironment("warm", depends_on=[busy, frail, single])
 @busy.task
 async def where(i: int) -> int:
     print(f"number {i} speaks")
-    return os.getpid()
+    return process()
 
 
 @busy.task

@@ -32,6 +32,7 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
             os.dup2(output, stream)
         os.close(output)
         runtime.environment.carry(request["token"])
+        host.set_process_name(host.SANDBOX_INIT)
         start = runtime.plan(request["argv"], request["env"], no_fork)
         kernel.unshare(kernel.NET)
         network = os.open("/proc/self/ns/net", os.O_RDONLY)

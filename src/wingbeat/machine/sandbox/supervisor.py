@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import selectors
+import signal
 import socket
 import sys
 import traceback
@@ -44,6 +45,13 @@ class SandboxZygote(Supervisor):
             sys.exit("it exited in the sandbox; if it needs files of this machine, share them with --share PATH")
         self._description = {name: kind(said[name]) for name, kind in _DESCRIPTION.items()}
         self.selector.register(self._template, selectors.EVENT_READ, lambda _: self._template_lost())
+
+    def run(self) -> None:
+        super().run()
+        self._template.close()  # No process of ours should be left when the server sees us exit.
+        for pid in host.adopted_children() or ():
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
 
     def _ask(self, request: dict[str, Any]) -> dict[str, Any]:
         try:

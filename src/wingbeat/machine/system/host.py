@@ -34,6 +34,8 @@ if not LINUX:
 UTF8_LOCALE = "en_US.UTF-8" if sys.platform == "darwin" else "C.UTF-8"
 MAX_RSS_UNIT = 1 if sys.platform == "darwin" else 1024
 MAX_SOCKET_PATH = 107 if LINUX else 103
+SANDBOX_INIT = "wingbeat-init"
+"""The name of process 1 in a sandbox."""
 
 
 class Stat(NamedTuple):

@@ -1,0 +1,24 @@
+"""A new server adopts what a crashed one left running."""
+
+import os
+import signal
+
+import httpx
+from tests.support.waiting import until
+
+
+def test_tasks_workers_and_apps_outlive_a_crash_and_are_not_started_again(start_server, tmp_path):
+    server = start_server()
+    server.flyte("serve", "greeting.py", "greeter")
+    run = server.start("adopted", "main", "--folder", str(tmp_path))
+    until(lambda: len(list(tmp_path.glob("started.*"))) == 3, 120, server.log_tail)
+    replicas = sorted((server.data / "attempts").glob("app.*"))
+    server.close()
+    os.kill(server.pid, signal.SIGKILL)
+    server.up()
+    (tmp_path / "go").touch()
+    assert server.finish(run)["outputs"] == [["plain", "reused", "later"]]
+    assert len(list(tmp_path.glob("started.*"))) == 3
+    port = (server.data / "apps-internal-port").read_text().strip()
+    assert httpx.get(f"http://127.0.0.1:{port}/_app/default/development/greeter/", timeout=60).status_code == 200
+    assert sorted((server.data / "attempts").glob("app.*")) == replicas != []
