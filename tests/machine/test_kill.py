@@ -1,11 +1,15 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
+import sys
 import time
 
+import pytest
 from machine_support import Folders, reached, until
 
 from wingbeat.machine import BudgetSettings, ProcessState
+from wingbeat.plugins.container.engines import Container, words
 
 IGNORES = "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN); print('up'); time.sleep(600)"
 # Forks twice with a new session, drops the launch's variables, and ignores SIGTERM.
@@ -125,3 +129,52 @@ async def test_two_hundred_trees_are_gone_within_ten_seconds_stubborn_ones_and_d
         assert not folders.alive()
         states = {(await machine.observe(token)).state for token in tokens}
         assert states == {ProcessState.EXITED}
+
+
+# Like a training loop, whose checkpoint needs one more batch from a data loader's worker.
+TRAINS = """
+import multiprocessing, signal, sys, time
+def load(pipe):
+    while True: pipe.send(pipe.recv() + 1)
+ours, theirs = multiprocessing.Pipe()
+multiprocessing.get_context("fork").Process(target=load, args=(theirs,)).start()
+theirs.close()
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+print("up", flush=True)
+signal.sigwait([signal.SIGTERM])
+time.sleep(0.3)
+ours.send(1)
+print("saved", ours.recv(), "again" if signal.sigpending() else "once", flush=True)
+import os; os._exit(0)
+"""
+TRAIN = shlex.join([sys.executable, "-c", TRAINS])
+
+
+@pytest.mark.parametrize(
+    "argv",
+    [
+        pytest.param((sys.executable, "-c", TRAINS), id="directly"),
+        pytest.param(("sh", "-c", f"{TRAIN}; echo went on"), id="shell"),
+        pytest.param(("sh", "-c", shlex.join(["bash", "-c", f"{TRAIN}; echo on"]) + "; echo on"), id="two shells"),
+        pytest.param(("sh", "-c", f"trap 'kill $!; wait' TERM; {TRAIN} & wait"), id="shell that forwards"),
+    ],
+)
+async def test_workers_live_until_the_main_process_has_saved_its_checkpoint(folders: Folders, argv) -> None:
+    async with folders.running() as machine:
+        await machine.launch(folders.spec("t1", *argv))
+        await running(folders, machine, "t1")
+        await machine.kill("t1", why="abort", grace=600)  # The worker does not get to use it up.
+        assert folders.output("t1") == ["up", "saved 2 once"]
+        assert not folders.alive()
+
+
+@pytest.mark.parametrize("engine", ["host", pytest.param("sandbox", marks=pytest.mark.needs("bubblewrap"))])
+async def test_the_command_of_a_raw_container_is_its_main_process(folders: Folders, engine: str) -> None:
+    container = Container(name="t1", image="any", command=(sys.executable, "-c", TRAINS), args=(), variables=())
+    request = {"command": words(engine, container), "withheld": [], "end": [], "engine": engine}
+    code = f"from wingbeat.sdk.runner import execute; execute({request!r}, '', '')"
+    async with folders.running() as machine:
+        await machine.launch(folders.python("t1", code))
+        await running(folders, machine, "t1")
+        await machine.kill("t1", why="abort", grace=600)
+        assert folders.output("t1") == ["up", "saved 2 once"]

@@ -332,6 +332,18 @@ def check_said(outputs: str) -> None:
 # --- the command -----------------------------------------------------------------------------------------------------
 
 
+def start(command: list[str], env: dict[str, str]) -> tuple[subprocess.Popen[bytes], int]:
+    """The process, and for bubblewrap, which forwards no signals, the pid of the command in it; otherwise 0."""
+    if command[0] != "bwrap":
+        return subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL), 0
+    read, write = os.pipe()
+    with open(read) as info:
+        with open(write, "w"):
+            command = ["bwrap", "--info-fd", str(write), *command[1:]]
+            process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, pass_fds=[write])
+        return process, json.loads(info.read() or "{}").get("child-pid", 0)
+
+
 def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
     """Run the command to its end and return its exit code."""
     scratch = os.path.abspath("scratch")
@@ -344,17 +356,24 @@ def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
         command = [word.replace(f"\0gpu{number}\0", device) for word in command]
     env = {name: value for name, value in os.environ.items() if name not in request["withheld"]}
     try:
-        process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL)
+        process, sandboxed = start(command, env)
     except OSError as error:
         raise Failure("CommandNotFound", f"{command[0]} cannot be run: {error.strerror}") from error
 
     def end(number: int, _: Any) -> None:
+        if sandboxed:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(sandboxed, number)
+            return
+        if request["engine"] != "podman":  # `podman rm --force` sends SIGTERM itself
+            process.send_signal(number)
         if request["end"]:
             subprocess.run(request["end"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        process.send_signal(number)
+            process.send_signal(number)
 
     signal.signal(signal.SIGTERM, end)
     code = process.wait()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
     return 128 - code if code < 0 else code
 
 

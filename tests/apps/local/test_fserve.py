@@ -12,6 +12,7 @@ from local_support import HELLO, House, revision, until, unused_ports
 
 from wingbeat.apps.backend import Scale
 from wingbeat.apps.local import replica
+from wingbeat.apps.local.launcher import token_of
 
 PROGRAM = """
 import http.server, os
@@ -114,3 +115,25 @@ async def test_a_function_whose_sockets_are_not_python_s_has_one_replica_and_say
         await backend.apply(revision(2, argv=fserve(code), env={**ENDPOINT, "NEW": "1"}, port=port))
         await house.ready(2)
         await until(lambda: house.plane.ports(HELLO) == (port,))
+
+
+DRAINS = """
+import os, signal, socket, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+listener = socket.create_server(("", int(os.environ["PORT"])))
+signal.sigwait([signal.SIGTERM])
+time.sleep(0.3)
+print("drained", flush=True)
+open(os.environ["DRAINED"], "w").close()
+"""
+
+
+@pytest.mark.parametrize("mode", ["zygote", "spawn"])
+async def test_the_server_behind_fserve_and_its_shell_shuts_down_gracefully(house: House, mode: str) -> None:
+    code = bundle(house.root, program="import flyte.app\napp = flyte.app.AppEnvironment(name='hello')", drains=DRAINS)
+    argv, drained = fserve(code, "cd", ".", "&&", sys.executable, "drains.py"), house.root / "drained"
+    async with house.open(mode=mode, grace=600) as backend:
+        await backend.apply(revision(argv=argv, env={**ENDPOINT, "DRAINED": str(drained)}))
+        name = (await house.ready()).replicas[0].name
+        await house.machine.kill(token_of(name), why="stopped", grace=600)
+        assert drained.exists()

@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 
 from wingbeat.apps.backend import Revision
+from wingbeat.machine.system.shells import MAIN_COMMAND
 
 _VARIABLE = re.compile(r"\$(PORT\b|\{PORT\})")
 _ABOUT_PORTS = re.compile(r"-[pbP]|--?[\w.-]*(port|bind|listen|addr|host)[\w.-]*")
@@ -35,6 +36,14 @@ def at_port(revision: Revision, port: int) -> tuple[str, ...] | None:
     [(at, moved)] = found
     parts[at] = moved
     return (*argv[:start], *"".join(parts).split("\0"))
+
+
+def with_main_command(argv: tuple[str, ...]) -> tuple[str, ...]:
+    """`fserve` forwards SIGTERM only to the shell that runs its command. Mark that shell, so the command gets it."""
+    if not argv or argv[0].rpartition("/")[2] != "fserve" or "--" not in argv[:-1]:
+        return argv
+    start = argv.index("--") + 1
+    return (*argv[:start], MAIN_COMMAND, *argv[start:])
 
 
 def is_fixed(revision: Revision) -> bool:

@@ -17,7 +17,7 @@ from flyteidl2.core.identifier_pb2 import Identifier
 from flyteidl2.core.tasks_pb2 import Container, RuntimeMetadata, TaskTemplate
 
 from wingbeat.apps.backend import AppId, Revision, Secrets
-from wingbeat.apps.local.commands import at_port, checks_port
+from wingbeat.apps.local.commands import at_port, checks_port, with_main_command
 from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
@@ -108,7 +108,7 @@ class Launcher:
                 action=id,
                 attempt=0,
                 interpreter=place.interpreter,
-                argv=argv,
+                argv=with_main_command(argv),
                 env=env,
                 cpus=0.0,
                 threads=math.ceil(revision.cpus),

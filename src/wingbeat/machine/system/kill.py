@@ -9,6 +9,7 @@ import time
 import msgspec
 
 from wingbeat.machine.system.processes import Process, ProcessTable, Root, send
+from wingbeat.machine.system.shells import is_stopped, wrapping_shells
 
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.2
@@ -21,14 +22,17 @@ class _Ending(msgspec.Struct, kw_only=True):
     deadline: float
     """Monotonic seconds; from then on SIGKILL."""
     done: asyncio.Future[None]
-    told: set[tuple[int, int]] = msgspec.field(default_factory=set)
-    """Who had SIGTERM, by pid and start."""
+    signalled: bool = False
+    shells: list[Process] = []
+    """Stopped until `commands` have exited."""
+    commands: set[tuple[int, int]] = set()
+    """What the shells run, by pid and start."""
     found: bool = False
     empty: int = 0
 
 
 class Killer:
-    """Ends trees: SIGTERM to every process, after the grace SIGKILL, again and again until a look finds none."""
+    """Ends trees as a pod ends: SIGTERM to the main process, then SIGKILL to all once it exits or the grace is over."""
 
     def __init__(self, marker: str) -> None:
         self._marker = marker
@@ -83,8 +87,7 @@ class Killer:
             tree = table.tree(ending.root)
             if tree:
                 ending.found, ending.empty = True, 0
-                for process in tree:
-                    self._signal(ending, process, now)
+                _signal(ending, tree, now)
                 continue
             # One look can miss a process that forks just then and ends. Where anything was found, look twice.
             ending.empty += 1
@@ -92,10 +95,39 @@ class Killer:
                 ended.append(ending)
         return ended
 
-    @staticmethod
-    def _signal(ending: _Ending, process: Process, now: float) -> None:
-        if now >= ending.deadline:
+
+def _signal(ending: _Ending, tree: list[Process], now: float) -> None:
+    first = _first(ending.root, tree)
+    if now >= ending.deadline or not first:
+        for process in tree:
             send(process, signal.SIGKILL)
-        elif (process.pid, process.start) not in ending.told:
-            ending.told.add((process.pid, process.start))
-            send(process, signal.SIGTERM)
+        return
+    if not ending.signalled:
+        _terminate(ending, tree, first)
+    if ending.signalled and not any((process.pid, process.start) in ending.commands for process in tree):
+        while ending.shells:
+            send(ending.shells.pop(), signal.SIGCONT)
+
+
+def _first(root: Root, tree: list[Process]) -> list[Process]:
+    """The launch's first process if it is alive. Where that is unknown, those whose parent is outside the tree."""
+    if root.pid:
+        return [process for process in tree if (process.pid, process.start) == (root.pid, root.start)]
+    pids = {process.pid for process in tree}
+    return [process for process in tree if process.parent not in pids]
+
+
+def _terminate(ending: _Ending, tree: list[Process], first: list[Process]) -> None:
+    """Send SIGTERM. A wrapping shell would die at once, and so end the launch, or without the signal go on to its next
+    command. So it is stopped first: its SIGTERM stays pending while the commands that it runs handle theirs."""
+    shells = wrapping_shells(tree, first)
+    ending.shells += [shell for shell in shells if shell not in ending.shells]
+    if running := [shell for shell in shells if not is_stopped(shell)]:
+        for shell in running:
+            send(shell, signal.SIGSTOP)
+        return
+    parents = {shell.pid for shell in shells}
+    commands = [process for process in tree if process.parent in parents and process not in shells]
+    ending.signalled, ending.commands = True, {(process.pid, process.start) for process in commands}
+    for process in {*first, *shells, *commands}:
+        send(process, signal.SIGTERM)
