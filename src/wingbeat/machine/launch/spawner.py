@@ -85,6 +85,14 @@ class Spawner:
                 f"machine ({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it "
                 "again: flyte run ...",
             )
+        private = [target for source, target in spec.view if not source]
+        if private and (problem := await self._mount_problem(AT_THE_TOP)):
+            raise LaunchError(
+                "MountUnsupported",
+                f"It mounts parameters in {', '.join(private)}, which other replicas would share, because mount "
+                f"namespaces are not available on this machine ({problem}). Use a relative path: "
+                "Parameter(..., mount='model/')",
+            )
 
     async def zygote(self, interpreter: str, preload: Sequence[str] = ()) -> Zygote:
         self.sockets.ensure()
