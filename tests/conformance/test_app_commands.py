@@ -1,8 +1,11 @@
 """The commands that handle apps: those of `flyte`, and `wingbeat apps`."""
 
 import json
+import sys
+from pathlib import Path
 
 import httpx
+import pytest
 
 from wingbeat.auth.owner import owner_headers
 
@@ -46,3 +49,27 @@ def test_an_app_that_ends_at_once_fails_the_command_and_its_words_are_kept(serve
     assert "no luck today" in app["message"]
     assert "no luck today" in apps(server, "logs", "unlucky")
     server.flyte("delete", "app", "unlucky")
+
+
+MOUNTED = """
+import pathlib, sys
+import flyte, flyte.app, flyte.io, flyte.remote
+
+if __name__ == "__main__":
+    flyte.init_from_config(sys.argv[1])
+    weights = flyte.remote.upload_file(pathlib.Path("weights.bin"))[1]
+    parameter = flyte.app.Parameter(name="weights", value=flyte.io.File(path=weights), mount="/tmp/")
+    command = "python -m http.server 8080 --directory /tmp"
+    flyte.serve(flyte.app.AppEnvironment(name="mounted", args=command, parameters=[parameter]))
+"""
+
+
+@pytest.mark.needs("user namespaces")
+def test_a_parameter_mounted_in_tmp_is_seen_by_its_app_and_not_on_the_host(server, tmp_path):
+    (tmp_path / "mounted.py").write_text(MOUNTED)
+    (tmp_path / "weights.bin").write_text("heavy")
+    server.run(sys.executable, "mounted.py", server.data / "flyte.yaml", cwd=tmp_path)
+    url = shown(server, "mounted")["url"].rstrip("/")
+    assert httpx.get(f"{url}/weights.bin", headers=owner_headers(server.data), timeout=60).text == "heavy"
+    assert not Path("/tmp/weights.bin").exists()
+    server.flyte("delete", "app", "mounted")

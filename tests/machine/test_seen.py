@@ -55,3 +55,26 @@ def test_where_the_kernel_gives_no_views_it_says_so(tmp_path):
     script = f"{none_here}; exec {sys.executable} -I {SEEN} {SECRETS_FOLDER} {tmp_path}/view"
     said = subprocess.run(["unshare", "-Ur", "sh", "-c", script], capture_output=True, text=True)
     assert said.stdout == "creating a mount namespace: No space left on device\n", said.stderr
+
+
+def test_a_private_folder_replaces_the_hosts_and_keeps_an_images_files(tmp_path):
+    """As a user without privileges, for whom the closed folder cannot be read."""
+    for name in ("image/base.txt", "host/stale.txt", "closed/secret.txt", "launch/work/code.py"):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text("old")
+    private = ["/image-data", f"{tmp_path}/host", f"{tmp_path}/closed/models"]
+    folders = [(f"{tmp_path}/image", "/image-data"), *(("", path) for path in private)]
+    code = f"""
+import os, runpy
+runpy.run_path({str(SEEN)!r})["enter"]("{tmp_path}/launch/view", folders={folders!r})
+for folder in {private!r}:
+    print(os.listdir(folder))
+    open(folder + "/base.txt", "w").write("new")
+"""
+    (tmp_path / "closed").chmod(0o100)
+    command = ["unshare", "--map-user=1000", "--map-group=1000", sys.executable, "-c", code]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path / "launch/work")
+    (tmp_path / "closed").chmod(0o700)
+    assert done.stdout == "['base.txt']\n[]\n[]\n", done.stderr
+    assert (tmp_path / "image/base.txt").read_text() == "old"
+    assert not (tmp_path / "host/base.txt").exists() and not (tmp_path / "closed/models").exists()

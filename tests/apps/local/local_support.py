@@ -142,6 +142,7 @@ class House:
         )
         places = settings.pop("places", OnePlace(sys.executable))
         log_limit = settings.pop("log_limit", 1 << 20)
+        access = settings.pop("storage_access", {})
         settings.setdefault("grace", 2.0)
         await self.machine.start()
         self.backend = LocalBackend(
@@ -150,7 +151,9 @@ class House:
             NoSecrets(),
             LocalSettings(
                 root=self.root / "apps",
-                launch=LaunchSettings(interpreter=sys.executable, places=places, log_limit=log_limit),
+                launch=LaunchSettings(
+                    interpreter=sys.executable, places=places, log_limit=log_limit, storage_access=access
+                ),
                 replicas=ReplicaSettings(**settings),
             ),
         )

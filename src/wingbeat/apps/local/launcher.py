@@ -18,6 +18,7 @@ from flyteidl2.core.tasks_pb2 import Container, RuntimeMetadata, TaskTemplate
 
 from wingbeat.apps.backend import AppId, Revision, Secrets
 from wingbeat.apps.local.commands import at_port, checks_port, with_main_command
+from wingbeat.apps.local.mounts import parameter_view
 from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
@@ -100,6 +101,8 @@ class Launcher:
             # The port stays, and it listens for this computer only.
             ports = {} if instance.by_command else {seen: seen}
         env = {**place.variables, **revision.env, "PORT": str(seen)}
+        mounts = parameter_view(argv, place.interpreter, self._settings.storage_access)
+        launch = {**place.launch, "view": (*place.launch.get("view", ()), *mounts)}
         # It holds what it has for as long as it likes, like a task that waits: nothing may count on its end.
         self._machine.set_waiting(id, True)
         await self._machine.launch(
@@ -127,7 +130,7 @@ class Launcher:
                 ports=ports,
                 preload=PRELOAD,
                 durable=False,  # whoever asks for the app waits, and after a loss of power it is started anew
-                **place.launch,
+                **launch,
             )
         )
         return ""

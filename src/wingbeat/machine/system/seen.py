@@ -12,7 +12,9 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import glob
 import os
+import shutil
 import sys
 from collections.abc import Iterable
 from typing import Any
@@ -56,7 +58,10 @@ def enter(
 
     `folders` are pairs: one that is there, and the absolute path that it is seen at as well. `files` are an absolute
     folder and what it holds, and nothing else, in memory: contents by the paths below it. `scratch` is a folder to
-    build in, made if need be."""
+    build in, made if need be.
+
+    A pair without a source is a private, writable folder, kept on disk in `scratch`. It hides what the host has at that
+    path, except what the process needs to run and the source of any pair without a target."""
     libc = ctypes.CDLL(None, use_errno=True)
     if not hasattr(libc, "unshare"):
         raise OSError(0, "mount namespaces need Linux")
@@ -73,6 +78,8 @@ def enter(
             with open(f"/proc/self/{name}", "w") as file:
                 file.write(text)
     mount("none", "/", flags=_RECURSIVE | _PRIVATE)
+    pairs = list(folders)
+    folders = [(source, target) for source, target in pairs if source and target]
     targets = [target for _, target in folders] + ([files[0]] if files else [])
     missing: dict[str, list[str]] = {}
     for target in targets:
@@ -82,6 +89,9 @@ def enter(
         _make_room(libc, mount, above, paths, scratch)
     for source, target in folders:
         mount(source, target, flags=_BIND | _RECURSIVE)
+    needed = [scratch, *targets, *(source for source, target in pairs if not target)]
+    for number, target in enumerate(sorted(target for source, target in pairs if not source)):
+        _make_private(libc, mount, os.path.realpath(target), os.path.join(scratch, str(number)), needed, targets)
     if files:
         folder, contents = files
         mount("tmpfs", folder, "tmpfs", options="mode=0700,size=64m")
@@ -135,14 +145,57 @@ def _deepest(path: str) -> str:
     return path
 
 
+def _entries(folder: str) -> list[os.DirEntry[str]]:
+    try:
+        return list(os.scandir(folder))
+    except PermissionError:
+        return []
+
+
+def _is_within(path: str, folder: str) -> bool:
+    return os.path.join(path, "").startswith(os.path.join(folder, ""))
+
+
+def _make_private(libc: Any, mount: Any, folder: str, own: str, needed: list[str], images: list[str]) -> None:
+    """Put `own` in the place of `folder`. Entries that lead to a `needed` path stay, as do the files of `images`."""
+    os.makedirs(own)
+    mount(own, own, flags=_BIND)
+    if not os.path.isdir(folder):
+        above = _deepest(folder)
+        _replace(libc, mount, above, _entries(above), [folder], own)
+        return
+    kept = _entries(folder)
+    if any(_is_within(folder, image) for image in images):
+        # Copied, because a download may overwrite one.
+        for entry in [entry for entry in kept if entry.is_file()]:
+            shutil.copy(entry.path, own)
+            os.chmod(os.path.join(own, entry.name), entry.stat().st_mode | 0o200)
+            kept.remove(entry)
+    else:
+        paths = [*needed, __file__, sys.executable, sys.base_prefix, *filter(os.path.isabs, sys.path)]
+        paths += glob.glob(os.path.join(glob.escape(folder), "wb-*"))  # TMPDIR and sockets
+        if folder == os.path.realpath(os.path.expanduser("~")):
+            paths += glob.glob(os.path.join(glob.escape(folder), ".*"))  # configuration and caches
+        paths += [os.path.realpath(path) for path in paths]
+        kept = [entry for entry in kept if any(_is_within(path, entry.path) for path in paths)]
+    _replace(libc, mount, folder, kept, [], own)
+
+
 def _make_room(libc: Any, mount: Any, above: str, paths: list[str], scratch: str) -> None:
     """Make `paths` be there, without a trace on the disk: the folder `above` them is made anew, in memory, with all
     that it has."""
     os.makedirs(scratch, mode=0o700, exist_ok=True)
     mount("tmpfs", scratch, "tmpfs", options="mode=0755")
+    _replace(libc, mount, above, _entries(above), paths, scratch)
+
+
+def _replace(
+    libc: Any, mount: Any, above: str, entries: list[os.DirEntry[str]], paths: list[str], scratch: str
+) -> None:
+    """Move the mount at `scratch` over the folder `above`, with these of its entries and the new folders `paths`."""
     # Or it would be bound into itself when it lies below `above`.
     mount("none", scratch, flags=_UNBINDABLE)
-    for entry in os.scandir(above):
+    for entry in entries:
         there = os.path.join(scratch, entry.name)
         if entry.is_symlink():
             os.symlink(os.readlink(entry.path), there)
