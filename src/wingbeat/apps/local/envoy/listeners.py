@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from ipaddress import ip_network
 
+from wingbeat.apps.local.callers import CALLER_HEADER
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
 from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, typed
@@ -31,16 +32,22 @@ NO_BROWSERS: Json = {
 }
 
 
-def _strip_headers(*, trusted: bool) -> Json:
-    pattern = {"safe_regex": {"regex": stripped_headers(trusted=trusted)}}
+def _before_routing(mutation: Json) -> Json:
     return {
         "name": "envoy.http.early_header_mutation.header_mutation",
         "typed_config": typed(
-            "extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation",
-            mutations=[{"remove_on_match": {"key_matcher": pattern}}],
+            "extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation", mutations=[mutation]
         ),
     }
 
+
+def _strip_headers(*, trusted: bool) -> Json:
+    pattern = {"safe_regex": {"regex": stripped_headers(trusted=trusted)}}
+    return _before_routing({"remove_on_match": {"key_matcher": pattern}})
+
+
+_CALLER = {"key": CALLER_HEADER, "value": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"}
+_SET_CALLER = _before_routing({"append": {"header": _CALLER, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}})
 
 NOT_BELIEVED = _strip_headers(trusted=False)
 """Takes away what an app may believe, before a route sets it: nobody outside can."""
@@ -80,6 +87,7 @@ def listeners(ingress: Ingress, files: str) -> list[Json]:
 def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) -> Json:
     """`trusted`: for connections from a trusted reverse proxy."""
     address = ingress.host if name == PUBLIC else "127.0.0.1"
+    caller = [_SET_CALLER] if name == INTERNAL and ingress.auth_socket else []
     return connection_manager(
         name,
         request_headers_timeout=f"{ingress.header_timeout:g}s",
@@ -89,7 +97,7 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
         # Nobody is trusted with the headers that steer Envoy.
         internal_address_config={"cidr_ranges": [{"address_prefix": "255.255.255.255", "prefix_len": 32}]},
         max_request_headers_kb=64,
-        early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED],
+        early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED, *caller],
         access_log=[_access_log(name, address, files)],
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
         http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, FILTER, ROUTER],

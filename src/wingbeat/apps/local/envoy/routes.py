@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from wingbeat.apps.backend import AppId
+from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, SANDBOXED, caller_address
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress, Route, machine_names
 from wingbeat.apps.local.envoy.bootstrap import AGAIN, AGAIN_HEADER
 from wingbeat.apps.local.envoy.filter import ASTRAY, filtered
@@ -58,7 +59,7 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
                 {
                     "name": f"{route.app}/{free[0]}",
                     "domains": free,
-                    "routes": _routes(door, ingress, route, revision, "/"),
+                    "routes": [*_guard(door, ingress, route), *_routes(door, ingress, route, revision, "/")],
                 }
             )
     return {
@@ -70,7 +71,7 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
         ],
         "ignore_port_in_host_matching": True,
         "validate_clusters": False,
-        "request_headers_to_remove": ["x-envoy-external-address"],
+        "request_headers_to_remove": ["x-envoy-external-address", *([] if door.public else [CALLER_HEADER])],
         "response_headers_to_remove": [AGAIN_HEADER],
         "request_headers_to_add": [_asker(door, ingress)],
     }
@@ -111,8 +112,9 @@ def _paths(door: Door, ingress: Ingress, routes: list[Route]) -> Json:
         path = path_of(route.app)
         page = {"name": "accept", "string_match": {"contains": "text/html"}}
         to_slash = {"match": {"path": path, "headers": [page]}, "redirect": {"path_redirect": f"{path}/"}}
-        branches[path] = _branch([to_slash, *_routes(door, ingress, route, 0, path, exact=True), nobody])
-        branches[f"{path}/"] = _branch(_routes(door, ingress, route, 0, f"{path}/"))
+        exact = [*_guard(door, ingress, route, path), to_slash, *_routes(door, ingress, route, 0, path, exact=True)]
+        branches[path] = _branch([*exact, nobody])
+        branches[f"{path}/"] = _branch([*_guard(door, ingress, route), *_routes(door, ingress, route, 0, f"{path}/")])
     return {"matcher_tree": {"input": _header_input(":path"), "prefix_match_map": {"map": branches}}}
 
 
@@ -135,6 +137,19 @@ def _header_input(name: str) -> Json:
 
 def _branch(routes: list[Json]) -> Json:
     return {"action": {"name": "routes", "typed_config": typed("config.route.v3.RouteList", routes=routes)}}
+
+
+def _guard(door: Door, ingress: Ingress, route: Route, path: str = "") -> list[Json]:
+    """Refuses sandboxes of other projects. A route, because Envoy forwards a request when a Lua script fails."""
+    if door.public or not ingress.auth_socket:
+        return []
+    headers = [
+        {"name": CALLER_HEADER, "string_match": {"safe_regex": {"regex": SANDBOXED}}},
+        {"name": CALLER_HEADER, "string_match": {"exact": caller_address(route.app.project)}, "invert_match": True},
+    ]
+    return [
+        {"match": ({"path": path} if path else {"prefix": "/"}) | {"headers": headers}, **_says(403, OTHER_PROJECT)}
+    ]
 
 
 def _routes(

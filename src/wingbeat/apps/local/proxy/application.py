@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps import access
-from wingbeat.apps.local import forward_auth
+from wingbeat.apps.local import callers, forward_auth
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress
 from wingbeat.apps.local.forwarding import stripped_headers
 from wingbeat.apps.local.proxy.directory import Directory, Found, Refused
@@ -95,6 +95,9 @@ class Application:
             await exchange.say(404, NOBODY)
             return
         route = exchange.route = found.route
+        checked = not self._public and self._ingress.auth_socket
+        if checked and not callers.is_admitted(scope["client"][0], route.app.project):
+            await exchange.say(403, callers.OTHER_PROJECT)
         if route.stopped:
             state = (b"x-flyte-app-state", b"stopped")
             if self._public:

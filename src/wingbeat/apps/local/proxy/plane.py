@@ -16,6 +16,7 @@ import msgspec
 
 from wingbeat.apps import access
 from wingbeat.apps.backend import AppId
+from wingbeat.apps.local import callers
 from wingbeat.apps.local.activator import MAX_HELD
 from wingbeat.apps.local.certificates import CertificateError, Certificates
 from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Ingress, Load, Route
@@ -56,7 +57,7 @@ class ProxyDataPlane:
         self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         text = msgspec.json.encode(self._ingress, enc_hook=str)
-        files = [*sorted(Path(__file__).parent.glob("*.py")), Path(access.__file__)]
+        files = [*sorted(Path(__file__).parent.glob("*.py")), Path(access.__file__), Path(callers.__file__)]
         source = b"".join(path.read_bytes() for path in files)
         self._configuration = hashlib.sha256(text + source).hexdigest()
         try:
