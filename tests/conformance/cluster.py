@@ -49,6 +49,7 @@ NOT_ON_CLUSTERS = {
     "test_immutable": "about the storage folder",
     "test_masked_errors": "errors are not masked in pods",
     "test_plugins": "about plugins of one computer",
+    "test_refused_and_plain": "about one computer",
     "test_suite": "about the suite",
     "test_why": "a command for one computer",
     "test_outputs_open_in_a_new_shell_that_has_only_the_written_configuration": "a bucket asks for access keys as well",

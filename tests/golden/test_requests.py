@@ -283,7 +283,9 @@ def test_a_body_that_is_no_message_is_refused_and_leaves_nothing(server, golden,
 
 
 def test_a_task_of_a_type_that_nothing_here_runs_fails_in_words(server, golden, runs):
-    runs.create_run(request(run_id=run_id("no-plugin"), task_spec=task(type="mpi")))
+    spec = task(type="bigquery")
+    spec.task_template.container.ClearField("args")
+    runs.create_run(request(run_id=run_id("no-plugin"), task_spec=spec))
     assert server.phase_at_the_end("no-plugin") == "ACTION_PHASE_FAILED"
     shown = server.flyte("get", "action", "no-plugin", "a0")
     golden("no-plugin", shown.text.partition("'errorInfo': {")[2].partition("}")[0])

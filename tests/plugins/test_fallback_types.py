@@ -1,4 +1,4 @@
-"""Single-machine mode serves a framework only if no other plugin does."""
+"""Single-machine mode serves a framework or an unknown type only if no other plugin does."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -9,7 +9,7 @@ from wingbeat.plugins import PluginRegistry
 from wingbeat.plugins.process import ProcessPlugin
 
 
-@pytest.mark.parametrize("task_type", ["dask", "ray", "spark", "pytorch"])
+@pytest.mark.parametrize("task_type", ["dask", "ray", "spark", "pytorch", "notebook"])
 def test_a_later_plugin_or_connector_wins(task_type):
     class Derived(ProcessPlugin):
         id, task_types = "derived", ("other",)

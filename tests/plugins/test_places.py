@@ -182,3 +182,21 @@ async def test_what_an_earlier_server_held_is_let_go_of_unless_its_action_still_
     assert await played.plugin.sweep(tokens, [{"token": "launched-before"}, None]) == 1
     assert played.places.released == ["held-before"]
     assert played.machine.calls == ["kill held-before", "forget held-before"]
+
+
+@pytest.mark.parametrize("name", ["_F_E_VS", "_F_E_SSH"])
+async def test_an_image_cannot_turn_on_a_debugger(played, name):
+    state = await played.first()
+    played.places.answer = Place(interpreter="/env/bin/python", variables={name: "1"})
+    with pytest.raises(PermanentPluginError, match=f"remote debugging with {name}"):
+        await played.plugin.handle(played.context(state))
+    assert not played.machine.launched
+    played.places.answer = Place(interpreter="/env/bin/python", within=lambda spec: spec)
+    await played.plugin.handle(played.context(state))
+    assert played.machine.launched[0].env[name] == "0"
+
+
+async def test_the_job_of_a_connector_that_is_gone_is_not_repeated_as_a_process(played):
+    played.template.type = "databricks"
+    with pytest.raises(PermanentPluginError, match="already started its job"):
+        await played.plugin.handle(played.context({"v": 1, "meta": "am9i"}))

@@ -14,7 +14,8 @@ class UnknownPlugin(Exception):
 
 class PluginRegistry:
     """Task type -> plugin: the one that `defaults` names, else the first that names the type, else the first that
-    serves whatever no other does (`*`), else the first that has it among its `fallback_types`.
+    serves whatever no other does (`*`), else the first that has it among its `fallback_types`, else the first
+    that has `*` there.
     Plugins may change what they serve while they run."""
 
     def __init__(self, plugins: Iterable[Plugin], defaults: Mapping[str, str] | None = None) -> None:
@@ -42,7 +43,7 @@ class PluginRegistry:
                 return plugin
             if wildcard is None and "*" in served:
                 wildcard = plugin
-        return wildcard or self._fallbacks.get(task_type)
+        return wildcard or self._fallbacks.get(task_type) or self._fallbacks.get("*")
 
     @property
     def task_types(self) -> list[str]:

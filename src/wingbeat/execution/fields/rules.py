@@ -13,6 +13,7 @@ import msgspec
 from flyteidl2.settings.settings_definition_pb2 import StringSetting
 from google.protobuf.message import DecodeError
 
+from wingbeat.execution.debugging import DEBUG_REFUSED, debug_variable
 from wingbeat.execution.fields.baseline import BASELINE
 
 
@@ -103,6 +104,15 @@ RULES = (
         when=_other_than(3, "WORKER_KIND_REUSABLE"),
     ),
     Rule("core.Container.architecture", 10, "architecture {}", "select nodes with a pod template"),
+    Rule(
+        "task.RunSpec.envs",
+        3,
+        "remote debugging (--debug, _F_E_VS, _F_E_SSH)",
+        DEBUG_REFUSED,
+        refuse=True,
+        modes=Mode.MACHINE,
+        when=lambda envs: bool(debug_variable({pair.key: pair.value for pair in envs.values})),
+    ),
     # Devices
     Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=Mode.MACHINE),
     Rule("core.GPUAccelerator.partition_size", 3, "accelerator partition {}", _ANY_GPU, modes=Mode.MACHINE),

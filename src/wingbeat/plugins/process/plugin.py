@@ -45,7 +45,7 @@ class ProcessPlugin:
         self._machine = machine
         self._settings = settings
         # A subclass is another plugin: it serves the types that it names, in its own way.
-        self.fallback_types = TASK_TYPES if type(self) is ProcessPlugin else ()
+        self.fallback_types = (*TASK_TYPES, "*") if type(self) is ProcessPlugin else ()
         self._specs = Specs(settings, secrets, frameworks=bool(self.fallback_types))
         self._results = Results(storage, settings.log_path, settings.log_tail)
 
@@ -54,6 +54,7 @@ class ProcessPlugin:
     async def handle(self, context: TaskExecutionContext) -> Transition:
         token = _token_of(context.state)
         if not token:
+            unknown = self._unknown_type(context)
             check_command(context)
             if context.generation:
                 # Nothing of this attempt runs now. What an interrupted launch of it left is not this one's outcome.
@@ -63,7 +64,7 @@ class ProcessPlugin:
                 reason="accepted",
                 state={"v": STATE_VERSION, "token": launch_token(context)},
                 again=True,
-                reasons=differences(context, frameworks=bool(self.fallback_types)),
+                reasons=unknown + differences(context, frameworks=bool(self.fallback_types)),
             )
         status = await self._machine.observe(token)
         said: tuple[Reason, ...] = ()
@@ -98,6 +99,22 @@ class ProcessPlugin:
             usage = Usage(status.max_rss, status.cpu_seconds)
             said += (Reason(usage.event, status.ended_at, data=usage),)
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
+
+    def _unknown_type(self, context: TaskExecutionContext) -> tuple[Reason, ...]:
+        """The warning for a type that no plugin serves. Raises PermanentPluginError if it cannot be a plain task."""
+        kind = context.template.type
+        if "*" not in self.fallback_types or kind in (*self.task_types, *self.fallback_types):
+            return ()
+        problem, container = f"no plugin or connector handles task type {kind!r}", pod_of(context.template).container
+        has_job = "meta" in (context.state or {})  # created by a connector that is no longer configured
+        if has_job or not (container.command or container.args):
+            why = "a connector has already started its job" if has_job else "the task has no command to run"
+            raise PermanentPluginError(
+                "PluginNotFound",
+                f"{problem}, and {why}. Install its plugin, or start its connector (c0 --modules MODULE) and restart "
+                "the server with: wingbeat up --connectors http://127.0.0.1:8000",
+            )
+        return (Reason(f"{problem}: it runs as a plain task, in one process", context.now, warning=True),)
 
     async def _seen(self, context: TaskExecutionContext, status: ProcessStatus) -> Transition:
         """What the state of its process means for the action."""

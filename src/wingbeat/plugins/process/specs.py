@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
+from wingbeat.execution.debugging import DEBUG_REFUSED, DEBUG_VARIABLES, debug_variable
 from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
 from wingbeat.plugins.common.defaults import task_defaults
@@ -59,6 +60,10 @@ class Specs:
         requests, limits = resources(container.resources.requests), resources(container.resources.limits)
         environment = self.environment(context, place) | secret_sources(context.template)
         variables, files = await secrets_of(context, self._secrets)
+        _refuse_debugger(context, environment | variables)
+        if place.within:
+            # The variables of a container's image are unknown here, so they are overridden.
+            environment |= dict.fromkeys(DEBUG_VARIABLES, "0")
         spec = LaunchSpec(
             token=token,
             action=context.id,
@@ -123,6 +128,16 @@ def check_command(context: TaskExecutionContext) -> None:
         )
     if not [*template.container.command, *template.container.args]:
         raise PermanentPluginError("BadTaskSpecification", f"the task of action {context.id} has no command line")
+    _refuse_debugger(context, {**{pair.key: pair.value for pair in template.container.env}, **context.environment})
+
+
+def _refuse_debugger(context: TaskExecutionContext, variables: Mapping[str, str]) -> None:
+    if name := debug_variable(variables):
+        raise PermanentPluginError(
+            "DebugUnsupported",
+            f"task {context.template.id.name} turns on remote debugging with {name}; remove that variable from the "
+            f"run, the task or its image: {DEBUG_REFUSED}",
+        )
 
 
 def enforced_memory_limit(context: TaskExecutionContext) -> int:
