@@ -107,3 +107,9 @@ def test_an_app_has_a_credential_until_it_is_stopped(team, tmp_path):
     assert team.rpc(token, "auth.IdentityService/UserInfo")["subject"] == "app:other/development/caller"
     team.wingbeat("apps", "stop", "other/development/caller")
     assert wait_until(lambda: team.rpc(token, "auth.IdentityService/UserInfo").get("code") == "unauthenticated", 60)
+
+
+def test_commands_that_write_a_key_say_who_can_read_it(team, tmp_path):
+    for command in ("add", "add-key"):
+        said = team.wingbeat("users", command, "warned", "--folder", tmp_path / command).flat
+        assert "every task and app under `--isolation host`" in said and f"rm -r {tmp_path / command}" in said

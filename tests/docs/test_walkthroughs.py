@@ -86,7 +86,8 @@ def test_the_quick_start_runs_and_survives_backup_and_restore(reader: Reader) ->
     reader.follow("README.md")
     reader.run("flyte run --follow --name kept hello.py main --n 2")
     reader.follow("docs/operations/backup.md")
-    assert (reader.home / ".local/share/wingbeat.old").is_dir()
+    assert list(reader.home.rglob("secrets.key")) == [reader.home / ".local/share/wingbeat/secrets.key"]
+    assert not list(reader.home.glob("*.tar.gz"))
     assert "[0, 1], in sum 1" in reader.run("flyte get logs kept")
     assert "[0, 1], in sum 1" in reader.run("flyte rerun kept --follow")
 

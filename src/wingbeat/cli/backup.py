@@ -13,6 +13,7 @@ import rich_click as click
 from wingbeat.backup import BackupError
 from wingbeat.backup.locations import last_used
 from wingbeat.cli.errors import CliError, check_database_driver, explained
+from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import setting_options, settings_of
 from wingbeat.server.config.quantities import format_size
 
@@ -35,6 +36,7 @@ def backup(file: Path, force: bool, compression: int, **values: Any) -> None:
         manifest = create_backup(settings, file.resolve(), compression=compression)
     click.echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
     click.echo("The backup holds the server's keys: keep it private.")
+    warn_of_keys(file, "Copy it to another machine, then delete it here.")
     if not manifest.has_storage:
         click.echo(f"Warning: the objects in {manifest.storage} are not included. Back them up separately.", err=True)
 

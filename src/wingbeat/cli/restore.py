@@ -9,6 +9,7 @@ import rich_click as click
 
 from wingbeat.cli.backup import reported
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
+from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import folder_of, setting_options
 from wingbeat.server.config.quantities import format_size
 
@@ -44,6 +45,7 @@ def restore(file: Path, database: str, check: bool, **values: Any) -> None:
     click.echo(f"Restored the backup of {manifest.created_at:%Y-%m-%d %H:%M} UTC to {folder}, with {engine}.")
     if not manifest.has_storage:
         click.echo(f"Warning: data is still in {manifest.storage}. Only one server may use it.", err=True)
+    warn_of_keys(file, "It holds the server's keys, as does an old data folder: move both off this machine first.")
     click.echo("Unfinished runs, triggers and apps resume when the server starts.")
     click.echo("In each client project, run: flyte delete local-cache")
     if manifest.layout:

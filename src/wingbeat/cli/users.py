@@ -16,6 +16,7 @@ import rich_click as click
 from wingbeat.auth.users import User, key_id
 from wingbeat.cli.apps import Server, on_server, server_options
 from wingbeat.cli.errors import CliError
+from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import output_option
 from wingbeat.cli.user_config import write_user_config
 from wingbeat.server.config.quantities import parse_seconds
@@ -149,6 +150,7 @@ def _issue(server: Server, verb: str, name: str, folder: Path | None, **request:
         f"Send the folder {folder} to {name} over a private channel. To use it:\n"
         f"  source {shlex.quote(str(folder / 'activate'))}\n  flyte get run"
     )
+    warn_of_keys(folder, f"Send it, then delete it: rm -r {shlex.quote(str(folder))}")
 
 
 @users.command("sso-config")
