@@ -89,6 +89,14 @@ class Spawner:
                 f"machine ({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it "
                 "again: flyte run ...",
             )
+        private = [target for source, target in spec.view if not source]
+        if private and (problem := await self._mount_problem(AT_THE_TOP)):
+            raise LaunchError(
+                "MountUnsupported",
+                f"It mounts parameters in {', '.join(private)}, which other replicas would share, because mount "
+                f"namespaces are not available on this machine ({problem}). Use a relative path: "
+                "Parameter(..., mount='model/')",
+            )
 
     def scope(self, spec: LaunchSpec) -> Scope | None:
         return None if self.sandboxes is None else Scope(*spec.owner[:2], spec.command_folders, spec.mounts)
