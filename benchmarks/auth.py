@@ -21,7 +21,12 @@ def log_in(server: Server) -> None:
 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     count, rounds = (40, 3) if quick else (200, 7)
-    with folder() as one, folder() as other, Server(one, "--auth", "--isolation", "host") as secured, Server(other) as plain:
+    with (
+        folder() as one,
+        folder() as other,
+        Server(one, "--auth", "--isolation", "host") as secured,
+        Server(other) as plain,
+    ):
         log_in(secured)
         results = {server: [fan_out(server, 4)] for server in (secured, plain)}
         for number in range(rounds):

@@ -22,6 +22,7 @@ from wingbeat.backup.locations import record_locations
 from wingbeat.cli.client_config import owner_login
 from wingbeat.cli.disk import check_disk
 from wingbeat.cli.errors import CliError, check_database_driver, command, explained
+from wingbeat.cli.exposure import warn_of_passwords
 from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
@@ -76,6 +77,8 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         _check_images(settings)
         _check_certificate(settings)
         _warn_of_private_storage(settings)
+        if settings.auth:
+            warn_of_passwords(arguments)
         settings = _choose_isolation(settings, folder)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)

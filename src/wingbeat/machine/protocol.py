@@ -98,7 +98,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Folders whose content is copied into the working folder before the start, and where below it (`.`: itself)."""
     view: tuple[tuple[str, str], ...] = ()
     """Folders, and the absolute paths that the process tree sees them at as well, where the kernel allows it
-    (see system/seen.py)."""
+    (see system/seen.py, also for pairs with an empty part)."""
     secret_env: dict[str, str] = {}
     """Added to the environment of the process, never written to disk."""
     secret_files: dict[str, str] = {}
@@ -181,7 +181,7 @@ class Machine(Protocol):
     async def observe(self, token: str) -> ProcessStatus: ...
 
     async def kill(self, token: str, *, why: str, grace: float = 5.0) -> None:
-        """End the whole tree: SIGTERM, `grace` seconds, SIGKILL; also what forked away. Returns when all is gone.
+        """SIGTERM to the main process, and SIGKILL to all when it exits or after `grace` seconds. Waits for that.
         Also takes a waiting one out of the queue. Unknown tokens are fine."""
 
     async def forget(self, token: str, *, keep_work: bool = False) -> None:

@@ -58,9 +58,13 @@ class ChildMonitor(ControlServer):
         return any(not child.exited or child.output >= 0 for child in self.children.values())
 
     def signal_all(self, number: int) -> None:
-        for child in self.pids.values():
+        """SIGTERM is for the main process alone."""
+        for child in self.children.values():
             with contextlib.suppress(OSError):
-                os.killpg(child.pid, number)
+                if number == signal.SIGTERM and not child.exited:
+                    os.kill(child.pid, number)
+                elif number != signal.SIGTERM and (not child.exited or child.output >= 0):
+                    os.killpg(child.pid, number)
 
     def tell(self, event: str, child: Child, **more: Any) -> None:
         for client in list(self.clients):

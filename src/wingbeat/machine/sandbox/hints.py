@@ -13,7 +13,7 @@ _PORT_ERROR = re.compile(
     r"(cannot|could not|couldn't|can't|failed to|unable to) connect",
     re.I,
 )
-_LOOPBACK_PORT = re.compile(r"(?:localhost|127\.0\.0\.1|::1)\W{0,4}(?:port\W?)?\s?(\d{2,5})\b")
+_LOOPBACK_PORT = re.compile(r"(?:localhost|127\.0\.0\.1|::1)\W{1,4}(?:port\W?)?(\d{2,5})\b(?!\.\d)")
 _OTHER_HOST = re.compile(r"host=['\"]|\d+\.\d+\.\d+\.\d+|://")
 _SEARCHED = 20_000
 

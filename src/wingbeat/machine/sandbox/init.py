@@ -127,16 +127,16 @@ def _run_main(runtime: Runtime, request: dict[str, Any], start: Start, ready: in
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     host.prefer_for_oom_kill()
     os.chdir(layout.HOME)
-    view = []
-    for number, (source, target) in enumerate(request["view"]):
-        if not source and (is_below(target, layout.HOME) or is_below(target, layout.TMP)):
-            continue
-        if not source:
-            os.mkdir(source := f"{layout.PRIVATE}/{number}")
-        view.append((source, target))
+    # HOME and /tmp are private already.
+    view = [
+        (source, target)
+        for source, target in request["view"]
+        if target and (source or not (is_below(target, layout.HOME) or is_below(target, layout.TMP)))
+    ]
     files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
     if view or files:
-        seen.enter(layout.SCRATCH, files=(SECRETS_FOLDER, files) if files else None, folders=view)
+        scratch = f"{layout.PRIVATE}/view" if layout.PRIVATE in request["folders"] else layout.PRIVATE
+        seen.enter(scratch, files=(SECRETS_FOLDER, files) if files else None, folders=view)
     kernel.drop_privileges()
     request["env"].setdefault("HOSTNAME", request["hostname"])
     return run_program(runtime, request, start.forked, ready)

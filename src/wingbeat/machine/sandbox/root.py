@@ -19,7 +19,7 @@ _LINKS = {
     "/dev/fd": "/proc/self/fd",
     **{f"/dev/{name}": f"/proc/self/fd/{number}" for number, name in enumerate(("stdin", "stdout", "stderr"))},
 }
-_FOLDERS = ("/proc", "/dev/shm", "/dev/pts", layout.SCRATCH, layout.PRIVATE)
+_FOLDERS = ("/proc", "/dev/shm", "/dev/pts", layout.PRIVATE)
 _GENERATED = "/run/wingbeat/etc"
 
 

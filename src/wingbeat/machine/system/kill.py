@@ -9,7 +9,7 @@ import time
 import msgspec
 
 from wingbeat.machine.system.processes import Process, ProcessTable, Root, send
-from wingbeat.machine.system.shells import is_stopped, wrapping_shells
+from wingbeat.machine.system.shells import is_stopped, main_in_sandbox, wrapping_shells
 
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.2
@@ -103,7 +103,7 @@ def _signal(ending: _Ending, tree: list[Process], now: float) -> None:
             send(process, signal.SIGKILL)
         return
     if not ending.signalled:
-        _terminate(ending, tree, first)
+        _terminate(ending, tree, main_in_sandbox(tree) or first)
     if ending.signalled and not any((process.pid, process.start) in ending.commands for process in tree):
         while ending.shells:
             send(ending.shells.pop(), signal.SIGCONT)

@@ -6,6 +6,7 @@ import contextlib
 import signal
 from pathlib import Path
 
+from wingbeat.machine.system import host
 from wingbeat.machine.system.processes import Process
 
 MAIN_COMMAND = ": main-command;"
@@ -23,6 +24,15 @@ def wrapping_shells(tree: list[Process], first: list[Process]) -> list[Process]:
             shells.append(process)
             todo += [child for child in tree if child.parent == process.pid]
     return shells
+
+
+def main_in_sandbox(tree: list[Process]) -> list[Process]:
+    """The process that a sandbox's init has started, if there is one."""
+    pids = {process.pid for process in tree}
+    inits = {x.pid for x in tree if x.parent not in pids and _status(x).get("Name") == host.SANDBOX_INIT}
+    return [
+        process for process in tree if process.parent in inits and _status(process).get("NSpid", "").endswith("\t2")
+    ]
 
 
 def is_stopped(process: Process) -> bool:

@@ -94,7 +94,12 @@ class ProcessPlugin:
         if status.started_at and status.imports != state.get("imports", ""):
             at = (status.ended_at or context.now) if state.get("imports") else status.started_at
             said += (Reason(status.imports, at),) if status.imports else ()
-            transition = msgspec.structs.replace(transition, state={**state, "imports": status.imports})
+            state = {**state, "imports": status.imports}
+        if warnings := status.warnings[state.get("warnings", 0) :]:
+            said += tuple(Reason(warning, status.ended_at or context.now, warning=True) for warning in warnings)
+            state = {**state, "warnings": len(status.warnings)}
+        if state != (context.state or {}):
+            transition = msgspec.structs.replace(transition, state=state)
         if status.ended_at and status.max_rss and self._settings.report_usage:
             usage = Usage(status.max_rss, status.cpu_seconds)
             said += (Reason(usage.event, status.ended_at, data=usage),)
