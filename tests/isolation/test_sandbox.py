@@ -113,7 +113,7 @@ def test_a_task_reaches_only_its_own_projects_apps(team):
 
 
 def test_downloads_stay_cached_within_a_project_but_home_does_not(team):
-    script = "mkdir -p $HF_HUB_CACHE ~/.cache; ls $HF_HUB_CACHE ~/.cache | grep kept; touch $HF_HUB_CACHE/kept ~/.cache/kept2"
+    script = "for at in $HF_HUB_CACHE ~/.cache; do mkdir -p $at; ls $at; touch $at/kept; done"
     assert [run(team, "shell", "--script", script) for _ in range(2)] == ["", "kept"]
     assert [path.parts[-3] for path in team.data.glob("caches/*/huggingface/kept")] == ["default"]
 

@@ -32,7 +32,7 @@ def failed_binds(output: bytes) -> list[int]:
 
 def install() -> None:
     """After `socket` is imported."""
-    reported = set()
+    reported: set[int] = set()
 
     def bind(self: Any, address: Any, /) -> None:
         try:

@@ -2,6 +2,7 @@
 
 import ctypes
 import os
+import pathlib
 import signal
 import sys
 import time
@@ -92,7 +93,7 @@ def killed(folder: str) -> str:
 @idle.task
 def waits_to_be_killed(folder: str) -> str:
     """Says its process id and PID namespace; the test kills it."""
-    stamp(folder, f"pid-{os.getpid()}-{os.stat('/proc/self/ns/pid').st_ino}")
+    stamp(folder, f"pid-{os.getpid()}-{pathlib.Path('/proc/self/ns/pid').stat().st_ino}")
     first = count(folder, "pid-*") == 1
     while first:
         time.sleep(0.1)

@@ -1,7 +1,5 @@
 """Tasks that report the SDK they run on."""
 
-import os
-
 import flyte
 from stamps import process
 

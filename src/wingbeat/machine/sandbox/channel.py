@@ -26,9 +26,6 @@ class Channel:
             socket.send_fds(template, [purpose], [theirs.fileno()])
         return cls(ours)
 
-    def fileno(self) -> int:
-        return self.socket.fileno()
-
     def send(self, message: dict[str, Any], descriptors: Sequence[int] = ()) -> None:
         data = json.dumps(message).encode()
         data = len(data).to_bytes(4, "big") + data

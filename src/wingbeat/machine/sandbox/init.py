@@ -152,8 +152,8 @@ def _supervise(main: int, shim: Channel, ready: int, watch_threads: bool) -> tup
         if ready >= 0 and (not watch_threads or host.thread_count(main) > 2):
             os.close(ready)
             ready = -1
-        readable = select.select([shim, woken], [], [], 0.05 if ready >= 0 else None)[0]
-        if shim in readable:
+        readable = select.select([shim.socket.fileno(), woken], [], [], 0.05 if ready >= 0 else None)[0]
+        if shim.socket.fileno() in readable:
             os.kill(main, shim.receive()[0]["signal"])
         if woken in readable:
             os.read(woken, 4096)

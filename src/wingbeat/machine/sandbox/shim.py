@@ -37,7 +37,7 @@ def run(request: dict[str, Any], template: socket.socket, router: Router, ready:
         signal.signal(signal.SIGTERM, lambda *_: _terminate(init))
         for port, host_port in ports.items():
             relay.publish(port, host_port, lambda: report(listens=True))
-        while init not in (readable := select.select([init, *listeners], [], [])[0]):
+        while init.socket not in (readable := select.select([init.socket, *listeners], [], [])[0]):
             for listener in readable:
                 relay.forward(listener, listeners[listener])
         ended, _ = init.receive()

@@ -60,7 +60,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
         caches = folder.path / "caches" / scope.project
         caches.mkdir(mode=0o700, parents=True, exist_ok=True)
         # By name alone: an image's commands can change the links and files in its environment.
-        built = {Path(each).parent for each in (Path(interpreter).parent, *scope.command_folders)}
+        built = {Path(interpreter).parent.parent, *(Path(each).parent for each in scope.command_folders)}
         read_only = [*programs(), *(str(each) for each in built if each.parent == folder.path / "images" / "envs")]
         return [
             *(mount for path in read_only for mount in _mounts_of(path)),
