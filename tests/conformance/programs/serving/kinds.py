@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import http.server
 import os
+import socket
 import signal
 import urllib.request
 from concurrent import futures
@@ -55,7 +56,7 @@ def forever():
         def do_GET(self):
             self.send_response(200)
             self.end_headers()
-            self.wfile.write(f"process {os.getpid()}".encode())
+            self.wfile.write(f"process {socket.gethostname()}-{os.getpid()}".encode())
 
     http.server.ThreadingHTTPServer(("", 8080), Handler).serve_forever()
 
