@@ -330,12 +330,11 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
 
 
 def _isolation(settings: Settings) -> Iterator[Finding]:
-    from wingbeat.server.local.isolation import sandbox_obstacle, wants_sandbox
+    from wingbeat.server.local.isolation import sandbox_obstacle
 
     obstacle = sandbox_obstacle(settings)
-    if obstacle and wants_sandbox(settings, DataFolder(settings.data_dir)):
-        level = Level.FAIL if settings.isolation == "sandbox" else Level.WARN
-        yield Finding("isolation", level, "tasks and apps cannot run in sandboxes", obstacle)
+    if obstacle and settings.isolation == "sandbox":
+        yield Finding("isolation", Level.FAIL, "tasks and apps cannot run in sandboxes", obstacle)
     else:
         yield Finding("isolation", Level.OK, f"no sandboxes: {obstacle}" if obstacle else "sandboxes are available")
 

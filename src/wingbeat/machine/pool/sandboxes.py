@@ -67,6 +67,12 @@ class Sandboxes(msgspec.Struct, frozen=True, kw_only=True):
 
     def check(self, spec: LaunchSpec) -> None:
         """Raises LaunchError."""
+        if spec.argv[1:3] == ("-m", "wingbeat.images"):
+            raise LaunchError(
+                "ImageBuildUnsupported",
+                "images cannot be built under --isolation sandbox. Use the default image and install the packages in "
+                "the server's task Python, or build the image once under --isolation host",
+            )
         for port in spec.ports.keys() & {each.port for each in self._loopback(spec)}:
             raise LaunchError(
                 "PortReserved",

@@ -137,13 +137,14 @@ class Server(Assembly):
         plugin = ProcessPlugin(
             self.machine, storage, secrets, msgspec.structs.replace(processes, places=self._task_places)
         )
+        sandboxed = settings.isolation == "sandbox"
         containers = ContainerPlugin(
             self.machine,
             storage,
             secrets,
             msgspec.structs.replace(processes, places=OnePlace(str(settings.python))),
-            choice=settings.containers,
-            hidden=(str(data), str(self.folder.runtime_dir)),
+            choice="sandbox" if sandboxed and settings.containers == "auto" else settings.containers,
+            hidden=(str(data),) if sandboxed else (str(data), str(self.folder.runtime_dir)),
         )
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
         services = Services(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import http.server
 import os
-import socket
 import signal
+import socket
 import urllib.request
 from concurrent import futures
 
