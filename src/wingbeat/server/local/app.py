@@ -25,7 +25,7 @@ from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine
-from wingbeat.machine.pool.sandboxes import Forward
+from wingbeat.machine.pool.sandboxes import NO_BUILDS, Forward
 from wingbeat.machine.system import delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
@@ -230,7 +230,8 @@ class Server(Assembly):
             sdk=sdk,
             unknown=settings.unknown_images,
         )
-        environments = Environments(images, here, builds, commands, private=private)
+        no_builds = NO_BUILDS if settings.isolation == "sandbox" else ""
+        environments = Environments(images, here, builds, commands, private=private, no_builds=no_builds)
         if not engine:
             return environments, environments
         containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)
