@@ -332,11 +332,12 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
 def _isolation(settings: Settings) -> Iterator[Finding]:
     from wingbeat.server.local.isolation import sandbox_obstacle
 
-    obstacle = sandbox_obstacle(settings)
-    if obstacle and settings.isolation == "sandbox":
+    if settings.isolation != "sandbox":
+        return
+    if obstacle := sandbox_obstacle(settings):
         yield Finding("isolation", Level.FAIL, "tasks and apps cannot run in sandboxes", obstacle)
     else:
-        yield Finding("isolation", Level.OK, f"no sandboxes: {obstacle}" if obstacle else "sandboxes are available")
+        yield Finding("isolation", Level.OK, "sandboxes work")
 
 
 def _budget(settings: Settings) -> Iterator[Finding]:

@@ -15,8 +15,6 @@ TYPE_CHECKING = False  # Every Python subprocess that uses sockets imports this 
 if TYPE_CHECKING:
     from typing import Any
 
-OUTPUT_VARIABLE = "_WINGBEAT_OUTPUT"
-"""Environment variable with a path that leads to the launch's output."""
 _FAILURE = rb"(?i)already in use|EADDRINUSE|(not|n't|failed to|unable to) bind"
 
 
@@ -50,8 +48,17 @@ def install() -> None:
 
 
 def _report(port: int) -> None:
+    """To the output of the launch's first process, the ancestor that a zygote started. A sandbox has none."""
+    pid = os.getpid()
     try:
-        with open(os.open(os.environ[OUTPUT_VARIABLE], os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK), "w") as output:
+        while True:
+            with open(f"/proc/{pid}/stat", "rb") as file:
+                parent = int(file.read().rpartition(b")")[2].split()[1])
+            with open(f"/proc/{parent}/comm", "rb") as file:
+                if file.read() == b"wingbeat-zygote\n":
+                    break
+            pid = parent
+        with open(os.open(f"/proc/{pid}/fd/2", os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK), "w") as output:
             output.write(f"wingbeat: port {port} is already in use\n")
-    except (OSError, KeyError):
+    except (OSError, IndexError):
         pass

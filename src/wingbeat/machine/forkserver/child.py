@@ -201,7 +201,6 @@ def run_child(
         if redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
             redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if host.LINUX:
-            request["env"][ports.OUTPUT_VARIABLE] = f"/proc/{os.getpid()}/fd/2"
             ports.install()
         return run_program(zygote, {**request, "argv": argv}, is_sdk and not fresh, ready)
 

@@ -45,7 +45,7 @@ class _Loader:
         # The attributes rule out other modules with these names.
         if hasattr(module, "TaskEnvironment"):
             __import__("_wingbeat.sdk.task", fromlist=["require"]).require(main=False)
-        elif hasattr(module, "SocketIO") and sys.version_info >= (3, 10) and "_WINGBEAT_OUTPUT" in os.environ:
+        elif hasattr(module, "SocketIO") and sys.version_info >= (3, 10) and "WINGBEAT_TOKEN" in os.environ:
             __import__("_wingbeat.sdk.ports", fromlist=["install"]).install()
 
 
