@@ -43,9 +43,10 @@ class Visitors:
                     self.failures.append(repr(error))
 
     @asynccontextmanager
-    async def crowd(self) -> AsyncIterator[None]:
+    async def crowd(self, slow: int = 1) -> AsyncIterator[None]:
+        """Only `slow` clients keep a request in flight however little CPU this process gets."""
         tasks = [asyncio.create_task(self.come("/", stay=bool(n % 2))) for n in range(4)]
-        tasks.append(asyncio.create_task(self.come("/slow", stay=True)))
+        tasks += [asyncio.create_task(self.come("/slow", stay=True)) for _ in range(slow)]
         try:
             yield
         finally:
@@ -83,7 +84,7 @@ async def test_under_load_an_app_gets_more_replicas(house: House) -> None:
     async with house.open() as backend:
         await backend.apply(says(1, scale=Scale(maximum=3, target=1)))
         await house.ready()
-        async with visitors.crowd():
+        async with visitors.crowd(slow=5):
             await house.seen(lambda seen: [replica.state for replica in seen.replicas] == ["active"] * 3)
     assert visitors.failures == []
 
