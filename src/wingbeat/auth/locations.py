@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import base64
+import contextlib
+import json
 import os
 import posixpath
 import re
-from collections.abc import Collection, Mapping
+import zlib
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from wingbeat.auth.principal import ALL_PROJECTS, Principal, Role
+import msgspec
 
-_BY_ORG = ("runs", "uploads", "tracked-runs")
-"""Folders with the layout `<org>/<project>`."""
+from wingbeat.auth.principal import ALL_PROJECTS, Principal, Role
+from wingbeat.storage.layout import owner_of
+
 _BASES = frozenset({"run_base_dir", "base_dir", "raw_data_prefix", "raw_data_path"})
 """Fields to which the server appends the project before anything is written there."""
-_SHARD = re.compile("[a-z0-9]{2}")
+_MAX_PARAMETERS = 16 << 20
 _LOCAL = re.compile("^(file|local):", re.IGNORECASE)
 
 
@@ -25,44 +30,26 @@ class Locations:
     def __init__(self, root: str, domains: Collection[str]) -> None:
         self._root = _normalize(root)
         self._domains = domains
-        self._embedded = re.compile(re.escape(root.rstrip("/").encode()) + rb"/[\w./%-]*")
+        self._uri = root
 
     def owner(self, uri: str) -> str | None:
         """`ALL_PROJECTS` for a folder above projects; None for a location that is not Wingbeat's."""
         path = _normalize(uri)
         if path != self._root and not path.startswith(self._root + "/"):
             return None
-        parts = path[len(self._root) :].split("/")[1:]
-        if parts and _SHARD.fullmatch(parts[0]) and (len(parts) == 1 or parts[1] in _BY_ORG):
-            parts = parts[1:]
-        if not parts or parts[0] in _BY_ORG:
-            index = 2
-        elif parts[0] == "raw":
-            # `raw/<project>/<domain>`, but apps have `raw/apps/<org>/<project>`.
-            index = 3 if parts[1:2] == ["apps"] and not any(part in self._domains for part in parts[2:3]) else 1
-        else:
-            # A custom base, followed by `<project>/<domain>`.
-            return next((parts[i - 1] for i in range(2, len(parts)) if parts[i] in self._domains), None)
-        return parts[index] if index < len(parts) else ALL_PROJECTS
+        return self.owner_of_relative(path[len(self._root) + 1 :])
+
+    def owner_of_relative(self, path: str) -> str | None:
+        """For a path below the root, without following links."""
+        return owner_of(path, self._domains)
 
     def check(self, principal: Principal, request: Any) -> None:
-        """Raises Denied. Looks at every string, and into bytes because dataclass inputs are MessagePack."""
+        """Raises Denied."""
         if principal.may(Role.RUNNER, ALL_PROJECTS):
             return
-        pending: list[tuple[str, Any]] = [("", request)]
-        while pending:
-            name, value = pending.pop()
-            if isinstance(value, str):
-                if value.startswith("/") or ":/" in value[:16]:
-                    self._check(principal, name, value)
-            elif isinstance(value, bytes):
-                pending += [(name, uri.decode()) for uri in self._embedded.findall(value)]
-            elif hasattr(value, "ListFields"):
-                # A run of another project's task passes that project's code bundle on to its children.
-                if not (principal.workload and value.DESCRIPTOR.name == "TaskAction"):
-                    pending += [(name if name in _BASES else field.name, each) for field, each in value.ListFields()]
-            elif not isinstance(value, int | float):
-                pending += [(name, each) for each in (value.values() if isinstance(value, Mapping) else value)]
+        # A run of another project's task passes that project's code bundle on to its children.
+        for name, uri in named_locations(request, self._uri, skip="TaskAction" if principal.workload else ""):
+            self._check(principal, name, uri)
 
     def _check(self, principal: Principal, field: str, uri: str) -> None:
         role = Role.RUNNER if field in _BASES or field == "run_output_base" else Role.VIEWER
@@ -70,6 +57,34 @@ class Locations:
         for owner in map(self.owner, {uri, unquote(uri)}):
             if owner is not None and not (owner == ALL_PROJECTS and field in _BASES):
                 principal.require(role, owner, f"using {uri[:300]}")
+
+
+def named_locations(message: Any, root: str, *, skip: str = "") -> Iterator[tuple[str, str]]:
+    """The field name and value of every path or URI in a message, except in messages of the type `skip`. Looks into
+    dataclass values and app parameters too."""
+    pending: list[tuple[str, Any]] = [("", message)]
+    while pending:
+        name, value = pending.pop()
+        if isinstance(value, str):
+            if value.startswith("/") or ":/" in value[:16]:
+                yield name, value
+            elif name in ("args", "command") and value.startswith("H4sI"):  # JSON, gzipped, in base64
+                with contextlib.suppress(ValueError, RecursionError, zlib.error):
+                    text = zlib.decompressobj(31).decompress(base64.b64decode(value), _MAX_PARAMETERS)
+                    pending.append(("", json.loads(text)))
+        elif isinstance(value, bytes):
+            if (prefix := root.rstrip("/").encode() + b"/") in value:
+                try:
+                    pending.append((name, msgspec.msgpack.decode(value)))
+                except (msgspec.DecodeError, ValueError, TypeError, RecursionError):
+                    pending += [(name, uri.decode()) for uri in re.findall(re.escape(prefix) + rb"[\w./%-]*", value)]
+        elif hasattr(value, "ListFields"):
+            if skip != value.DESCRIPTOR.name:
+                pending += [(name if name in _BASES else field.name, each) for field, each in value.ListFields()]
+        elif isinstance(value, Mapping):
+            pending += [(name, each) for pair in value.items() for each in pair]
+        elif hasattr(value, "__len__"):
+            pending += [(name, each) for each in value]
 
 
 def _normalize(uri: str) -> str:

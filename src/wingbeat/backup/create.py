@@ -10,6 +10,7 @@ import contextlib
 import datetime as dt
 import gzip
 import os
+import stat
 import tempfile
 from pathlib import Path
 
@@ -20,8 +21,10 @@ from wingbeat.backup import BackupError
 from wingbeat.backup.archive import MANIFEST, Manifest, Writer
 from wingbeat.backup.files import is_excluded, walk
 from wingbeat.backup.tables import columns_of, connect, migrations_of, sqlite_path
+from wingbeat.sdk.trees import MOUNT_STAGING
 from wingbeat.server.config.settings import Settings
 from wingbeat.storage.folder import INCOMING
+from wingbeat.storage.layout import SHARD
 
 
 def create_backup(settings: Settings, target: Path, *, compression: int = 1) -> Manifest:
@@ -78,12 +81,33 @@ def _add_database(writer: Writer, settings: Settings, storage: str) -> Manifest:
 
 def _add_files(writer: Writer, folders: dict[str, Path], database: Path | None) -> None:
     separate = {*folders.values(), *(Path(f"{database}{suffix}") for suffix in ("", "-wal", "-shm") if database)}
+    separate_names = set(map(str, separate))
     skips = {
         "data": lambda name: is_excluded(name) or folders["data"] / name in separate,
-        "storage": lambda name: name in (INCOMING, "lost+found") or folders["storage"] / name in separate,
+        "storage": lambda name: (
+            name in (INCOMING, "lost+found")
+            or name.endswith(f"/{MOUNT_STAGING}")
+            or f"{folders['storage']}/{name}" in separate_names
+        ),
     }
     for section, root in folders.items():
+        last = ""
         # An operator may link keys or logs to another disk. Links in storage were made by tasks, and stay links.
         for name, found in walk(root, skips[section], follow_links=section == "data"):
+            if section == "storage" and _is_mount_point(name, found) and not last.startswith(name + "/"):
+                continue
+            last = name
             with contextlib.suppress(FileNotFoundError):
                 writer.add_path(f"{section}/{name}", root / name, found)
+
+
+def _is_mount_point(name: str, found: os.stat_result) -> bool:
+    """Whether it is `<shard>/runs/<org>/<project>` or a parent. Sandboxes need 1,296 per project, most of them empty,
+    and create them again."""
+    parts = name.split("/")
+    return (
+        stat.S_ISDIR(found.st_mode)
+        and len(parts) <= 4
+        and bool(SHARD.fullmatch(parts[0]))
+        and parts[1:2] in ([], ["runs"])
+    )

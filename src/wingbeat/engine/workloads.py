@@ -23,7 +23,7 @@ from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Trans
 from wingbeat.plugins.validation import validated
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
 from wingbeat.storage import Storage, StorageUnavailable
-from wingbeat.storage.readonly import set_tree_writable
+from wingbeat.storage.readonly import set_raw_data_writable
 
 log = structlog.get_logger("wingbeat.engine")
 
@@ -54,7 +54,7 @@ class Workload(msgspec.Struct):
         finished = transition.phase is PluginPhase.SUCCESS or (error is not None and error.kind != ErrorKind.SYSTEM)
         # Most tasks store nothing, and a stat costs less than a thread.
         if finished and folder.startswith("/") and os.access(folder, os.F_OK):
-            await asyncio.to_thread(set_tree_writable, Path(folder), False)
+            await asyncio.to_thread(set_raw_data_writable, Path(folder), False)
 
 
 class Workloads:

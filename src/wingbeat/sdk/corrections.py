@@ -10,6 +10,8 @@ from importlib import import_module
 from typing import Any
 
 from . import internals
+from .roots import local_path, root_of
+from .visibility import NOT_GIVEN, is_hidden
 
 
 def _survive_forks() -> None:
@@ -31,9 +33,14 @@ def _keep_frame_errors() -> None:
     """The SDK adds advice on credentials to a read error, and raises "Unsupported protocol" if it has none."""
     engine: Any = import_module("flyte.io._dataframe.dataframe")
     original = engine.get_credentials_error
-    engine.get_credentials_error = lambda uri, protocol: (
-        f"Failed to read the data frame at {uri}." if protocol == "file" else original(uri, protocol)
-    )
+
+    def get_credentials_error(uri: str, protocol: str) -> Any:
+        if protocol != "file":
+            return original(uri, protocol)
+        why = f": {NOT_GIVEN}" if is_hidden(root_of(uri), local_path(uri)) else ""
+        return f"Failed to read the data frame at {uri}{why}."
+
+    engine.get_credentials_error = get_credentials_error
 
 
 def install() -> None:

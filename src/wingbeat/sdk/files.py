@@ -31,7 +31,7 @@ class Upload(io.FileIO):
         staging.prepare(target)
         # A power failure must not cost the previous version, nor leave a truncated checkpoint.
         self.durable = replaces or target.endswith(_CHECKPOINT)
-        self._staged, descriptor = staging.new_file(root, permissions, os.path.splitext(target)[1][:32])
+        self._staged, descriptor = staging.new_file(root, permissions, os.path.splitext(target)[1][:32], target)
         self._pid, self._handling = os.getpid(), sys.exc_info()[1]
         super().__init__(descriptor, "r+b" if "+" in mode else "wb")
         # Libraries infer a format from the name's extension, or open the name themselves.

@@ -17,6 +17,7 @@ from fsspec.asyn import AsyncFileSystem
 from . import staging, trees
 from .files import AsyncFile, Upload, open_object
 from .roots import local_path, root_of
+from .visibility import check_visible
 
 PROTOCOL = "wingbeat-folder"
 """Must not contain "file": the SDK tests for that word to take its shortcuts for local paths."""
@@ -53,11 +54,17 @@ def _root(path: str) -> str:
     raise ValueError(f"{path} is not in the storage folder; use get_underlying_filesystem(path=...) for this path")
 
 
+def _visible(path: str) -> str:
+    """Returns `path`. Raises PermissionError for another project's."""
+    check_visible(root_of(path), path)
+    return path
+
+
 def _is_literal(path: object) -> bool:
     """False for a list or a pattern, which are left to fsspec. Raises FileNotFoundError."""
     if not isinstance(path, (str, os.PathLike)):
         return False
-    if os.path.exists(name := local_path(path)):
+    if os.path.exists(name := _visible(local_path(path))):
         return True
     if glob.has_magic(name):
         return False
@@ -92,7 +99,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
         return name
 
     def info(self, path: str, **kwargs: Any) -> dict[str, Any]:
-        path = self._strip_protocol(path)
+        path = _visible(self._strip_protocol(path))
         with contextlib.suppress(NotADirectoryError):
             if stat.S_ISREG((found := os.stat(path)).st_mode):
                 return _entry(path, found)
@@ -105,7 +112,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
         return modified
 
     def ls(self, path: str, detail: bool = False, **kwargs: Any) -> list[Any]:
-        path = self._strip_protocol(path)
+        path = _visible(self._strip_protocol(path))
         found = []
         files, folders = trees.children(path)
         for each in files:
@@ -131,7 +138,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
         return levels
 
     def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> Any:
-        return open_object(_root(path), self._strip_protocol(path), mode)
+        return open_object(_root(path), _visible(self._strip_protocol(path)), mode)
 
     async def open_async(self, path: str, mode: str = "rb", **kwargs: Any) -> AsyncFile:
         text = None if "b" in mode else {name: kwargs.get(name) for name in ("encoding", "errors", "newline")}
@@ -148,7 +155,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
                 rpath = os.path.join(rpath, os.path.basename(source))
             self.put_file(source, rpath)
         elif recursive:
-            with staging.new_folder(_root(target)) as staged:
+            with staging.new_folder(_root(target), target) as staged:
                 for name in trees.with_parents(trees.files_below(source, upload=True), staged):
                     trees.copy(f"{source}/{name}", f"{staged}/{name}")
                 staging.publish_folder(staged, target)
@@ -159,7 +166,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
     def put_file(self, lpath: str, rpath: str, **kwargs: Any) -> None:
         if os.path.isdir(lpath):
             return
-        root, target = _root(rpath), self._strip_protocol(rpath)
+        root, target = _root(rpath), _visible(self._strip_protocol(rpath))
         with open(lpath, "rb") as source, Upload(root, target, "wb", trees.mode_of_copy(source.fileno())) as upload:
             upload.complete = False
             trees.copy_content(source.fileno(), upload.fileno())
@@ -187,7 +194,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
             trees.replace_with_copy(self._strip_protocol(rpath), lpath)
 
     def cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
-        self.put_file(self._strip_protocol(path1), path2)
+        self.put_file(_visible(self._strip_protocol(path1)), path2)
 
     def rm_file(self, path: str, **kwargs: Any) -> None:
         path = self._strip_protocol(path)

@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterator
 
 from .staging import INCOMING
+from .trees import MOUNT_STAGING
 
 STORAGE_VARIABLE = "_WINGBEAT_STORAGE"
 """Environment variable with the storage folder."""
@@ -41,7 +42,7 @@ def root_of(uri: object) -> str:
     path = os.path.normpath(path) + "/"
     for root in _candidates(path):
         if path.startswith(root + "/"):
-            return "" if path.startswith(f"{root}/{INCOMING}/") else root
+            return "" if path.startswith(f"{root}/{INCOMING}/") or f"/{MOUNT_STAGING}/" in path else root
     return ""
 
 

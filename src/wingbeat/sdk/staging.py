@@ -2,6 +2,9 @@
 
 A writer holds a lock on what it stages. The kernel releases it when the writer dies, which is how `sweep` recognizes
 leftovers.
+
+A rename cannot leave its mount. A sandbox that sees only its project therefore stages at the top of the target's mount,
+and leaves a link to that place in its `.incoming`, which is `.incoming/projects/<project>` on the host.
 """
 
 from __future__ import annotations
@@ -11,22 +14,28 @@ import errno
 import fcntl
 import os
 import shutil
+import stat
 import time
 from collections.abc import Iterator
 
 from . import trees
+from .visibility import INCOMING as INCOMING
+from .visibility import writable_mount
 
-INCOMING = ".incoming"
+PROJECTS = "projects"
 _UNLOCKED_SECONDS = 2
 """An entry is created before it is locked, so the sweep ignores new ones."""
 _WITHOUT_LOCKS_SECONDS = 24 * 3600
 
 
-def _new_name(root: str) -> str:
-    incoming = os.path.join(root, INCOMING)
+def _new_name(root: str, target: str, suffix: str = "") -> str:
+    name, incoming = os.urandom(12).hex() + suffix, os.path.join(root, INCOMING)
+    if target and (mount := writable_mount(root, target)):
+        link, incoming = os.path.join(incoming, name), os.path.join(mount, trees.MOUNT_STAGING)
+        os.symlink(os.path.relpath(incoming, root), link)
     if not os.access(incoming, os.F_OK):
         os.makedirs(incoming, mode=0o700, exist_ok=True)
-    return os.path.join(incoming, os.urandom(12).hex())
+    return os.path.join(incoming, name)
 
 
 def _lock(descriptor: int) -> int:
@@ -35,16 +44,16 @@ def _lock(descriptor: int) -> int:
     return descriptor
 
 
-def new_file(root: str, mode: int = 0o666, suffix: str = "") -> tuple[str, int]:
+def new_file(root: str, mode: int = 0o666, suffix: str = "", target: str = "") -> tuple[str, int]:
     """The path and descriptor of an empty staged file. It is safe from `sweep` while the descriptor is open."""
-    path = _new_name(root) + suffix
+    path = _new_name(root, target, suffix)
     return path, _lock(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode))
 
 
 @contextlib.contextmanager
-def new_folder(root: str) -> Iterator[str]:
+def new_folder(root: str, target: str = "") -> Iterator[str]:
     """An empty staged folder. What is not published from it is removed after the block."""
-    path = _new_name(root)
+    path = _new_name(root, target)
     os.mkdir(path)
     descriptor = _lock(os.open(path, os.O_RDONLY))
     try:
@@ -101,27 +110,36 @@ def publish_folder(staged: str, target: str) -> None:
 def sweep(root: str) -> None:
     """Remove what killed writers left."""
     with contextlib.suppress(OSError):
-        for entry in list(os.scandir(os.path.join(root, INCOMING))):
-            with contextlib.suppress(OSError):
-                if not _abandoned(entry):
-                    continue
-                if entry.is_dir(follow_symlinks=False):
-                    shutil.rmtree(entry.path)
-                else:
-                    os.unlink(entry.path)
+        folder = os.open(os.path.join(root, INCOMING), os.O_RDONLY)
+        try:
+            for name in set(os.listdir(folder)) - {PROJECTS}:
+                with contextlib.suppress(OSError):
+                    remove_abandoned(folder, name)
+        finally:
+            os.close(folder)
 
 
-def _abandoned(entry: os.DirEntry[str]) -> bool:
-    age = time.time() - entry.stat(follow_symlinks=False).st_mtime
-    if age < _UNLOCKED_SECONDS:
+def is_new(folder: int, name: str) -> bool:
+    return time.time() - os.lstat(name, dir_fd=folder).st_mtime < _UNLOCKED_SECONDS
+
+
+def remove_abandoned(folder: int, name: str) -> bool:
+    """Remove a staged entry unless its writer lives; returns whether it did. Only the server calls this."""
+    if is_new(folder, name):
         return False
-    descriptor = os.open(entry.path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
+    descriptor = os.open(name, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW, dir_fd=folder)
+    found = os.fstat(descriptor)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     except OSError:
-        return age > _WITHOUT_LOCKS_SECONDS
+        if time.time() - found.st_mtime <= _WITHOUT_LOCKS_SECONDS:
+            return False
     finally:
         os.close(descriptor)
+    if stat.S_ISDIR(found.st_mode):
+        shutil.rmtree(name, dir_fd=folder)
+    else:
+        os.unlink(name, dir_fd=folder)
     return True

@@ -99,7 +99,7 @@ def _encode(original: _Function) -> _Function:
             with plain_paths():
                 return await call()
         target = given or context.raw_data.get_random_remote_path()
-        with staging.new_folder(root) as folder:
+        with staging.new_folder(root, local_path(target)) as folder:
             df.uri = staged = os.path.join(folder, "frame")
             try:
                 literal = await call()

@@ -11,6 +11,8 @@ import stat
 import sys
 from collections.abc import Iterator
 
+MOUNT_STAGING = ".wingbeat-incoming"
+"""The staging folder of one mount of a sandbox. It is never listed."""
 _FICLONE = 0x40049409
 _CHUNK = 1 << 20
 
@@ -40,7 +42,7 @@ def children(folder: str, *, upload: bool = False) -> tuple[list[os.DirEntry[str
     files, folders = [], []
     with os.scandir(folder) as entries:
         for entry in sorted(entries, key=lambda each: each.name):
-            kind = _kind(entry)
+            kind = "" if entry.name == MOUNT_STAGING else _kind(entry)
             if kind == "file":
                 files.append(entry)
             elif kind == "link" and upload:

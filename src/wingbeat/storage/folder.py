@@ -10,12 +10,15 @@ import os
 import shlex
 import shutil
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
 from wingbeat.sdk import staging
+from wingbeat.sdk.trees import MOUNT_STAGING
+from wingbeat.storage.descriptors import open_folder, walk
+from wingbeat.storage.layout import MANY_PROJECTS, owner_of
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
@@ -40,6 +43,10 @@ def _without_scheme(uri: str) -> str:
 class FolderStorage:
     """See the `Storage` protocol. The folder is made where it is missing (mode 0700)."""
 
+    isolated_domains: Sequence[str] = ()
+    """The server's domains, if tasks see only their own project's folders. Links are then followed only for reading,
+    and only within a project."""
+
     def __init__(self, root: Path | str) -> None:
         path = Path(root).absolute()
         with _problems(path):
@@ -58,7 +65,17 @@ class FolderStorage:
     def join(self, *parts: str) -> str:
         return "/".join([self.base_uri, *checked_elements(parts, of="/".join(parts))])
 
-    def path(self, uri: str) -> Path:
+    def relative(self, uri: str) -> str | None:
+        """The path below the root as `uri` spells it; None for one that is elsewhere or contains `..`."""
+        name = _without_scheme(uri)
+        parts = [part for part in name.split("/") if part not in ("", ".")]
+        if name.startswith("/") and ".." not in parts and "\0" not in name:
+            for root in (self.base_uri, self._real):
+                if (path := "/".join(["", *parts, ""])).startswith(root + "/"):
+                    return path[len(root) :].strip("/")
+        return None
+
+    def path(self, uri: str, *, write: bool = False) -> Path:
         """The file that `uri` names, with all links resolved. Raises OutsideStorage."""
         name = _without_scheme(uri)
         if not name.startswith("/") or "\0" in name:
@@ -68,20 +85,36 @@ class FolderStorage:
         real = os.path.realpath(name)
         if real != self._real and not real.startswith(self._real + "/"):
             raise OutsideStorage(f"{uri!r} is outside {self.base_uri}, {ELSEWHERE}")
+        if self.isolated_domains and (named := self.relative(name)) != (found := real[len(self._real) + 1 :]):
+            owner = owner_of(named or "", self.isolated_domains)
+            if write or owner in (None, MANY_PROJECTS) or owner != owner_of(found, self.isolated_domains):
+                raise OutsideStorage(
+                    f"{uri!r} leads through a symbolic link, which the server follows only to read within one project; "
+                    "store a copy instead of the link"
+                )
         return Path(real)
 
-    def _object(self, uri: str) -> Path:
-        path = self.path(uri)
+    def _object(self, uri: str, *, write: bool = False) -> Path:
+        path = self.path(uri, write=write)
         if str(path) == self._real:
             raise OutsideStorage(f"{uri!r} is the storage root, not an object in it")
         return path
+
+    def open_folder(self, path: Path, *, create: bool = False) -> AbstractContextManager[int]:
+        """For a result of `path`: a link that has appeared in it since is not followed."""
+        return open_folder(self._real, path.relative_to(self._real).parts, create=create, sync=True)
+
+    def open_object(self, uri: str) -> BinaryIO:
+        """For reading. Raises ObjectMissing, OutsideStorage."""
+        path = self._object(uri)
+        with _missing(uri), self.open_folder(path.parent) as folder:
+            return open_regular(Path(path.name), uri, dir_fd=folder)
 
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
         return await asyncio.to_thread(self._get, uri, limit)
 
     def _get(self, uri: str, limit: int) -> bytes:
-        path = self._object(uri)
-        with _problems(path), _missing(uri), open_regular(path, uri) as file:
+        with _problems(uri), self.open_object(uri) as file:
             size = os.fstat(file.fileno()).st_size
             if limit and size > limit:
                 raise ValueError(f"{uri} has {size} bytes, more than the read limit of {limit}")
@@ -94,7 +127,7 @@ class FolderStorage:
         await asyncio.to_thread(self._put, uri, data)
 
     def _put(self, uri: str, data: bytes) -> None:
-        path = self._object(uri)
+        path = self._object(uri, write=True)
         with self.writing(path) as file:
             view = memoryview(data)
             while view:
@@ -105,7 +138,7 @@ class FolderStorage:
         """A new file's descriptor; it becomes `path` when the block ends well, durably, and is removed otherwise.
         Without `replace`, FileExistsError when `path` is there already."""
         with _problems(path):
-            name, file = staging.new_file(self._real, 0o600)
+            name, file = staging.new_file(self._real, 0o600, target=str(path))
             temporary = Path(name)
             try:
                 yield file
@@ -113,14 +146,12 @@ class FolderStorage:
                 protected = self._upload_folders(path)
                 if protected:
                     set_writable(temporary, False)
-                with adding_to(protected):
-                    made = _make_parents(path.parent, Path(self._real))
+                with adding_to(protected), self.open_folder(path.parent, create=True) as folder:
                     if replace:
-                        temporary.rename(path)
+                        os.rename(temporary, path.name, dst_dir_fd=folder)
                     else:
-                        _name_once(temporary, path)
-                for folder in {path.parent, *made}:
-                    _sync_folder(folder)
+                        _name_once(temporary, folder, path.name)
+                    os.fsync(folder)
             finally:
                 os.close(file)
                 temporary.unlink(missing_ok=True)
@@ -135,8 +166,8 @@ class FolderStorage:
 
     def _head(self, uri: str) -> ObjectInfo:
         path = self._object(uri)
-        with _problems(path), _missing(uri):
-            found = path.stat()
+        with _problems(path), _missing(uri), self.open_folder(path.parent) as folder:
+            found = os.lstat(path.name, dir_fd=folder)
         if not stat.S_ISREG(found.st_mode):
             raise ObjectMissing(f"{uri} is not an object")
         return ObjectInfo(size=found.st_size, modified_at=dt.datetime.fromtimestamp(found.st_mtime, dt.UTC))
@@ -161,11 +192,11 @@ class FolderStorage:
         await asyncio.to_thread(self._copy, source, target)
 
     def _copy(self, source: str, target: str) -> None:
-        origin, path = self._object(source), self._object(target)
+        path = self._object(target, write=True)
         with (
             _problems(path),
             _missing(source),
-            open_regular(origin, source) as reader,
+            self.open_object(source) as reader,
             self.writing(path) as file,
             open(file, "wb", closefd=False) as writer,
         ):
@@ -178,8 +209,8 @@ class FolderStorage:
         path = self.path(prefix)
         with _problems(path):
             for folder, folders, files in os.walk(path):
-                if folder == self._real:
-                    folders[:] = [name for name in folders if name != INCOMING]
+                staged = INCOMING if folder == self._real else MOUNT_STAGING
+                folders[:] = [name for name in folders if name != staged]
                 below = folder[len(self._real) :]
                 yield from (f"{self.base_uri}{below}/{name}" for name in files)
 
@@ -200,71 +231,61 @@ class FolderStorage:
         return await asyncio.to_thread(self._delete_prefix, prefix)
 
     def _delete_prefix(self, prefix: str) -> int:
-        path = self._object(prefix)
+        name = Path(_without_scheme(prefix))
+        if name.name != ".." and self.relative(prefix):  # A link is removed, and not what it leads to.
+            path = self.path(str(name.parent), write=True) / name.name
+        else:
+            path = self._object(prefix, write=True)
         with _problems(path), adding_to(self._upload_folders(path)):
-            if not path.is_dir():
-                try:
-                    path.unlink()
-                except FileNotFoundError:
-                    return 0
-                return 1
-            removed = 0
-            set_tree_writable(path, True, files=False)
-            # Bottom up, links removed and not followed; what others take away or add meanwhile is no error.
-            for folder, folders, files in os.walk(path, topdown=False):
-                for name in (*files, *(name for name in folders if (Path(folder) / name).is_symlink())):
-                    try:
-                        (Path(folder) / name).unlink()
-                        removed += 1
-                    except FileNotFoundError:
-                        continue
-                try:
-                    Path(folder).rmdir()
-                except OSError as error:
-                    if error.errno not in (errno.ENOTEMPTY, errno.ENOENT, errno.EEXIST):
-                        raise
-            return removed
+            try:
+                with self.open_folder(path.parent) as parent:
+                    return _remove(parent, path.name)
+            except FileNotFoundError:
+                return 0
 
 
-def open_regular(path: Path, uri: str) -> BinaryIO:
+def _remove(parent: int, name: str) -> int:
+    """The number of files and links removed. What others take away or add meanwhile is no error."""
+    if not stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
+        return _remove_entry(parent, name)
+    set_tree_writable(Path(name), True, files=False, dir_fd=parent)
+    removed = sum(_remove_entry(folder, entry.name) for folder, entry in walk(parent, name, top_down=False))
+    return removed + _remove_entry(parent, name)
+
+
+def _remove_entry(folder: int, name: str) -> int:
+    try:
+        if not stat.S_ISDIR(os.lstat(name, dir_fd=folder).st_mode):
+            os.unlink(name, dir_fd=folder)
+            return 1
+        os.rmdir(name, dir_fd=folder)
+    except OSError as error:
+        if error.errno not in (errno.ENOTEMPTY, errno.ENOENT, errno.EEXIST):
+            raise
+    return 0
+
+
+def open_regular(path: Path, uri: str, *, dir_fd: int | None = None) -> BinaryIO:
     """The file at `path`, to read. Raises ObjectMissing for what is no file, FileNotFoundError and its like: a task may
     leave a named pipe where a file should be, and who opens that to read waits for a writer that never comes."""
-    handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | (0 if dir_fd is None else os.O_NOFOLLOW)
+    handle = os.open(path, flags, dir_fd=dir_fd)
     if not stat.S_ISREG(os.fstat(handle).st_mode):
         os.close(handle)
         raise ObjectMissing(f"{uri} is not an object")
     return open(handle, "rb")
 
 
-def _name_once(temporary: Path, path: Path) -> None:
+def _name_once(temporary: Path, folder: int, name: str) -> None:
     """Give the file its name unless there is one of that name. A link does both in one step."""
     try:
-        os.link(temporary, path)
+        os.link(temporary, name, dst_dir_fd=folder)
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK):
             raise
-        if path.exists():  # no links on this file system: two steps have to do
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
-        temporary.rename(path)
-
-
-def _make_parents(folder: Path, root: Path) -> list[Path]:
-    """Make `folder`; the folders (each the parent of a new one) that must be synced for it to last."""
-    made: list[Path] = []
-    missing = folder
-    while missing != root and not missing.exists():
-        made.append(missing.parent)
-        missing = missing.parent
-    folder.mkdir(parents=True, exist_ok=True)
-    return made
-
-
-def _sync_folder(folder: Path) -> None:
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)
+        if os.access(name, os.F_OK, dir_fd=folder):  # no links on this file system: two steps have to do
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), name) from None
+        os.rename(temporary, name, dst_dir_fd=folder)
 
 
 @contextmanager
@@ -280,7 +301,7 @@ def _missing(uri: str) -> Iterator[None]:
 
 
 @contextmanager
-def _problems(path: Path) -> Iterator[None]:
+def _problems(path: Path | str) -> Iterator[None]:
     """Turn what the system says into words: which place, and what to do."""
     try:
         yield

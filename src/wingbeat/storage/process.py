@@ -35,7 +35,9 @@ class DataServer:
         url: str = "",
         allow_hosts: tuple[str, ...] = (),
         certificate: Path | None = None,
+        isolated_domains: tuple[str, ...] = (),
     ) -> None:
+        self._isolated_domains = isolated_domains
         self._certificate = certificate
         self.port = 0
         """Where it listens, once started."""
@@ -117,6 +119,7 @@ class DataServer:
         arguments = ["--folder", str(self._folder), "--storage", self._storage_uri, "--host", self._host]
         arguments += ["--port", str(port), *(f"--allow-host={name}" for name in self._allow_hosts)]
         arguments += ["--certificate", str(self._certificate)] if self._certificate else []
+        arguments += [f"--isolated-domain={name}" for name in self._isolated_domains]
         # -P: the folder that the user happens to be in holds no modules of ours. A session of its own: a Ctrl-C in the
         # terminal is for the server, which decides.
         process = await asyncio.create_subprocess_exec(

@@ -30,6 +30,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 
 from wingbeat.sdk import staging
 from wingbeat.storage.folder import FolderStorage
+from wingbeat.storage.leftovers import sweep_projects
 from wingbeat.storage.opening import open_storage
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageFull, StorageUnavailable
 from wingbeat.storage.signing import AGAIN, BadToken, Grant, Signer
@@ -356,10 +357,13 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=0)
     parser.add_argument("--allow-host", action="append", default=[], help="an additional host name to accept")
     parser.add_argument("--certificate", type=Path, help="a PEM file with the TLS certificate chain and its key")
+    parser.add_argument("--isolated-domain", action="append", default=[], help="see FolderStorage.isolated_domains")
     options = parser.parse_args()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     address = (options.host, options.port)
     storage = open_storage(options.storage)
+    if isinstance(storage, FolderStorage):
+        storage.isolated_domains = options.isolated_domain
     signer = Signer.load(options.folder / "signing.key")
     server = DataHTTPServer(address, storage, signer, options.folder, options.allow_host)
     server.certificate = ServerCertificate(options.certificate) if options.certificate else None
@@ -373,6 +377,7 @@ def main() -> None:
     def sweep() -> None:
         while isinstance(storage, FolderStorage):
             staging.sweep(storage.base_uri)
+            sweep_projects(storage.base_uri)
             time.sleep(_SWEEP_SECONDS)
 
     threading.Thread(target=sweep, daemon=True).start()

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from wingbeat.storage.folder import FolderStorage, open_regular
+from wingbeat.storage.folder import FolderStorage
 from wingbeat.storage.protocol import ObjectMissing, Storage, unreachable
 
 _BUFFER = 512 * 1024
@@ -116,12 +116,7 @@ def reading(storage: Storage, uri: str) -> Iterator[tuple[int, Chunks]]:
 @contextmanager
 def open_file(storage: FolderStorage, uri: str) -> Iterator[tuple[BinaryIO, int]]:
     """The stored file itself, and its size; for sendfile. Raises ObjectMissing, OutsideStorage."""
-    path = storage.path(uri)
-    try:
-        file = open_regular(path, uri)
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
-        raise ObjectMissing(f"object {uri} not found") from None
-    with file:
+    with storage.open_object(uri) as file:
         yield file, os.fstat(file.fileno()).st_size
 
 
@@ -130,7 +125,7 @@ def storing(storage: Storage, uri: str, incoming: Path) -> Iterator[int]:
     """A descriptor to write a new object to; it is stored when the block ends well. FileExistsError when there is an
     object of that name already: what was uploaded once is never changed."""
     if isinstance(storage, FolderStorage):
-        with storage.writing(storage.path(uri), replace=False) as file:
+        with storage.writing(storage.path(uri, write=True), replace=False) as file:
             yield file
         return
     import tempfile

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import errno
+import os
 import stat
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ from wingbeat.auth import ALL_PROJECTS, Role, caller
 from wingbeat.auth.locations import Locations
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, NotNow
 from wingbeat.sdk.client.protocol import DIRECTORY, LIST, SERVICE, STAT
+from wingbeat.sdk.trees import MOUNT_STAGING
 from wingbeat.storage.folder import FolderStorage
 
 _URL_LIFETIME = dt.timedelta(minutes=5)
@@ -47,20 +49,27 @@ class StorageApi:
         """Links are resolved first, so the project that counts is the one that owns the target."""
         if len(uri) > _MAX_PATH:
             raise InvalidRequest(f"a path has at most {_MAX_PATH} characters")
+        if self._storage.relative(uri) and (owner := self._locations.owner(uri)):
+            caller().require(Role.VIEWER, owner, f"reading {uri}")  # A clearer error than that for the link.
         path = self._storage.path(uri)
-        caller().require(Role.VIEWER, self._locations.owner(str(path)) or ALL_PROJECTS, f"reading {uri}")
-        return path, _size(path)
+        # By name: if the path were resolved again, a task could have changed it meanwhile.
+        owner = self._locations.owner_of_relative(self._storage.relative(str(path)) or "")
+        caller().require(Role.VIEWER, owner or ALL_PROJECTS, f"reading {uri}")
+        return path, _size(path.stat())
 
     def _list(self, uri: str) -> Any:
-        response = Struct()
-        for path in self._find(uri)[0].iterdir():
-            with contextlib.suppress(FileNotFoundError):
-                response[path.name] = self._find(str(path))[1] if path.is_symlink() else _size(path)
+        response, path = Struct(), self._find(uri)[0]
+        with self._storage.open_folder(path) as folder, os.scandir(folder) as entries:
+            for entry in entries:
+                with contextlib.suppress(FileNotFoundError):
+                    if entry.is_symlink():
+                        response[entry.name] = self._find(str(path / entry.name))[1]
+                    elif entry.name != MOUNT_STAGING:
+                        response[entry.name] = _size(entry.stat(follow_symlinks=False))
         return response
 
 
-def _size(path: Path) -> int:
-    found = path.stat()
+def _size(found: os.stat_result) -> int:
     return DIRECTORY if stat.S_ISDIR(found.st_mode) else found.st_size
 
 

@@ -27,7 +27,7 @@ from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Database, pending, remove_run, remove_unused_blobs, removed, run_ends
 from wingbeat.engine import settled
 from wingbeat.resources import RunId, TaskAction
-from wingbeat.storage import ObjectInfo, ObjectMissing, Storage
+from wingbeat.storage import ObjectInfo, ObjectMissing, OutsideStorage, Storage
 from wingbeat.stores import Conflict, NotFound, Selector, Store
 
 log = structlog.get_logger("wingbeat.retention")
@@ -248,7 +248,7 @@ class Retention:
     async def _named_in(self, uri: str, folders: Folders[Owner]) -> set[Owner]:
         try:
             return folders.named_in(await self._storage.get(uri))
-        except ObjectMissing:
+        except (ObjectMissing, OutsideStorage):
             return set()
 
     async def _measured(self, plan: _Plan) -> Pruned:

@@ -18,13 +18,21 @@ _OTHER_HOST = re.compile(r"host=['\"]|\d+\.\d+\.\d+\.\d+|://")
 _SEARCHED = 20_000
 
 
-def with_sandbox_hint(message: str) -> str:
-    """A parent's error often quotes its child's, so the hint is added only once."""
-    if "--share" in message:
+def with_sandbox_hint(message: str, storage: str = "") -> str:
+    """A parent's error often quotes its child's, so the hint is added only once. `storage` is the storage folder."""
+    if "--share" in message or "belongs to another project" in message:
         return message
     text = message[-_SEARCHED:]
     for line in filter(_PATH_ERROR.search, reversed(text.splitlines())):
         for path in (each.rstrip(".") for each in _PATH.findall(line)):
+            if storage and layout.is_below(path, storage):
+                if "read-only" in line.lower():
+                    return f"{message}\n{path} is stored data, which is read-only. Write to File.new_remote() instead."
+                return (
+                    f"{message}\nWith --auth, a sandbox sees only its own project's stored data. If {path} belongs to "
+                    "another project, a user with a role in both can pass it as an input of a new run, or as a "
+                    "parameter of the app."
+                )
             if not any(layout.is_below(path, own) for own in (layout.HOME, "/dev", "/proc", "/usr", "/bin")):
                 suffix = ":rw" if "read-only" in line.lower() else ""
                 return (

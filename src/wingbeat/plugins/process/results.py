@@ -26,7 +26,7 @@ from wingbeat.plugins.process.specs import enforced_memory_limit
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage
-from wingbeat.storage.readonly import set_tree_writable
+from wingbeat.storage.readonly import set_raw_data_writable
 
 
 class Results:
@@ -51,7 +51,8 @@ class Results:
             limit = enforced_memory_limit(context) if status.out_of_memory else 0
             outcome = classify_exit(status, memory_limit=limit, tail=tail)
         if status.sandboxed and outcome.error is not None:
-            error = msgspec.structs.replace(outcome.error, message=with_sandbox_hint(outcome.error.message))
+            message = with_sandbox_hint(outcome.error.message, self._storage.base_uri)
+            error = msgspec.structs.replace(outcome.error, message=message)
             outcome = msgspec.structs.replace(outcome, error=error)
         return ended(context, outcome, status, paths.report if paths.report in files else "")
 
@@ -88,7 +89,7 @@ class Results:
         for uri in (context.paths.error, context.paths.outputs, context.paths.report):
             await self._storage.delete_prefix(uri)
         if context.paths.raw_data.startswith("/"):
-            await asyncio.to_thread(set_tree_writable, Path(context.paths.raw_data), True)
+            await asyncio.to_thread(set_raw_data_writable, Path(context.paths.raw_data), True)
 
 
 def ended(context: TaskExecutionContext, outcome: Outcome, status: ProcessStatus, report_uri: str = "") -> Transition:
