@@ -27,6 +27,7 @@ from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.watches import Watches
 from wingbeat.auth import Role, caller
+from wingbeat.control.data.grants import Grants, take_grant
 from wingbeat.control.rpc import listing
 from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, Overtaken
@@ -58,8 +59,15 @@ _TABLE = listing.Table(
 
 class AppApi(AppService):  # type: ignore[misc]
     def __init__(
-        self, db: Database, lifecycle: Lifecycle, keeper: Keeper, watches: Watches, settings: AppSettings
+        self,
+        db: Database,
+        lifecycle: Lifecycle,
+        keeper: Keeper,
+        watches: Watches,
+        settings: AppSettings,
+        grants: Grants | None = None,
     ) -> None:
+        self._grants = grants or Grants()
         self._db = db
         self._lifecycle = lifecycle
         self._keeper = keeper
@@ -67,7 +75,9 @@ class AppApi(AppService):  # type: ignore[misc]
         self._settings = settings
 
     def render(self, record: AppRecord) -> Any:
-        return messages.app(record, self._keeper.seen(record.id), self._settings)
+        app = messages.app(record, self._keeper.seen(record.id), self._settings)
+        take_grant(app.metadata.labels)
+        return app
 
     async def create(self, request: Any, ctx: Any) -> Any:
         """Also of an app that is there: it becomes what is asked for."""
@@ -87,6 +97,7 @@ class AppApi(AppService):  # type: ignore[misc]
         admit(request, self._settings.mode, *([specs.parse(old.spec)] if old else []))
         for envelope in (request, request.app):
             carry_over(envelope, request.app.metadata)
+        await self._grants.for_app(id.org, id.project, request.app)
 
     async def get(self, request: Any, ctx: Any) -> Any:
         if request.WhichOneof("identifier") == "ingress":

@@ -153,6 +153,8 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     template: dict[str, Any] = {}
     """On a cluster: what Knative makes replicas of (`spec.template` of a Service). It holds all that is said of what
     runs above."""
+    grant: str = ""
+    """An encoded `DataGrant`: the stored data that its sandboxes see besides their project's."""
 
 
 class RevisionPhase(enum.StrEnum):

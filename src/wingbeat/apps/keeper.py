@@ -29,6 +29,7 @@ from wingbeat.control.rpc.errors import ControlError, NotNow
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 from wingbeat.database.times import to_micros
 from wingbeat.execution.fields import review
+from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
 from wingbeat.supervisor import Supervisor, supervise
 
 log = logging.getLogger(__name__)
@@ -39,6 +40,10 @@ POLL_SECONDS = 2.0
 """How soon a replica notices that it leads, or a change whose notification was lost."""
 FIRST_RETRY, LAST_RETRY = 1.0, 60.0
 """Seconds before the next try when a back end does not answer, doubled each time."""
+
+
+def _with_grant(revision: Revision, meta: bytes) -> Revision:
+    return msgspec.structs.replace(revision, grant=specs.parse_meta(meta).labels.get(ANNOTATION_DATA_GRANT, ""))
 
 
 class Keeper:
@@ -219,6 +224,7 @@ class Keeper:
             record = renewed or record
         keys = await self._keys.accepted(record.id) if made.requires_auth else {}
         others = tuple([self._other(record, old) for old in await self._others(record)])
+        made = _with_grant(made, record.meta)
         return msgspec.structs.replace(made, number=record.revision, keys=keys, shares=record.traffic, others=others)
 
     async def _others(self, record: AppRecord) -> list[records.RevisionRecord]:
@@ -227,9 +233,10 @@ class Keeper:
         return [old for old in kept if old.number in wanted]
 
     def _other(self, record: AppRecord, old: records.RevisionRecord) -> Revision:
-        return specs.revision(
+        made = specs.revision(
             record.id, specs.parse(old.spec), self._settings, label=record.label, number=old.number, known=True
         )
+        return _with_grant(made, old.meta)
 
     def _renew(self, c: Connection, app: AppId, deployment_id: str) -> AppRecord | None:
         record = records.find(c, app)

@@ -23,6 +23,7 @@ from wingbeat.apps.tails import AppLogsApi
 from wingbeat.apps.watches import Watches
 from wingbeat.auth import Role, caller, caller_name
 from wingbeat.control import Vault
+from wingbeat.control.data.grants import Grants
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.codec import mount
 from wingbeat.control.rpc.errors import ErrorInterceptor
@@ -43,6 +44,7 @@ class AppServing:
         settings: AppSettings,
         *,
         clock: Callable[[], dt.datetime] = now,
+        grants: Grants | None = None,
     ) -> None:
         self._db = db
         self._backend = backend
@@ -52,7 +54,7 @@ class AppServing:
         self.keeper = Keeper(db, backend, self.keys, settings, clock)
         self.lifecycle = Lifecycle(db, projects, self.keeper, settings, clock)
         self.watches = Watches(db, lambda record: api.render(record), settings.heartbeat_seconds)
-        api = AppApi(db, self.lifecycle, self.keeper, self.watches, settings)
+        api = AppApi(db, self.lifecycle, self.keeper, self.watches, settings, grants)
         logs = AppLogsApi(backend, self.lifecycle, self.keeper, settings.heartbeat_seconds)
         interceptors = (ErrorInterceptor(),)
         self.apps: list[Any] = [

@@ -25,6 +25,7 @@ from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceASGI
 from flyteidl2.workflow.translator_service_connect import TranslatorServiceASGIApplication
 
 from wingbeat.control.artifacts import ArtifactApi, Publisher
+from wingbeat.control.data.grants import Grants
 from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.control.data.specs import Specs
@@ -93,6 +94,7 @@ class ControlPlane:
         user = settings.user or process_user()
         images = images or NoImages()
         self.records = records = Records(db)
+        self.grants = Grants(storage, records)
         self.feed = Feed(db)
         self.specs = Specs(records)
         self.waiting = Waiting(set_waiting)
@@ -134,7 +136,8 @@ class ControlPlane:
         data = DataProxyApi(
             storage, links, records, self.specs, self.projects, self.submission, tracked, logs or NoLogs(), settings
         )
-        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed, settings.mode)
+        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed, settings.mode, self.grants)
+        tasks = TaskApi(db, self.projects, user, self.scheduler.changed, settings.mode, self.grants)
         runs = RunApi(
             self.submission,
             records,
@@ -161,7 +164,7 @@ class ControlPlane:
             ),
             (QueueServiceASGIApplication, QueueApi(enqueuer, self.aborts, user)),
             (StateServiceASGIApplication, StateApi(self.watches)),
-            (TaskServiceASGIApplication, TaskApi(db, self.projects, user, self.scheduler.changed, settings.mode)),
+            (TaskServiceASGIApplication, tasks),
             (TriggerServiceASGIApplication, triggers),
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),
             (SecretServiceASGIApplication, SecretApi(secrets or self.vault)),

@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, NotNow
 from wingbeat.storage import ObjectMissing, Storage
+from wingbeat.storage.layout import OFFLOADED_INPUTS
 
 INPUTS = "inputs.pb"
 RENEWED_AFTER = 1800
@@ -51,11 +52,16 @@ async def read_outputs(storage: Storage, uri: str) -> Any:
         raise NotNow(f"the outputs at {uri} cannot be read: {error}") from None
 
 
+def offloaded_name(data: bytes) -> str:
+    """How the path of these serialized inputs ends."""
+    return f"/{OFFLOADED_INPUTS}/{hashlib.sha256(data).hexdigest()}/{INPUTS}"
+
+
 async def put_inputs(storage: Storage, base: str, inputs: Any) -> str:
     """Keep `inputs` below `base` under the digest of all of them, so that no two runs overwrite each other's.
     Returns the full path."""
     data = inputs.SerializeToString(deterministic=True)
-    uri = f"{base.rstrip('/')}/offloaded-inputs/{hashlib.sha256(data).hexdigest()}/{INPUTS}"
+    uri = base.rstrip("/") + offloaded_name(data)
     try:
         there = await storage.head(uri)
     except ObjectMissing:

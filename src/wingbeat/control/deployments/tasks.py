@@ -20,6 +20,7 @@ from flyteidl2.trigger.trigger_definition_pb2 import TriggerSpec
 
 from wingbeat.auth import caller_name
 from wingbeat.control.data import images
+from wingbeat.control.data.grants import Grants
 from wingbeat.control.deployments.triggers import (
     delete_trigger,
     normalize_automation,
@@ -101,7 +102,9 @@ class TaskApi(TaskService):  # type: ignore[misc]
         user: str,
         triggers_changed: Callable[[], Awaitable[None]],
         mode: Mode = Mode.MACHINE,
+        grants: Grants | None = None,
     ) -> None:
+        self._grants = grants or Grants()
         self._mode = mode
         self._db = db
         self._projects = projects
@@ -119,6 +122,8 @@ class TaskApi(TaskService):  # type: ignore[misc]
             log.warning(warning, task=id.name, version=id.version)
         carry_over(request, request.spec)
         automations = [normalize_automation(t.automation_spec, t.name) for t in request.triggers]
+        for each in request.triggers:
+            await self._grants.for_trigger(id.org, id.project, each.spec, request.spec)
         spec, user = request.spec, caller_name(self._user)
         environment = spec.environment.name
         body = spec.SerializeToString(deterministic=True)

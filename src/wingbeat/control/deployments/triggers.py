@@ -9,6 +9,7 @@ from typing import Any
 import structlog
 from flyteidl2.common.identifier_pb2 import TriggerIdentifier, TriggerName
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec, TriggerAutomationSpecType
+from flyteidl2.task.task_definition_pb2 import TaskSpec
 from flyteidl2.trigger.trigger_definition_pb2 import (
     Trigger,
     TriggerDetails,
@@ -30,6 +31,7 @@ from flyteidl2.trigger.trigger_service_pb2 import (
 )
 
 from wingbeat.auth import caller_name
+from wingbeat.control.data.grants import Grants
 from wingbeat.control.deployments.schedules import BadSchedule, schedule_of
 from wingbeat.control.rpc import listing, wire
 from wingbeat.control.rpc.admission import admit
@@ -228,9 +230,11 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         user: str,
         changed: Callable[[], Awaitable[None]],
         mode: Mode = Mode.MACHINE,
+        grants: Grants | None = None,
     ) -> None:
         """`changed` is called when triggers have changed."""
         self._mode = mode
+        self._grants = grants or Grants()
         self._db = db
         self._projects = projects
         self._user = user
@@ -245,6 +249,8 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
             log.warning(warning, task=key[3], trigger=key[4])
         carry_over(request, request.spec)
         automation = normalize_automation(request.automation_spec, key[4])
+        task_spec = await self._db.read(lambda c: _task_spec(c, key, request.spec.task_version))
+        await self._grants.for_trigger(key[0], key[1], request.spec, task_spec)
         user, expected = caller_name(self._user), request.revision
 
         def job(c: Connection) -> Any:
@@ -331,6 +337,16 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
 
         await self._db.write(job)
         await self._changed()
+
+
+def _task_spec(c: Connection, key: Key, version: str) -> Any:
+    """Empty if that version is not deployed."""
+    rows = c.query(
+        "SELECT data FROM tasks JOIN blobs ON digest = spec_digest "
+        "WHERE org = ? AND project = ? AND domain = ? AND name = ? AND version = ?",
+        (*key[:4], version),
+    )
+    return TaskSpec.FromString(bytes(rows[0][0]) if rows else b"")
 
 
 def _scope(request: Any) -> tuple[list[str], list[Any]]:

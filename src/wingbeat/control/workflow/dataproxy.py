@@ -25,6 +25,8 @@ from flyteidl2.logs.dataplane.payload_pb2 import LogLineOriginator
 from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
+from wingbeat.auth import ALL_PROJECTS, Role, caller
+from wingbeat.auth.locations import Locations
 from wingbeat.control.data import blobs
 from wingbeat.control.data.cachekeys import inputs_hash
 from wingbeat.control.data.images import refuse_outputs_of_failed_build
@@ -41,7 +43,7 @@ from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.tracked import TrackedRuns
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.logs import LogLine, LogSource
-from wingbeat.resources import ActionId, ActionRecord, ActionType, normalize_org
+from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, normalize_org
 from wingbeat.storage import ObjectMissing, Storage, frames_for_clients, frames_for_tasks
 
 MAX_FILE_NAME = 255
@@ -95,6 +97,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
         self._tracked = tracked
         self._logs = logs
         self._settings = settings
+        self._locations = Locations(storage.base_uri, dict(settings.domains))
 
     # --- in
 
@@ -220,6 +223,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
             if record.action_type == ActionType.TASK:
                 spec.ParseFromString(await self._specs.of(record))
             name = f"action {record.id.action!r}"
+            await self._check_bundle(record.id, blobs.bundle_uri(spec.task_template))
         elif kind == "task_id":
             id = wire.task_id(request.task_id)
             spec, name = await self._submission.registered(id), f"task {id.name!r}"
@@ -229,6 +233,15 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
         if not uri:
             raise Missing(f"{name} has no code bundle: its code is part of its image")
         return uri
+
+    async def _check_bundle(self, id: ActionId, uri: str) -> None:
+        """Only the bundle of a run was authorized: a parent may name any path as its child's. Raises Denied."""
+        owner = self._locations.owner(uri) or ALL_PROJECTS
+        if not uri or caller().may(Role.VIEWER, owner):
+            return
+        root = await self._record(id.run_id.action(ROOT_ACTION))
+        if root.tracked or uri != blobs.bundle_uri(TaskSpec.FromString(await self._specs.of(root)).task_template):
+            caller().require(Role.VIEWER, owner, f"reading {uri[:300]}")
 
     async def _record(self, id: ActionId) -> ActionRecord:
         try:

@@ -15,6 +15,7 @@ from wingbeat.auth import caller_name
 from wingbeat.control.data import blobs, images
 from wingbeat.control.data.bundles import Bundles
 from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
+from wingbeat.control.data.grants import Grants, take_grant
 from wingbeat.control.data.inputs import as_the_task_sees_them, complete
 from wingbeat.control.deployments.tasks import find_spec, missing_task, task_short_name
 from wingbeat.control.deployments.triggers import find_trigger, missing_trigger, trigger_key
@@ -45,6 +46,7 @@ from wingbeat.resources import (
     TaskId,
     normalize_org,
 )
+from wingbeat.resources.grants import DataGrant
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, frames_for_tasks
 from wingbeat.stores import AlreadyExists, Store
 
@@ -62,6 +64,7 @@ class Wanted(msgspec.Struct):
     trigger_revision: int = 0
     stored: tuple[Message, ...] = ()
     """The deployed messages that it was resolved from."""
+    trigger_grant: DataGrant | None = None
 
 
 class Submission:
@@ -86,6 +89,7 @@ class Submission:
         self._records = records
         self._storage = storage
         self._bundles = Bundles(storage)
+        self._grants = Grants(storage, records)
         self._projects = projects
         self._environments = environments
         self._builder = builder
@@ -108,6 +112,7 @@ class Submission:
             )
         run = await self.identity(request)
         id = run.action(ROOT_ACTION)
+        take_grant(request.run_spec.annotations.values)  # A rerun sends that of the earlier run.
         wanted = await self._resolve(request)
         recover_from = await self._recovery.source(wanted.run_spec, run)
         stored = await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project))
@@ -130,6 +135,8 @@ class Submission:
         await self._check_raw_data(wanted.run_spec.raw_data_storage.raw_data_prefix)
         await self._bundles.check(template)
         await self._check_code(run, wanted)
+        offloaded = wanted.offloaded.uri if wanted.offloaded is not None else ""
+        await self._grants.for_run(run, wanted.run_spec, wanted.spec, given, offloaded, wanted.trigger_grant)
         project_base = self._base(wanted.run_spec.run_base_dir, run.org, run.project, run.domain)
         base = f"{project_base}/{run.run}"
         if wanted.offloaded is not None and not added:
@@ -272,6 +279,7 @@ class Submission:
             trigger_name=trigger.id.name.name,
             trigger_revision=trigger.id.revision,
             stored=(spec, trigger.spec, trigger.automation_spec),
+            trigger_grant=take_grant(trigger.spec.run_spec.annotations.values),
         )
 
     async def _given_inputs(self, wanted: Wanted) -> Any:

@@ -23,6 +23,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.fields import newer_text
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import RunId
+from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
 from wingbeat.scheduling.fair_queue import FairQueue as Line
 from wingbeat.scheduling.fair_queue import Position as Place
 
@@ -54,11 +55,14 @@ def environment_of(context: TaskExecutionContext) -> Environment:
         context.id.run_id,
         tuple(sorted(context.environment.items())),
         context.action.metadata.annotations.get(ANNOTATION_TASK_DEFAULTS, ""),
+        context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT, ""),
     )
 
 
 @lru_cache(maxsize=512)
-def _environment(data: bytes, run: RunId, variables: tuple[tuple[str, str], ...], defaults: str) -> Environment:
+def _environment(
+    data: bytes, run: RunId, variables: tuple[tuple[str, str], ...], defaults: str, grant: str
+) -> Environment:
     """Remembered, as a fan-out asks for the same thing thousands of times."""
     template = TaskTemplate.FromString(data)
     said, custom = template.reuse_policy, dict(template.custom.items())
@@ -74,6 +78,8 @@ def _environment(data: bytes, run: RunId, variables: tuple[tuple[str, str], ...]
     parts = [run.org, run.project, run.domain, policy.name, version, variables]
     if defaults:  # Workers that were started under other project settings are not reused.
         parts.append(defaults)
+    if grant:  # A worker's mounts are fixed.
+        parts.append(grant)
     if any(named := [newer_text(said, "name"), newer_text(said, "version")]):
         parts.append(named)
     if said.scope == said.RUN:
