@@ -211,6 +211,8 @@ class Assembly(ABC):
 
                 self.access = Access(settings, self.endpoint, self.database, self.storage.base_uri)
                 options |= self.access.data_options
+                if self.command == "up" and settings.isolation == "sandbox" and isinstance(self.storage, FolderStorage):
+                    self.storage.isolated_domains = options["isolated_domains"] = settings.domains
             self.data_server = DataServer(data / "transfer", settings.storage_uri, **options)
             await self.data_server.start()
             self._stack.push_async_callback(self.data_server.stop)

@@ -24,8 +24,10 @@ from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec,
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.common.secrets import secret_files
 from wingbeat.plugins.process import Pending, Places
+from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.resources import ActionId
 from wingbeat.sdk.modules import APP_PRELOAD
+from wingbeat.sdk.roots import STORAGE_VARIABLE
 from wingbeat.storage import task_variables
 
 PRELOAD = (
@@ -79,6 +81,7 @@ class Launcher:
         self._machine = machine
         self._secrets = secrets
         self._settings = settings
+        self.storage_folder = settings.storage_access.get(STORAGE_VARIABLE, "")
 
     async def launch(self, revision: Revision, instance: Instance, log_path: str) -> str:
         """Have the replica started, or return what it waits for. Raises LaunchError where it never can be, and OSError
@@ -125,6 +128,7 @@ class Launcher:
                 secret_files=files,
                 masked=tuple(secret.variable for secret in revision.secrets if not secret.as_file),
                 ports=ports,
+                mounts=granted_mounts(revision.grant, self._settings.storage_access),
                 preload=PRELOAD,
                 durable=False,  # whoever asks for the app waits, and after a loss of power it is started anew
                 **place.launch,

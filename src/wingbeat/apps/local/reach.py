@@ -13,6 +13,7 @@ def reached_like(old: Revision, new: Revision) -> Revision:
     return msgspec.structs.replace(
         old,
         env=new.env,
+        grant=new.grant,
         label=new.label,
         hosts=new.hosts,
         public=new.public,

@@ -161,7 +161,8 @@ class Replica:
             if status.state in _GONE:
                 self.ending = await self._with_tail(explain(status, self.revision, was_ready=self.instance.ready))
                 if status.sandboxed:
-                    self.ending = msgspec.structs.replace(self.ending, message=with_sandbox_hint(self.ending.message))
+                    message = with_sandbox_hint(self.ending.message, self._launcher.storage_folder)
+                    self.ending = msgspec.structs.replace(self.ending, message=message)
                 return
             if status.state is not ProcessState.RUNNING:
                 self._is(ReplicaState.PENDING, status.reason)

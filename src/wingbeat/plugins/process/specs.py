@@ -16,10 +16,12 @@ from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
 from wingbeat.plugins.process.frameworks import local_job
+from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.plugins.process.places import Place, Places
 from wingbeat.plugins.process.pods import pod_of, with_container
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
+from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
 from wingbeat.storage import task_variables
 
 DEFAULT_CPUS = 0.5
@@ -87,6 +89,9 @@ class Specs:
             ),
             **place.launch,
         )
+        if grant := context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT):
+            mounts = granted_mounts(grant, self._settings.storage_access)
+            spec = msgspec.structs.replace(spec, mounts=(*spec.mounts, *mounts))
         if self._frameworks and (job := local_job(context.template)):
             spec = job.launch(spec, "python" if place.within else place.interpreter)
         return place.within(spec) if place.within else spec

@@ -193,4 +193,5 @@ def app_serving(
             custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
             requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and (remote or settings.auth)),
         ),
+        grants=control.grants,
     )

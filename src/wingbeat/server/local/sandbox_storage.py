@@ -2,15 +2,45 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 
 from wingbeat.machine import Mount
 from wingbeat.machine.protocol import Scope
+from wingbeat.sdk.staging import INCOMING, PROJECTS
 from wingbeat.server.config.settings import Settings
+from wingbeat.storage.descriptors import open_folder
+from wingbeat.storage.layout import OFFLOADED_INPUTS, SHARDS, is_within, owner_of, project_folders
 
 
 def storage_mounts(settings: Settings, scope: Scope) -> list[Mount]:
-    """Called in a thread when the zygote of a scope starts."""
+    """Called in a thread when the zygote of a scope starts. Creates the folders, also those of `scope.mounts`."""
     folder = settings.storage_uri.removeprefix("file://").removeprefix("local://")
-    return [] if "://" in folder else [Mount(os.path.realpath(folder), str(Path(folder).absolute()), True)]
+    if "://" in folder:
+        return []
+    real, root = os.path.realpath(folder), str(Path(folder).absolute())
+    if not settings.auth:
+        return [Mount(real, root, True)]
+
+    def is_own(path: str) -> bool:
+        return not {"", ".", ".."} & set(path.split("/")) and owner_of(path, settings.domains) == scope.project
+
+    outputs = f"runs/{scope.org}/{scope.project}"
+    if not is_own(outputs):
+        return []
+    paths = project_folders(scope.org, scope.project, settings.domains)
+    granted = {each.source.removeprefix(real + "/"): each.writable for each in scope.mounts}
+    inputs = [path for path in granted if path.endswith(f"/{OFFLOADED_INPUTS}") and is_own(path)]
+    bases = [outputs, *(path.rpartition("/")[0] for path in inputs if not is_within(path, [outputs]))]
+    paths |= {f"{shard}/{base}": True for base in bases if is_own(f"{SHARDS[0]}/{base}") for shard in SHARDS}
+    staging = f"{INCOMING}/{PROJECTS}/{scope.project}"
+    for path in (*paths, staging, *inputs, *(path for path, writable in granted.items() if writable and is_own(path))):
+        if not os.access(f"{real}/{path}", os.F_OK):
+            # A link or a file in its place is not mounted.
+            with contextlib.suppress(NotADirectoryError), open_folder(real, path.split("/"), create=True):
+                pass
+    return [
+        Mount(f"{real}/{staging}", f"{root}/{INCOMING}", True),
+        *(Mount(f"{real}/{path}", f"{root}/{path}", writable) for path, writable in paths.items()),
+    ]
