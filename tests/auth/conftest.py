@@ -1,4 +1,4 @@
-"""A real `wingbeat up --auth` with the projects `default` and `other`."""
+"""A real `wingbeat up --auth` with the projects `default` and `other`. tests/isolation has those with sandboxes."""
 
 import itertools
 import json
@@ -26,7 +26,7 @@ def envelope(body):
 
 class Team(Server):
     def __init__(self, root, *options):
-        super().__init__(root / "data", root / "home", "--auth", *options)
+        super().__init__(root / "data", root / "home", "--auth", "--isolation", "host", *options)
         self.http = httpx.Client(base_url=self.url, timeout=30)
 
     def trust(self, authority):

@@ -16,7 +16,7 @@ ip -n client address add 192.0.2.2/24 dev client && ip -n client link set client
 
 echo 0 > /proc/sys/net/ipv4/ip_unprivileged_port_start
 trap 'wingbeat stop' EXIT
-unshare --map-user=1000 --map-group=1000 wingbeat up --detach --auth --host 0.0.0.0 \
+unshare --map-user=1000 --map-group=1000 wingbeat up --detach --auth --isolation host --host 0.0.0.0 \
   --port 443 --public-url https://192.0.2.1
 wingbeat users add member --folder ~/member
 touch ~/go

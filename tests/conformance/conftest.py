@@ -30,7 +30,7 @@ EXTRA = tuple(os.environ.get("CONFORMANCE_OPTIONS", "").split())
 """Options for every server that is started: `--mode spawn` runs the whole suite without zygotes."""
 AUTH = bool(os.environ.get("CONFORMANCE_AUTH"))
 """Servers get --auth. Clients use TLS: as a runner of the default project to run and deploy, otherwise as an admin."""
-SANDBOX = "sandbox" in EXTRA
+SANDBOX = AUTH or "sandbox" in EXTRA
 """Tasks run in sandboxes, which share pytest's temporary folder as pods do in cluster.py."""
 PATIENCE = 4 if ON_CLUSTER else 1
 """Times longer that everything may take."""
@@ -44,7 +44,7 @@ class Server(harness.Server):
     sandboxed = SANDBOX
 
     def __init__(self, data: pathlib.Path, home: pathlib.Path, *options: str) -> None:
-        sandbox = ("--share", f"{data.parents[1]}:rw") if SANDBOX else ()
+        sandbox = ("--isolation", "sandbox", "--share", f"{data.parents[1]}:rw") if SANDBOX else ()
         super().__init__(data, home, *EXTRA, *(["--auth"] if AUTH else []), *sandbox, *options)
 
     def up(self, *options: str, **variables: str) -> None:

@@ -6,26 +6,46 @@ from wingbeat.machine.sandbox.hints import with_sandbox_hint
 from wingbeat.machine.system import gpus
 from wingbeat.server.config.settings import SettingsError, load_settings
 from wingbeat.server.local import isolation
+from wingbeat.server.local.confinement import sandbox_boundary
+from wingbeat.server.local.folder import DataFolder
 
 
 @pytest.fixture
 def choose(tmp_path, monkeypatch):
     """As `up` does, on a host where `obstacle` is in the way of sandboxes."""
+    folder = DataFolder(tmp_path / "data")
+    folder.prepare()
 
     def choose(obstacle="", **flags):
         monkeypatch.setattr(isolation, "_host_obstacle", lambda: obstacle)
-        (tmp_path / "data").mkdir(exist_ok=True)
-        return " ".join(isolation.check_isolation(load_settings({"data_dir": tmp_path / "data", **flags})))
+        mode, warnings = isolation.choose_isolation(load_settings({"data_dir": folder.path, **flags}), folder)
+        folder.keep_port(7878)
+        return mode, " ".join(warnings)
 
     return choose
 
 
-def test_sandboxes_that_cannot_be_provided_are_refused(choose):
-    assert choose("no tun", auth=True) == choose(isolation="sandbox") == ""
+def test_a_new_team_folder_gets_sandboxes_and_keeps_them(choose):
+    assert choose(auth=True) == choose(auth=True) == ("sandbox", "")
+    assert choose(auth=True, isolation="host") == ("host", "")
+    assert choose(auth=True) == ("sandbox", "")
+
+
+def test_a_used_folder_keeps_host_isolation_with_a_warning_until_it_is_switched(choose):
+    assert choose() == ("host", "")
+    mode, warning = choose(auth=True)
+    assert mode == "host" and "--isolation sandbox" in warning
+    assert choose(auth=True, isolation="sandbox") == choose(auth=True) == ("sandbox", "")
+
+
+def test_the_default_falls_back_with_a_warning_and_a_request_is_refused(choose):
+    mode, warning = choose("no tun", auth=True)
+    assert mode == "host" and "WITHOUT sandboxes: no tun" in warning
     with pytest.raises(SettingsError, match="not possible: no tun"):
         choose("no tun", isolation="sandbox")
     with pytest.raises(SettingsError, match="leave out --images podman"):
         choose(isolation="sandbox", images="podman")
+    assert choose(auth=True) == ("sandbox", "")
 
 
 def test_a_host_without_slirp4netns_says_how_to_get_it(monkeypatch):
@@ -50,7 +70,12 @@ def test_a_share_that_cannot_work_is_refused(choose, tmp_path, flags, words):
 
 
 def test_shares_without_sandboxes_get_a_warning(choose):
-    assert "apply only to --isolation sandbox" in choose(share="/srv")
+    assert "apply only to --isolation sandbox" in choose(share="/srv")[1]
+
+
+def test_the_start_up_message_does_not_claim_that_a_bucket_is_isolated(tmp_path):
+    assert "data of all projects" in sandbox_boundary(load_settings({"data_dir": tmp_path, "storage": "s3://b/p"}))
+    assert "data of all projects" not in sandbox_boundary(load_settings({"data_dir": tmp_path}))
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,7 @@ def team(host, services):
     """Its data folder and settings file are inside a shared folder."""
     settings = host / "results" / "settings.yaml"
     settings.write_text(
-        f"isolation: sandbox\nshare:\n- {host}/datasets\n- {host}/results:rw\n- other: [{host}/of-other]\n"
+        f"share:\n- {host}/datasets\n- {host}/results:rw\n- other: [{host}/of-other]\n"
         f"share_port:\n  default: {services[0]}\n  other: [{services[1]}]\n"
     )
     server = Server(host / "results" / "data", host / "home", "--auth", "--config", str(settings))
@@ -116,11 +116,6 @@ def test_downloads_stay_cached_within_a_project_but_home_does_not(team):
     script = "for at in $HF_HUB_CACHE ~/.cache; do mkdir -p $at; ls $at; touch $at/kept; done"
     assert [run(team, "shell", "--script", script) for _ in range(2)] == ["", "kept"]
     assert [path.parts[-3] for path in team.data.glob("caches/*/huggingface/kept")] == ["default"]
-
-
-def test_an_image_build_is_refused_with_the_reason(team):
-    result = team.flyte("run", "layered.py", "main", cwd=PROGRAMS, check=False)
-    assert result.code and "images cannot be built under --isolation sandbox" in result.flat
 
 
 def test_libraries_are_preloaded_under_authentication(team):

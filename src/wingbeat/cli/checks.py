@@ -330,12 +330,13 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
 
 
 def _isolation(settings: Settings) -> Iterator[Finding]:
-    from wingbeat.server.local.isolation import sandbox_obstacle
+    from wingbeat.server.local.isolation import sandbox_obstacle, wants_sandbox
 
-    if settings.isolation != "sandbox":
+    if not wants_sandbox(settings, DataFolder(settings.data_dir)):
         return
     if obstacle := sandbox_obstacle(settings):
-        yield Finding("isolation", Level.FAIL, "tasks and apps cannot run in sandboxes", obstacle)
+        level = Level.FAIL if settings.isolation == "sandbox" else Level.WARN
+        yield Finding("isolation", level, "tasks and apps cannot run in sandboxes", obstacle)
     else:
         yield Finding("isolation", Level.OK, "sandboxes work")
 

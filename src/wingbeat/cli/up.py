@@ -31,7 +31,7 @@ from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
-from wingbeat.server.local.isolation import check_isolation
+from wingbeat.server.local.isolation import choose_isolation
 
 READY_SECONDS = 60.0
 _LOG_SIZE = 10 << 20
@@ -79,7 +79,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         _warn_of_private_storage(settings)
         if settings.auth:
             warn_of_passwords(arguments)
-        _check_isolation(settings)
+        settings = _choose_isolation(settings, folder)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)
         port = int(listener.getsockname()[1])
@@ -138,15 +138,18 @@ def _check_host(settings: Settings) -> None:
     Gate(allow_remote=settings.allow_remote or settings.auth).check_host(settings.host)
 
 
-def _check_isolation(settings: Settings) -> None:
-    for warning in check_isolation(settings):
+def _choose_isolation(settings: Settings, folder: DataFolder) -> Settings:
+    """The settings with the mode that will be active."""
+    mode, warnings = choose_isolation(settings, folder)
+    for warning in warnings:
         click.echo(f"Warning: {warning}", err=True)
+    return settings.model_copy(update={"isolation": mode})
 
 
 def _trust_boundary(settings: Settings) -> str:
     from wingbeat.server.local.confinement import sandbox_boundary, trust_boundary
 
-    return sandbox_boundary() if settings.isolation == "sandbox" else trust_boundary()
+    return sandbox_boundary(settings) if settings.isolation == "sandbox" else trust_boundary()
 
 
 def _check_images(settings: Settings) -> None:
@@ -295,7 +298,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     if settings.port is not None and not port_is_free(settings.host, settings.port):
         raise _port_taken(settings, settings.port)
     _warn_of_private_storage(settings)
-    _check_isolation(settings)
+    _choose_isolation(settings, folder)
     for warning in settings.warnings():
         click.echo(f"Warning: {warning}", err=True)
     log = folder.log_file

@@ -91,11 +91,9 @@ class Environments:
         *,
         private: dict[str, str],
         containers: Containers | None = None,
-        no_builds: str = "",
     ) -> None:
         """`private` are the variables that builds get and no launch writes down. With `containers` tasks run in those
-        of their images. `no_builds` is why requests to build an image are refused, if they are."""
-        self._no_builds = no_builds
+        of their images."""
         self._containers = containers
         self._engine = containers.engine if containers else ""
         self._store = store
@@ -110,8 +108,6 @@ class Environments:
         """Why no task with this template can run here, with what to do; empty when it can."""
         if not template.HasField("container") and not template.HasField("k8s_pod"):
             return ""
-        if self._no_builds and template.container.image == BUILDER:
-            return self._no_builds
         rule = resolve(pod_of(template).container.image, self._here)
         if problem := _outdated(template, rule, self._here):
             return problem

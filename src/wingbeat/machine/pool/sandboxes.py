@@ -21,10 +21,6 @@ CACHES = {
     "PIP_CACHE_DIR": ("pip", ("XDG_CACHE_HOME",)),
 }
 """Download caches that validate their entries: the variable, its folder, and variables that would also set it."""
-NO_BUILDS = (
-    "images cannot be built under --isolation sandbox. Use the default image and install the packages in the server's "
-    "task Python, or build the image once under --isolation host"
-)
 _HOST_CACHES = ("HF_HOME", "TORCH_HOME", "XDG_CACHE_HOME")
 
 
@@ -71,8 +67,6 @@ class Sandboxes(msgspec.Struct, frozen=True, kw_only=True):
 
     def check(self, spec: LaunchSpec) -> None:
         """Raises LaunchError."""
-        if spec.argv[1:3] == ("-m", "wingbeat.images"):
-            raise LaunchError("ImageBuildUnsupported", NO_BUILDS)
         for port in spec.ports.keys() & {each.port for each in self._loopback(spec)}:
             raise LaunchError(
                 "PortReserved",

@@ -226,9 +226,10 @@ class MachineFields:
     mode: Literal["zygote", "spawn"] = Field(
         "zygote", description="Fork tasks from a warm process, or spawn a new interpreter for each."
     )
-    isolation: Literal["host", "sandbox"] = Field(
-        "host",
-        description="sandbox: each task and app has its own files, processes and ports. host: they use this machine's.",
+    isolation: Literal["auto", "sandbox", "host"] = Field(
+        "auto",
+        description="sandbox: each task and app has its own files, processes and ports. host: they use this machine's. "
+        "auto: sandbox for a data folder that was created with --auth.",
     )
     share: Annotated[Items, _checked(parse_paths)] = Field(
         (),

@@ -25,7 +25,7 @@ from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine
-from wingbeat.machine.pool.sandboxes import NO_BUILDS, Forward
+from wingbeat.machine.pool.sandboxes import Forward
 from wingbeat.machine.system import delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
@@ -137,14 +137,13 @@ class Server(Assembly):
         plugin = ProcessPlugin(
             self.machine, storage, secrets, msgspec.structs.replace(processes, places=self._task_places)
         )
-        sandboxed = settings.isolation == "sandbox"
         containers = ContainerPlugin(
             self.machine,
             storage,
             secrets,
             msgspec.structs.replace(processes, places=OnePlace(str(settings.python))),
-            choice="sandbox" if sandboxed and settings.containers == "auto" else settings.containers,
-            hidden=(str(data),) if sandboxed else (str(data), str(self.folder.runtime_dir)),
+            choice=settings.containers,
+            hidden=(str(data), str(self.folder.runtime_dir)),
         )
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
         services = Services(
@@ -230,8 +229,7 @@ class Server(Assembly):
             sdk=sdk,
             unknown=settings.unknown_images,
         )
-        no_builds = NO_BUILDS if settings.isolation == "sandbox" else ""
-        environments = Environments(images, here, builds, commands, private=private, no_builds=no_builds)
+        environments = Environments(images, here, builds, commands, private=private)
         if not engine:
             return environments, environments
         containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)

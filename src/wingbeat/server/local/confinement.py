@@ -41,11 +41,10 @@ def trust_boundary() -> str:
     )
 
 
-def sandbox_boundary() -> str:
-    text = (
-        "Tasks and apps run in sandboxes, but can read and change the stored data of all projects. They share this "
-        "machine's kernel, and reach what its network does."
-    )
+def sandbox_boundary(settings: Settings) -> str:
+    text = "Tasks and apps run in sandboxes. They share this machine's kernel, and reach what its network does."
+    if "://" in settings.storage_uri.removeprefix("file://").removeprefix("local://"):
+        text += " They get the server's credentials for the bucket, and so can read the data of all projects."
     if os.getuid() == 0:
         text += " The server runs as root, so they can read /etc and change kernel settings: use an unprivileged user."
     return text

@@ -1,4 +1,4 @@
-"""Checks at start-up that the host and the settings allow `--isolation sandbox`."""
+"""Decides between `--isolation sandbox` and `host` when the server starts."""
 
 from __future__ import annotations
 
@@ -14,19 +14,41 @@ from wingbeat.machine import zygote
 from wingbeat.machine.sandbox import layout
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.config.shares import parse_paths
+from wingbeat.server.local.folder import DataFolder
 
 _SANDBOX_PATHS = (*layout.OWN, "/proc", layout.CACHES, layout.PRIVATE)
+_GUIDE = "see docs/operations/isolation.md"
 
 
-def check_isolation(settings: Settings) -> list[str]:
-    """Returns warnings. Raises SettingsError."""
-    if settings.isolation == "host":
-        unused = settings.share or settings.share_port
-        return ["--share and --share-port apply only to --isolation sandbox"] if unused else []
-    if obstacle := sandbox_obstacle(settings):
+def choose_isolation(settings: Settings, folder: DataFolder) -> tuple[str, list[str]]:
+    """The mode to use, and warnings. A folder remembers that the sandbox is its default. Raises SettingsError."""
+    shares = ["--share and --share-port apply only to --isolation sandbox"] * bool(
+        settings.share or settings.share_port
+    )
+    if not wants_sandbox(settings, folder):
+        if settings.auth and settings.isolation == "auto":
+            return "host", [
+                "tasks and apps can read each other's data and this user's files, because this data folder does not "
+                f"use sandboxes yet. Switch with --isolation sandbox, or keep this with --isolation host; {_GUIDE}"
+            ]
+        return "host", shares
+    obstacle = sandbox_obstacle(settings)
+    if obstacle and settings.isolation == "sandbox":
         raise SettingsError(f"--isolation sandbox is not possible: {obstacle}")
-    _check_shares(settings)
-    return []
+    if not obstacle:
+        _check_shares(settings)
+    if settings.auth:
+        folder.default_to_sandbox()
+    if obstacle:
+        return "host", [f"tasks and apps run WITHOUT sandboxes: {obstacle}. To accept that, set --isolation host"]
+    return "sandbox", []
+
+
+def wants_sandbox(settings: Settings, folder: DataFolder) -> bool:
+    if settings.isolation != "auto":
+        return settings.isolation == "sandbox"
+    used = folder.kept_port() is not None or any((folder.path / x).exists() for x in ("wingbeat.db", "secrets.key"))
+    return settings.auth and (folder.defaults_to_sandbox or not used)
 
 
 def sandbox_obstacle(settings: Settings) -> str:
