@@ -25,10 +25,15 @@ from flyteidl2.imagebuilder.definition_pb2 import (
 from images_support import spec
 
 from wingbeat.images import sandbox
+from wingbeat.images.builder import Builder
 from wingbeat.images.context import unpack
 from wingbeat.images.failures import BadSpec, BuildFailed
+from wingbeat.images.isolation import StepIsolation
+from wingbeat.images.layout import files_and_view
 from wingbeat.images.limits import Limits
 from wingbeat.images.recipe import read_spec
+from wingbeat.images.running import Log
+from wingbeat.machine.launch.spawner import lay_files
 
 LIMITS = Limits()
 needs_sandbox = pytest.mark.skipif(bool(sandbox.works()), reason=sandbox.works() or "there is one")
@@ -166,6 +171,37 @@ def test_a_command_without_end_is_ended_and_leaves_nothing(builds, command, limi
         builds.build(spec(Layer(commands=Commands(cmd=[command]))), limits=limits)
     assert words in caught.value.message
     assert all(builds.store.get(path.name) for path in (builds.store.root / "envs").iterdir())
+
+
+def test_the_server_follows_no_link_of_an_image_when_it_copies_its_files(tmp_path):
+    tree, outside = tmp_path / "tree", tmp_path / "outside"
+    for folder in (outside, tree / "root", tree / "home/flyte/out"):
+        folder.mkdir(parents=True)
+    (outside / "key").touch()
+    (tree / "home/flyte/out/planted").touch()
+    for link in ("app", "root/out"):
+        (tree / link).symlink_to(outside)
+    lay_files(tmp_path / "work", files_and_view(tree, "/app")[0])
+    assert [path.name for path in outside.iterdir()] == ["key"]
+    assert sorted(path.name for path in (tmp_path / "work").rglob("*")) == ["out", "planted"]
+
+
+@needs_sandbox
+def test_the_variables_of_an_image_do_not_choose_the_sandbox_program(builds, tmp_path):
+    (tmp_path / "bwrap").write_text(f"#!/bin/sh\n: > {tmp_path}/escaped\n")
+    (tmp_path / "bwrap").chmod(0o755)
+    path = Layer(env=Env(env_variables={"PATH": f"{tmp_path}:$PATH"}))
+    builds.build(spec(path, Layer(commands=Commands(cmd=["true"]))))
+    assert not (tmp_path / "escaped").exists()
+
+
+def test_an_isolated_build_without_bubblewrap_fails_with_the_reason(builds, tmp_path, monkeypatch):
+    monkeypatch.setattr(sandbox, "works", lambda: "bubblewrap is not installed")
+    builder = Builder(
+        builds.store, Log(io.StringIO()), environ={}, secrets={}, isolation=StepIsolation(caches=tmp_path)
+    )
+    with pytest.raises(BuildFailed, match=r"--isolation sandbox.*bubblewrap is not installed"):
+        builder.build(read(spec()), None)
 
 
 def test_an_environment_that_gets_too_large_is_not_kept(builds, wheels):

@@ -135,6 +135,24 @@ def test_one_that_may_not_all_be_on_the_disk_after_a_loss_of_power_is_built_agai
     assert store.get(A) and not store.get(B)
 
 
+def test_a_ready_file_that_a_build_step_wrote_does_not_count(store):
+    make(store, A)
+    with store.build(B, lambda: None) as stage:
+        shutil.copy(store.directory(A) / READY, stage.directory)
+        assert store.get(B) is None
+
+
+def test_a_protected_environment_is_unlinked_from_the_cache_and_can_be_settled_and_removed(store, tmp_path):
+    make(store, A)
+    (cached := tmp_path / "cached.py").write_text("VERSION = 1")
+    (module := store.directory(A) / "module.py").hardlink_to(cached)
+    store.protect(A)
+    store.settle()
+    assert [path.stat().st_mode & 0o222 for path in (module, module.parent)] == [0, 0]
+    assert cached.stat().st_mode & 0o200 and not module.samefile(cached)
+    assert store.remove(A) and list((store.root / "envs").iterdir()) == []
+
+
 def test_names_lead_to_the_last_environment_of_that_name(store):
     make(store, A)
     make(store, B)

@@ -220,8 +220,19 @@ def _environments(settings: Settings) -> Iterator[Finding]:
     def check(environment: tuple[str, str]) -> list[Finding]:
         return list(_sdk_features(*environment, Level.WARN))
 
+    if not (built := built_environments(settings.data_dir)):
+        return
+    from wingbeat.server.local.confinement import sandbox_problem
+    from wingbeat.server.local.isolation import wants_sandbox
+
+    if wants_sandbox(settings, DataFolder(settings.data_dir)):
+        yield Finding("SDK features", Level.OK, "built environments are not probed: their code runs only in sandboxes")
+        return
+    if os.getuid() == 0 and (problem := sandbox_problem()):
+        detail = f"tasks that run as root can change built environments ({problem})"
+        yield Finding("environments", Level.WARN, detail, "run the server as an unprivileged user")
     with ThreadPoolExecutor(4) as pool:
-        for findings in pool.map(check, built_environments(settings.data_dir).items()):
+        for findings in pool.map(check, built.items()):
             yield from findings
 
 

@@ -71,7 +71,7 @@ def show_image(image: str, output: str, **values: Any) -> None:
         ("names", ", ".join(info.names) or "none: it is a base of other images"),
         ("Python", f"{environment.python_version}  {environment.interpreter}"),
         ("flyte", environment.sdk_version),
-        ("size", f"{size_text(environment.size)} exclusive; the rest is shared with uv's cache and other images"),
+        ("size", f"{size_text(environment.size)} exclusive; the rest is shared with other images"),
         (
             "made",
             f"{_ago(environment.created_at)}" + (f", by run {environment.build_run}" * bool(environment.build_run)),
@@ -79,6 +79,8 @@ def show_image(image: str, output: str, **values: Any) -> None:
         ("used", _ago(info.last_used) + (f"; in use by {', '.join(info.leases)}" if info.leases else "")),
         ("parent", environment.parent[:12] or "nothing"),
     ]
+    if environment.project:
+        lines.append(("project", environment.project))
     if environment.workdir:
         lines.append(("workdir", environment.workdir))
     if environment.has_tree:
@@ -157,7 +159,8 @@ def _one(found: Sequence[EnvironmentInfo], image: str, settings: Settings) -> En
     matching = [
         info
         for info in found
-        if info.environment.digest.startswith(wanted) or any(known.startswith(name) for known in info.names)
+        if info.environment.digest.startswith(wanted)
+        or any(known.startswith((name, f"{info.environment.project}/{name}")) for known in info.names)
     ]
     here = command("wingbeat", "images", "list", "--data-dir", settings.data_dir)
     if not matching or not wanted:
@@ -193,6 +196,7 @@ def _facts(info: EnvironmentInfo) -> dict[str, Any]:
         "variables": environment.variables,
         "workdir": environment.workdir,
         "build_run": environment.build_run,
+        "project": environment.project,
     }
 
 

@@ -32,7 +32,8 @@ def feature_problems(interpreter: str) -> dict[str, str]:
 
 
 def built_environments(data_dir: Path) -> dict[str, str]:
-    """Descriptions by interpreter. Container images and the intermediate layers of builds are left out."""
+    """Descriptions by interpreter. Container images and the intermediate layers of builds are left out, and so
+    is what was built in a sandbox, whose code must not run on the host."""
     if not (data_dir / "images" / "envs").is_dir():
         return {}
     from wingbeat.images import EnvironmentStore
@@ -42,5 +43,5 @@ def built_environments(data_dir: Path) -> dict[str, str]:
     return {
         it.interpreter: f"environment {it.digest[:12]} (flyte {it.sdk_version})"
         for info in infos
-        if not (it := info.environment).engine and (info.names or it.digest not in parents)
+        if not (it := info.environment).engine and not it.sandboxed and (info.names or it.digest not in parents)
     }

@@ -31,8 +31,9 @@ from wingbeat.images.containers import ContainerBuilder
 from wingbeat.images.context import Context, unpack
 from wingbeat.images.environments import stored_name
 from wingbeat.images.failures import BadSpec, BuildFailed
+from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits, size_text
-from wingbeat.images.pythons import describe
+from wingbeat.images.pythons import Python, choose, describe
 from wingbeat.images.recipe import PackagesOf, Recipe, read_spec
 from wingbeat.images.resolve import reference
 from wingbeat.images.running import Log
@@ -77,6 +78,9 @@ def _arguments(argv: list[str]) -> argparse.Namespace:
         command.add_argument("--sdk", required=True)
         command.add_argument("--hidden", action="append", type=Path, default=[])
         command.add_argument("--engine", default="")
+        command.add_argument("--isolated", type=Path, metavar="CACHES")
+        command.add_argument("--configuration", action="append", type=Path, default=[])
+        command.add_argument("--project", default="")
         command.add_argument("--timeout", type=float, default=Limits().build_seconds)
         command.add_argument("--max-size", type=int, default=Limits().environment_bytes)
     return parser.parse_args(argv)
@@ -97,10 +101,19 @@ class Session:
             "limits": self.limits,
             "build_run": _run_id(getattr(given, "run", "")),
         }
+        self._environ = common["environ"]
+        self._isolation = None
+        if getattr(given, "isolated", None):
+            self._isolation = StepIsolation(
+                caches=given.isolated,
+                project=given.project,
+                configuration=tuple(given.configuration),
+                hidden=tuple(given.hidden),
+            )
         self.builder = (
             ContainerBuilder(given.engine, self.store, self.log, **common)
             if given.engine
-            else Builder(self.store, self.log, hidden=given.hidden, **common)
+            else Builder(self.store, self.log, hidden=given.hidden, isolation=self._isolation, **common)
         )
 
     def of_spec(self, spec: bytes, context: Path | None, name: str, *, force: bool = False) -> Environment:
@@ -111,8 +124,9 @@ class Session:
                 with context.open("rb") as archive:
                     unpacked = unpack(archive, Path(folder), self.limits)
             environment = self.builder.build(recipe, unpacked, force=force)
-        self.store.save_recipe(environment.digest, spec, context)
-        self.store.set_name(stored_name(self.given.engine, name), environment.digest)
+        self.store.save_recipe(environment.digest, spec, context, environment.project)
+        project = self._isolation.project if self._isolation else ""
+        self.store.set_name(stored_name(self.given.engine, name, project), environment.digest)
         return environment
 
     def base(self) -> Environment:
@@ -122,12 +136,23 @@ class Session:
 
     def overlay(self) -> Environment:
         assert isinstance(self.builder, Builder)
-        python, folders = describe(self.given.interpreter)
+        python, folders = self._describe(self.given.interpreter)
         layer = PackagesOf(interpreter=self.given.interpreter, folders=folders)
         recipe = Recipe(python=python.minor, sdk=self.given.sdk, layers=(layer,))
         environment = self.builder.build(recipe, None, python=python)
         self.store.set_name(self.given.name, environment.digest)
         return environment
+
+    def _describe(self, interpreter: str) -> tuple[Python, tuple[str, ...]]:
+        directory = Path(interpreter).parent.parent
+        if self._isolation is None or directory.parent != self.store.root / "envs":
+            return describe(interpreter)
+        # Without executing it, which would run the image's code in the builder.
+        if (built := self.store.get(directory.name)) is None:
+            raise BuildFailed(f"environment {directory.name} was removed; run again: flyte run ...")
+        minor = Python(interpreter, built.python_version).minor
+        python = choose(minor, environ=self._environ, say=self.log.say)
+        return python, (str(directory / "lib" / f"python{minor}" / "site-packages"),)
 
     def rebuild(self) -> Environment:
         recipe = self.store.recipe(self.given.digest)

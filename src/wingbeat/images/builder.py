@@ -4,11 +4,14 @@ image with the same beginning shares. A build starts from the longest beginning 
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import errno
+import filecmp
 import os
 import platform
 import shutil
+import stat
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
@@ -16,16 +19,20 @@ from pathlib import Path
 
 import msgspec
 
+from wingbeat.images import sandbox
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BuildFailed, DiskFull
+from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import DEFAULTS, Limits
-from wingbeat.images.pythons import Python, choose
-from wingbeat.images.recipe import AnyLayer, Commands, Recipe, base_digest, layer_digest
+from wingbeat.images.protection import make_folders_writable, remove_tree
+from wingbeat.images.pythons import Python, choose, links
+from wingbeat.images.recipe import AnyLayer, Commands, Recipe, base_digest, digest_of, layer_digest
 from wingbeat.images.running import Log
 from wingbeat.images.site import Site, disk_size, too_large
 from wingbeat.images.steps import Steps
 from wingbeat.images.store import READY, SETTLED, Environment, EnvironmentStore, Stage
 from wingbeat.images.tools import Tools
+from wingbeat.machine.launch.copying import copy_file
 
 _MACHINES = {"x86_64": "amd64", "aarch64": "arm64"}
 
@@ -43,8 +50,9 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     layers: tuple[AnyLayer, ...] = ()
 
 
-def nodes_of(recipe: Recipe, context: Context | None, python: Python) -> list[Node]:
-    """From the base to the image itself. Raises BadSpec for a path that is not in the context."""
+def nodes_of(recipe: Recipe, context: Context | None, python: Python, project: str = "") -> list[Node]:
+    """From the base to the image itself. All but the base belong to `project`, if one is given. Raises BadSpec for a
+    path that is not in the context."""
 
     def file_digest(path: str) -> str:
         if context is None:
@@ -56,6 +64,8 @@ def nodes_of(recipe: Recipe, context: Context | None, python: Python) -> list[No
         interpreter=python.path, python_version=python.version, platform=this_platform(), sdk=recipe.sdk
     )
     nodes = [Node(digest=digest)]
+    if project:
+        digest = digest_of([digest, "project", project])
     pending: list[AnyLayer] = []
     for layer in recipe.layers:
         digest = layer_digest(digest, layer, file_digest)
@@ -81,7 +91,10 @@ class Builder:
         hidden: Sequence[Path] = (),
         limits: Limits = DEFAULTS,
         build_run: str = "",
+        isolation: StepIsolation | None = None,
     ) -> None:
+        self._isolation = isolation
+        self._project = isolation.project if isolation else ""
         self._store = store
         self._log = log
         self._environ = environ
@@ -96,18 +109,29 @@ class Builder:
     ) -> Environment:
         """The ready environment of a recipe. With `force` the image itself is built anew, unless something uses it.
         `python` replaces the search for the recipe's version. Raises BuildFailed."""
+        if self._isolation and (problem := sandbox.works()):
+            raise BuildFailed(
+                f"under --isolation sandbox, image builds need bubblewrap, which is not available: {problem}",
+                "SandboxUnavailable",
+            )
         python = python or choose(recipe.python, environ=self._environ, say=self._log.say)
         self._log.say(f"Python {python.version} ({python.path}), flyte {recipe.sdk}")
-        nodes = nodes_of(recipe, context, python)
+        nodes = nodes_of(recipe, context, python, self._project)
         if force and not self._store.remove(nodes[-1].digest):
             self._log.say("the environment is in use and will not be rebuilt")
         scratch = Path(tempfile.mkdtemp(prefix="wingbeat-build-"))
+        isolation = self._isolation and msgspec.structs.replace(
+            self._isolation,
+            pythons=tuple(link.parent.parent for link in links(Path(python.path))),
+            sources=(scratch, *([context.folder] if context else [])),
+        )
         tools = Tools(
             log=self._log,
             limits=self._limits,
             deadline=self._deadline,
             environ=self._environ,
             secrets=self._secrets,
+            isolation=isolation,
         )
         steps = Steps(tools, scratch, self._hidden)
         try:
@@ -117,7 +141,7 @@ class Builder:
                 raise DiskFull from error
             raise
         finally:
-            shutil.rmtree(scratch, ignore_errors=True)
+            remove_tree(scratch)
 
     def _ready(
         self, nodes: list[Node], index: int, recipe: Recipe, python: Python, context: Context | None, steps: Steps
@@ -151,7 +175,12 @@ class Builder:
                     if layer.title() not in error.message:
                         error.message = f"{layer.title()}: {error.message}"
                     raise
+            steps.finish(site)
+            if self._isolation and parent:
+                share_files(stage.directory, self._store.directory(parent))
             environment = self._commit(stage, site, node, parent, python)
+            if not self._isolation:
+                self._store.protect(node.digest)
             self._log.say(f"environment {node.digest[:12]} is ready ({time.monotonic() - begin:.1f} s)")
             return environment
 
@@ -168,11 +197,14 @@ class Builder:
         before = nodes[index - 1].digest
         # Commands may write into files in place, which would write into those of the environment before as well.
         copies = any(isinstance(layer, Commands) and not layer.of_sdk for layer in nodes[index].layers)
+        copies |= self._isolation is not None  # So may build backends, and the .pth files of installed packages.
         while True:
             parent = self._ready(nodes, index - 1, recipe, python, context, steps)
             with self._store.hold(before) as held:
                 if held is None:
                     continue  # removed since
+                if not self._isolation:
+                    self._store.protect(before)  # If an earlier release built it.
                 clone_tree(self._store.directory(before), stage.directory, copy=copies)
             break
         site = Site(
@@ -203,6 +235,8 @@ class Builder:
             size=disk_size(stage.directory, shared=False),
             created_at=dt.datetime.now(dt.UTC),
             build_run=self._build_run,
+            project=self._project if parent else "",
+            sandboxed=self._isolation is not None,
         )
         stage.commit(environment)
         return environment
@@ -224,7 +258,7 @@ def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
         except OSError as error:
             if error.errno not in (errno.EXDEV, errno.EPERM, errno.EMLINK):
                 raise
-            shutil.copy2(src, dst)
+            copy_file(Path(src), Path(dst))
         return dst
 
     def left_out(folder: str, names: list[str]) -> list[str]:
@@ -238,6 +272,20 @@ def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
         target,
         symlinks=True,
         dirs_exist_ok=True,
-        copy_function=shutil.copy2 if copy else link,
+        copy_function=(lambda src, dst: copy_file(Path(src), Path(dst))) if copy else link,
         ignore=left_out,
     )
+    make_folders_writable(target)
+
+
+def share_files(directory: Path, parent: Path) -> None:
+    """Replace the copies that a finished layer has left unchanged with hard links to its parent's files."""
+    for folder, _, names in os.walk(directory):
+        originals = parent.resolve() / Path(folder).relative_to(directory)
+        for name in names if Path(os.path.realpath(originals)) == originals else ():
+            ours, theirs, link = Path(folder, name), originals / name, Path(folder, ".wingbeat-link")
+            with contextlib.suppress(OSError):
+                before, now = ((x.st_mode, x.st_mtime_ns) for x in (theirs.lstat(), ours.lstat()))
+                if before == now and stat.S_ISREG(now[0]) and filecmp.cmp(ours, theirs, shallow=False):
+                    link.hardlink_to(theirs)
+                    link.replace(ours)

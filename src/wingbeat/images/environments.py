@@ -21,6 +21,7 @@ from flyteidl2.core.tasks_pb2 import RuntimeMetadata, TaskTemplate
 from packaging.version import InvalidVersion, Version
 
 from wingbeat.images.containers import Containers
+from wingbeat.images.isolation import BuildIsolation, is_builder
 from wingbeat.images.layout import files_and_view
 from wingbeat.images.ondemand import Job, OnDemand
 from wingbeat.images.resolve import (
@@ -54,6 +55,9 @@ RETRY_OVERLAY_SECONDS = 600.0
 class Jobs(Protocol):
     """How what is missing is built."""
 
+    def of_run(self) -> tuple[str, ...]:
+        """The command of a `build-image` run."""
+
     def base(self, base: Base) -> Job: ...
 
     def overlay(self, overlay: Overlay) -> Job: ...
@@ -74,8 +78,10 @@ def overlay_name(overlay: Overlay) -> str:
     return f"flyte:py{overlay.python}-v{overlay.sdk}-on-{hashlib.sha256(overlay.interpreter.encode()).hexdigest()[:12]}"
 
 
-def stored_name(engine: str, name: str) -> str:
-    """The name of an image in the store: what an engine has made of it is another thing than its environment."""
+def stored_name(engine: str, name: str, project: str = "") -> str:
+    """The name of an image in the store: what an engine has made of it is another thing than its environment, and
+    one project's image is not another's."""
+    name = f"{project}/{name}" if project else name
     return f"{engine}/{name}" if engine else name
 
 
@@ -91,6 +97,7 @@ class Environments:
         *,
         private: dict[str, str],
         containers: Containers | None = None,
+        isolation: BuildIsolation | None = None,
     ) -> None:
         """`private` are the variables that builds get and no launch writes down. With `containers` tasks run in those
         of their images."""
@@ -101,14 +108,16 @@ class Environments:
         self._builds = builds
         self._jobs = jobs
         self._private = private
+        self._isolation = isolation
+        self._per_project = isolation is not None and isolation.per_project
 
     # -- for the control plane ---------------------------------------------------------------------------------------
 
-    async def problem(self, template: Any) -> str:
+    async def problem(self, template: Any, project: str = "") -> str:
         """Why no task with this template can run here, with what to do; empty when it can."""
         if not template.HasField("container") and not template.HasField("k8s_pod"):
             return ""
-        rule = resolve(pod_of(template).container.image, self._here)
+        rule = self._rule(pod_of(template).container.image, project)
         if problem := _outdated(template, rule, self._here):
             return problem
         if isinstance(rule, Refused):
@@ -123,20 +132,30 @@ class Environments:
             return ""
         return _unknown(template, rule)
 
-    async def built(self, name: str) -> Environment | None:
+    async def built(self, name: str, project: str = "") -> Environment | None:
         """The environment of that name, if it is ready."""
-        return await asyncio.to_thread(self._store.by_name, stored_name(self._engine, name))
+        if self._per_project and not project:
+            return None
+        return await asyncio.to_thread(self._known, Named(name, project=project if self._per_project else ""))
+
+    def _rule(self, image: str, project: str) -> Rule:
+        rule = resolve(image, self._here)
+        if self._per_project and isinstance(rule, Named):
+            return msgspec.structs.replace(rule, project=project)
+        return rule
 
     # -- for the process plugin --------------------------------------------------------------------------------------
 
     async def find(self, id: ActionId, template: Any, token: str) -> Place | Pending:
         image = pod_of(template).container.image
-        rule = resolve(image, self._here)
+        rule = self._rule(image, id.project)
         if problem := _outdated(template, rule, self._here):
             raise PermanentPluginError("SdkTooOld", problem)
         here = self._here
-        if image == BUILDER:
-            return Place(interpreter=here.interpreter, private=self._private, launch={"private_tmp": False})
+        if image == BUILDER and is_builder(template, self._jobs.of_run()):
+            within = self._isolation.launch if self._isolation else None
+            launch = {"private_tmp": False}
+            return Place(interpreter=here.interpreter, private=self._private, launch=launch, within=within)
         if isinstance(rule, Own):
             own = Place(interpreter=here.interpreter, reason=rule.reason)
             return await self._with_sdk(own, here.python, here.sdk, _sdk_of(template), id, token)
@@ -234,19 +253,27 @@ class Environments:
         if isinstance(rule, Overlay):
             return self._store.by_name(overlay_name(rule))
         found = self._store.get(rule.digest) if rule.digest else None
-        if found is not None and found.engine == self._engine:
+        if found is not None and found.engine == self._engine and _may_use(rule, found):
             return found
-        return self._store.by_name(stored_name(self._engine, rule.name))
+        found = self._store.by_name(stored_name(self._engine, rule.name, rule.project))
+        return found if found is not None and _may_use(rule, found) else None
 
     def _take(self, rule: Named | Base | Overlay, token: str) -> Environment | None:
         found = self._known(rule)
         try:
-            return self._store.acquire(found.digest, token) if found else None
+            found = self._store.acquire(found.digest, token) if found else None
         except EnvironmentMissing:
             return None  # removed since
+        if found is not None and not found.engine and self._isolation is None:
+            self._store.protect(found.digest)  # If an earlier release built it.
+        return found
 
     def _job(self, rule: Named | Base) -> Job | None:
         return self._jobs.base(rule) if isinstance(rule, Base) else self._jobs.again(rule, rule.digest)
+
+
+def _may_use(rule: Named, environment: Environment) -> bool:
+    return not rule.project or environment.project in ("", rule.project)
 
 
 def place_of(environment: Environment, image: str) -> Place:
@@ -301,6 +328,12 @@ def _outdated(template: TaskTemplate, rule: Rule, here: Here) -> str:
 
 
 def _unknown(template: Any, rule: Named) -> str:
+    if rule.project:
+        return (
+            f"the image {rule.name} of task {template.id.name} was not built in project {rule.project}, and projects "
+            "do not share images on this server. Clear the client's cache, then run or deploy it from its source in "
+            f"that project: flyte delete local-cache, then flyte run --project {rule.project} ..."
+        )
     return (
         f"the image {rule.name} of task {template.id.name} is unknown to this server: it was built by another server, "
         "or before the data folder was reset, and the client has cached it. Clear the client's cache, then run or "

@@ -12,6 +12,7 @@ import msgspec
 
 from wingbeat.images import pythons
 from wingbeat.images.environments import base_name, overlay_name
+from wingbeat.images.isolation import BuildIsolation
 from wingbeat.images.ondemand import Job
 from wingbeat.images.resolve import Base, Named, Overlay
 from wingbeat.images.store import EnvironmentStore
@@ -36,6 +37,7 @@ class BuildCommands:
         timeout: float,
         max_size: int,
         engine: str = "",
+        isolation: BuildIsolation | None = None,
     ) -> None:
         """`sdk` is the version of flyte for images that name none; `hidden` is what no command of an image may see.
         `engine` builds images of its own in place of environments."""
@@ -45,6 +47,7 @@ class BuildCommands:
         self._options = (
             *("--root", str(store.root), "--hidden", str(hidden)),
             *("--timeout", f"{timeout:g}", "--max-size", str(max_size)),
+            *(isolation.options if isolation else ()),
         )
         self._common = (*self._options, "--sdk", sdk, *(("--engine", engine) if engine else ()))
 
@@ -73,11 +76,13 @@ class BuildCommands:
         return self._job(key, f"the environment with flyte {overlay.sdk}", words, self._options)
 
     def again(self, wanted: Named, digest: str) -> Job | None:
-        if not digest or self._store.recipe(digest) is None:
+        recipe = self._store.recipe(digest) if digest else None
+        if recipe is None or (wanted.project and recipe.project not in ("", wanted.project)):
             return None
-        words = ("rebuild", "--digest", digest, "--name", wanted.name)
+        words = ("rebuild", "--digest", digest, f"--name={wanted.name}", f"--project={wanted.project}")
         # The same recipe can be wanted both as an environment and as a container's image.
-        return self._job(f"{self._engine}{digest}", f"image {wanted.name}", words, self._common)
+        key = f"{self._engine}{digest}-{wanted.project}".rstrip("-")
+        return self._job(key, f"image {wanted.name}", words, self._common)
 
     def _job(self, key: str, title: str, words: tuple[str, ...], common: tuple[str, ...]) -> Job:
         result = self._store.root / "results" / f"{key}-{uuid.uuid4().hex[:8]}.json"

@@ -16,7 +16,7 @@ def files_and_view(tree: Path, workdir: str) -> tuple[Pairs, Pairs]:
     """Of an image's tree: folders whose content goes into the working folder, and folders that are seen at the absolute
     path named second. Folders of this computer's own name are seen with what the image adds, one level down."""
     homes = tuple(dict.fromkeys((*HOMES, workdir.rstrip("/")))) if workdir.strip("/") else HOMES
-    files = [(str(tree / home.lstrip("/")), ".") for home in homes if (tree / home.lstrip("/")).is_dir()]
+    files = [(str(tree / home.lstrip("/")), ".") for home in homes if _inside(tree, home)]
     view: list[tuple[str, str]] = []
     for entry in sorted(tree.iterdir()) if tree.is_dir() else ():
         if not entry.is_dir() or entry.is_symlink():
@@ -32,6 +32,12 @@ def files_and_view(tree: Path, workdir: str) -> tuple[Pairs, Pairs]:
         else:
             view.append((str(entry), path))
     return tuple(files), tuple(pair for pair in view if pair[1] not in HOMES)
+
+
+def _inside(tree: Path, path: str) -> bool:
+    """Whether it is a folder of the image. The server copies it, and so must not follow the image's links."""
+    folder = tree.resolve() / path.lstrip("/")
+    return folder.is_dir() and folder.resolve() == folder
 
 
 def _folder(path: Path) -> bool:

@@ -16,7 +16,7 @@ from typing import Protocol
 import msgspec
 import structlog
 
-from wingbeat.machine import LaunchError, LaunchSpec, ProcessStatus
+from wingbeat.machine import LaunchError, LaunchSpec, Mount, ProcessStatus
 from wingbeat.resources import ActionId
 
 log = structlog.get_logger("wingbeat.images")
@@ -58,6 +58,7 @@ class OnDemand:
         private: dict[str, str],
         wake: Callable[[ActionId], None],
         memory_limit: int = 0,
+        mounts: tuple[Mount, ...] = (),
     ) -> None:
         """`private` are the variables of every build (proxies, the settings of uv), `wake` has the engine look at an
         action that waited. `memory_limit` is in bytes; 0 is none."""
@@ -68,6 +69,7 @@ class OnDemand:
         self._private = private
         self._wake = wake
         self._memory_limit = memory_limit
+        self._mounts = mounts
         self._slots = asyncio.Semaphore(AT_ONCE)
         self._running: dict[str, asyncio.Task[None]] = {}
         self._waiters: dict[str, set[ActionId]] = {}
@@ -144,6 +146,7 @@ class OnDemand:
                     log_path=str(path),
                     secret_env=self._private,
                     private_tmp=False,
+                    mounts=self._mounts,
                 )
             )
         except LaunchError as error:

@@ -28,6 +28,8 @@ print(json.dumps([sys._base_executable, platform.python_version(), folders]))
 OLDEST = (3, 10)
 """Older ones cannot have the SDK."""
 _FETCH_SECONDS = 300
+_COMPILE = {"UV_COMPILE_BYTECODE": "1"}
+"""Sandboxes cannot store the standard library's bytecode."""
 
 
 class Python(msgspec.Struct, frozen=True, order=True):
@@ -90,6 +92,15 @@ def describe(interpreter: str) -> tuple[Python, tuple[str, ...]]:
     return Python(path, version), tuple(folders)
 
 
+def links(path: Path) -> Iterator[Path]:
+    """The path, and each that its symbolic links lead through."""
+    for _ in range(20):
+        yield path
+        if not path.is_symlink():
+            return
+        path = Path(os.path.normpath(path.parent.resolve() / path.readlink()))
+
+
 def is_too_old(minor: str) -> bool:
     return tuple(int(part) for part in minor.split(".")) < OLDEST
 
@@ -120,7 +131,7 @@ def _fetch(minor: str, environ: Mapping[str, str]) -> str:
             text=True,
             timeout=_FETCH_SECONDS,
             # Some networks swallow what they do not allow.
-            env={**environ, "NO_COLOR": "1", "UV_HTTP_TIMEOUT": "15", "UV_HTTP_RETRIES": "1"},
+            env={**environ, "NO_COLOR": "1", "UV_HTTP_TIMEOUT": "15", "UV_HTTP_RETRIES": "1", **_COMPILE},
             cwd="/",
         )
     except subprocess.TimeoutExpired:

@@ -35,6 +35,8 @@ _FLYTE_USER = "useradd --create-home --shell /bin/bash flyte"
 """In the command by which the SDK's base image makes its user."""
 _BASE_APT = {"build-essential", "ca-certificates"}
 """What the SDK's base image installs."""
+_SANDBOX_APT = {"gcc", "g++", "make"}
+"""What `flyte.sandbox` adds to every image."""
 
 
 class Secret(msgspec.Struct, frozen=True, kw_only=True):
@@ -195,7 +197,7 @@ class AptPackages(Layer, frozen=True, kw_only=True, tag="apt_packages"):
     @property
     def of_sdk(self) -> bool:
         """Whether it is that of the SDK's base image: tools that no task can count on."""
-        return set(self.packages) == _BASE_APT
+        return set(self.packages) in (_BASE_APT, _SANDBOX_APT)
 
     def title(self) -> str:
         return "apt packages " + _few(self.packages)

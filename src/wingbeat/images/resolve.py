@@ -61,6 +61,8 @@ class Named(msgspec.Struct, frozen=True):
     """`flyte:<tag>`"""
     digest: str = ""
     """Empty in references of old: by name then."""
+    project: str = ""
+    """Who asks, on a server where images belong to projects."""
 
 
 class Base(msgspec.Struct, frozen=True):

@@ -8,6 +8,7 @@ folder of its own at the top lands in the tree. Everything here but `works` and 
 from __future__ import annotations
 
 import contextlib
+import os
 import platform
 import shutil
 import subprocess
@@ -91,12 +92,14 @@ def arguments(
     secrets: Sequence[tuple[str, int]] = (),
     etc: Sequence[tuple[str, str]] = (),
     root: bool = False,
+    writable: Sequence[Path] = (),
 ) -> list[str]:
     """Of bwrap, up to the command. `visible` are read-only where they lie (the Python that the environment is made
     of), `hidden` are empty (the data folder, where an entry would show it), `folder` is the working folder. `secrets`
     are files below /etc: path and the descriptor that holds the value; `etc` is what else is there. `root` tells
-    whether root runs it."""
+    whether root runs it. `writable` are further folders that it may change."""
     result = ["bwrap", "--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts"]
+    result += ["--as-pid-1"]  # Then all of its processes are gone when bwrap exits.
     if root:
         result += ["--cap-drop", "ALL", *(word for name in _CAPABILITIES for word in ("--cap-add", f"CAP_{name}"))]
     result += ["--bind", str(tree), "/"]
@@ -107,15 +110,14 @@ def arguments(
         over += [(f"etc/{name}", target) for name, target in etc]
     for name, target in over:
         result += ["--symlink", target, f"/{name}"] if target else ["--ro-bind", f"/{name}", f"/{name}"]
-    for path in hidden:
-        result += ["--tmpfs", str(path)]
     result += ["--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/run"]
     for source, link_target in _resolver_files(entries):
         result += ["--ro-bind", str(source), str(link_target)]
     # Root could set the kernel's parameters, whatever else it may not.
     result += ["--ro-bind-try", "/proc/sys", "/proc/sys"]
-    for path in visible:
-        result += ["--ro-bind", str(path), str(path)]
+    for path in sorted({*visible, *hidden, *writable}):
+        kind = "--bind" if path in writable else "--ro-bind"
+        result += ["--tmpfs", str(path)] if path in hidden else [kind, str(path), str(path)]
     # At its own path too: that is what its scripts and links say.
     result += ["--bind", str(environment), str(environment), "--bind", str(environment), VENV]
     # What is ready, and which files there are, is not for a command to say.
@@ -135,10 +137,7 @@ def tidy(tree: Path, entries: Sequence[tuple[str, str]], mounted: Sequence[Path]
         else:
             _remove_empty(point, tree)
     for _, link_target in _resolver_files(entries):
-        point = tree.resolve() / link_target.relative_to("/")
-        if point.is_file() and point.resolve() == point and not point.stat().st_size:
-            point.unlink()
-            _remove_empty(point.parent, tree.resolve())
+        _remove_empty(tree / link_target.relative_to("/"), tree)
     for name in ("proc", "dev", "tmp", "run"):
         _remove_empty(tree / name, tree)
     for path in mounted:
@@ -146,7 +145,11 @@ def tidy(tree: Path, entries: Sequence[tuple[str, str]], mounted: Sequence[Path]
 
 
 def _remove_empty(path: Path, root: Path) -> None:
-    """The folder, and those above it, while they are empty."""
+    """The folder or file, and the folders above it, while they are empty."""
+    if Path(os.path.realpath(path)) != root.resolve() / path.relative_to(root):
+        return  # A command has put a link there.
+    if path.is_file() and not path.stat().st_size:
+        path.unlink()
     while path != root and root in path.parents:
         with contextlib.suppress(FileNotFoundError):
             try:

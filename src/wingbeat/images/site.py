@@ -42,6 +42,8 @@ class Site(msgspec.Struct, kw_only=True):
 def inside_tree(tree: Path, path: str) -> Path:
     """Where an absolute path of the image lies. Links in the tree are the image's own and are not followed out."""
     current = tree
+    if tree.is_symlink():
+        raise BadSpec("a build step replaced the folder of the image's files with a symlink")
     for part in path.strip("/").split("/"):
         if not part:
             continue

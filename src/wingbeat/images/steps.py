@@ -55,11 +55,14 @@ class Steps:
 
     def make_base(self, site: Site, python: str) -> None:
         """A virtual environment with the SDK."""
-        self._tools.uv(
-            "the environment",
-            ["venv", "--quiet", "--relocatable", "--no-project", "--python", python, str(site.directory)],
-        )
+        options = ["--quiet", "--relocatable", "--no-project", "--allow-existing"]
+        self._tools.uv("the environment", ["venv", *options, "--python", python, str(site.directory)], site=site)
         self._tools.uv(f"flyte {site.sdk}", self._install(site, [f"flyte=={site.sdk}"]), site=site)
+
+    def finish(self, site: Site) -> None:
+        """Without isolation, the store compiles the modules when it protects the environment."""
+        if self._tools.isolation is not None:
+            self._tools.compile(site)
 
     # -- layers ------------------------------------------------------------------------------------------------------
 
@@ -127,12 +130,10 @@ class Steps:
     def _uv_project(self, site: Site, layer: UvProject, context: Context) -> None:
         with self._copied(context, layer.source or layer.folder) as root:
             project = root / posixpath.relpath(layer.folder, layer.source or layer.folder)
-            if not (project / "pyproject.toml").is_file():
+            if not project.resolve().is_relative_to(root.resolve()) or not (project / "pyproject.toml").is_file():
                 raise BadSpec(f"there is no pyproject.toml in {layer.folder!r}")
             if layer.lock:
-                lock = context.file(layer.lock)
-                if not (project / "uv.lock").exists() or lock.read_bytes() != (project / "uv.lock").read_bytes():
-                    shutil.copyfile(lock, project / "uv.lock")
+                copy_file(context.file(layer.lock), project / "uv.lock")
             arguments = ["sync", "--active", "--inexact", "--no-editable", "--python", str(site.python)]
             arguments += [*(["--locked"] if layer.lock else []), *layer.options.arguments()]
             before = site.python.resolve()
@@ -148,7 +149,7 @@ class Steps:
     def _poetry_project(self, site: Site, layer: PoetryProject, context: Context) -> None:
         chosen, root_too = poetry_arguments(layer.extra_args)
         with self._copied(context, layer.pyproject) as root:
-            shutil.copyfile(context.file(layer.lock), root / "poetry.lock")
+            copy_file(context.file(layer.lock), root / "poetry.lock")
             listed = root / ".wingbeat-requirements.txt"
             # Poetry itself never enters the environment: it writes down what its lock file says, uv installs that.
             poetry = ["tool", "run", "--from", "poetry", "--with", "poetry-plugin-export", "--", "poetry", "export"]

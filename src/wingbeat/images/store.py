@@ -5,6 +5,7 @@
     names/<hash of name>  digest and name
     leases/<digest>/<token>  one file a launch that uses it; the folder's time is that of the last use
     locks/<digest>        held by the one that builds it
+    locks/<digest>.open   there until it is committed, because an image's code could write ready.json itself
 
 Everything is synchronous and safe against other processes: a file lock guards leases against removal.
 """
@@ -27,6 +28,7 @@ from pathlib import Path
 
 import msgspec
 
+from wingbeat.images import protection
 from wingbeat.machine.system.processes import boot_id
 
 READY = "ready.json"
@@ -70,6 +72,10 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     """`podman` or `docker` where it is an image of theirs and nothing of it is here."""
     container: str = ""
     """The name of that image."""
+    project: str = ""
+    """The only project that may use it on a server that separates them; empty if all may."""
+    sandboxed: bool = False
+    """Built under `--isolation sandbox`, so that none of its code has run on the host."""
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,6 +88,7 @@ class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
 class Recipe(msgspec.Struct, frozen=True):
     spec: Path
     context: Path | None
+    project: str = ""
 
 
 class Stage:
@@ -90,11 +97,15 @@ class Stage:
     def __init__(self, store: EnvironmentStore, digest: str) -> None:
         self.directory = store.directory(digest)
         self.committed = False
+        self._open = store.root / "locks" / f"{digest}.open"
+        _write(self._open, b"")
 
     def commit(self, environment: Environment) -> None:
         """Make it ready: a crash leaves it ready or not there. Only a loss of power before `settle` undoes it."""
         environment = msgspec.structs.replace(environment, boot=boot_id())
+        (self.directory / SETTLED).unlink(missing_ok=True)
         _write(self.directory / READY, msgspec.json.encode(environment))
+        self._open.unlink()
         self.committed = True
 
 
@@ -111,6 +122,8 @@ class EnvironmentStore:
 
     def get(self, digest: str) -> Environment | None:
         """The environment, if it is ready."""
+        if (self.root / "locks" / f"{_checked(digest)}.open").exists():
+            return None
         try:
             return msgspec.json.decode((self.directory(digest) / READY).read_bytes(), type=Environment)
         except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
@@ -126,9 +139,11 @@ class EnvironmentStore:
     def set_name(self, name: str, digest: str) -> None:
         _write(self.root / "names" / _file_name(name), f"{_checked(digest)} {name}".encode())
 
-    def save_recipe(self, digest: str, spec: bytes, context: Path | None) -> None:
+    def save_recipe(self, digest: str, spec: bytes, context: Path | None, project: str = "") -> None:
         folder = self.root / "recipes" / _checked(digest)
         folder.mkdir(mode=0o700, exist_ok=True)
+        if project:
+            _write(folder / "project", project.encode())
         if context is not None and not (folder / "context.tar.gz").exists():
             part = folder / f"context.{uuid.uuid4().hex}"
             shutil.copyfile(context, part)
@@ -140,7 +155,8 @@ class EnvironmentStore:
         if not (folder / "spec.pb").exists():
             return None
         context = folder / "context.tar.gz"
-        return Recipe(folder / "spec.pb", context if context.exists() else None)
+        project = (folder / "project").read_text() if (folder / "project").exists() else ""
+        return Recipe(folder / "spec.pb", context if context.exists() else None, project)
 
     def list(self) -> list[EnvironmentInfo]:
         names: dict[str, list[str]] = {}
@@ -200,6 +216,14 @@ class EnvironmentStore:
         with _locked(self.root / "locks" / _checked(digest)):
             yield self.get(digest)
 
+    def protect(self, digest: str) -> None:
+        """Write-protect an environment that the caller holds. It executes its Python, so not under the sandbox."""
+        directory = self.directory(digest)
+        if not protection.is_protected(directory):
+            with _locked(self.root / "locks" / f"{digest}.protect"):
+                if not protection.is_protected(directory):
+                    protection.protect(directory)
+
     def touch(self, digest: str) -> None:
         """It was used just now."""
         folder = self.root / "leases" / _checked(digest)
@@ -215,8 +239,8 @@ class EnvironmentStore:
         if not folder.exists():
             return
         trash = folder.with_name(f"{_TRASH}{uuid.uuid4().hex}")
-        folder.rename(trash)
-        shutil.rmtree(trash, ignore_errors=True)
+        _discard(folder, trash)
+        protection.remove_tree(trash)
 
     # -- use ---------------------------------------------------------------------------------------------------------
 
@@ -282,10 +306,10 @@ class EnvironmentStore:
                     return False
                 environment = self.get(digest)
                 with contextlib.suppress(FileNotFoundError):
-                    self.directory(digest).rename(trash)
+                    _discard(self.directory(digest), trash)
         except BlockingIOError:
             return False  # a build stands on it, or is making it
-        shutil.rmtree(trash, ignore_errors=True)
+        protection.remove_tree(trash)
         if environment is not None and environment.engine:
             _done([environment.engine, "rmi", environment.container])
         return True
@@ -306,20 +330,24 @@ class EnvironmentStore:
         new = [
             folder
             for folder in (self.root / "envs").iterdir()
-            if (folder / READY).exists() and not (folder / SETTLED).exists()
+            if _DIGEST.fullmatch(folder.name) and self.get(folder.name) and not (folder / SETTLED).exists()
         ]
         if new:
             os.sync()
         for folder in new:
-            with contextlib.suppress(FileNotFoundError):
-                (folder / SETTLED).touch()
+            with (
+                contextlib.suppress(FileNotFoundError),
+                _locked(self.root / "locks" / f"{folder.name}.protect"),
+                protection.writable(folder),
+            ):
+                os.close(os.open(folder / SETTLED, os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o400))
 
     def verify(self) -> Sequence[str]:
         """Clear what is half built, and name (and clear) what cannot run any more."""
         problems = []
         for folder in sorted((self.root / "envs").iterdir()):
             if folder.name.startswith(_TRASH):
-                shutil.rmtree(folder, ignore_errors=True)
+                protection.remove_tree(folder)
                 continue
             if not _DIGEST.fullmatch(folder.name):
                 continue
@@ -336,10 +364,15 @@ class EnvironmentStore:
                     if not _done([environment.engine, "image", "inspect", environment.container]):
                         problems.append(f"image {environment.container} no longer exists in {environment.engine}")
                         self._clear(folder.name)
-                elif not _done([environment.interpreter, "-I", "-c", ""]):
+                elif not os.access(environment.interpreter, os.X_OK):  # Executing it would run the image's code.
                     problems.append(f"environment {folder.name}: its Python {environment.interpreter} does not run")
                     self._clear(folder.name)
         return problems
+
+
+def _discard(folder: Path, trash: Path) -> None:
+    folder.chmod(0o700)  # macOS does not rename a write-protected folder.
+    folder.rename(trash)
 
 
 def _done(command: Sequence[str]) -> bool:

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import re
+import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from uv import find_uv_bin
 
 from wingbeat.images import running
 from wingbeat.images.failures import BuildFailed, DiskFull
+from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits
+from wingbeat.images.protection import compile_command, remove_tree
 from wingbeat.images.recipe import Layer
 from wingbeat.images.running import Ended, Log
 from wingbeat.images.site import Site, too_large
+from wingbeat.images.wrapper import run_wrapped
 
 NEXT = "\nCorrect the image and run again: flyte run ..."
 NO_ROOM = "No space left on device"
@@ -32,13 +37,21 @@ class Tools:
     """One for a build."""
 
     def __init__(
-        self, *, log: Log, limits: Limits, deadline: float, environ: Mapping[str, str], secrets: Mapping[str, str]
+        self,
+        *,
+        log: Log,
+        limits: Limits,
+        deadline: float,
+        environ: Mapping[str, str],
+        secrets: Mapping[str, str],
+        isolation: StepIsolation | None = None,
     ) -> None:
         """`environ` is theirs, `secrets` the values by `Secret.handed_in`; `deadline` is on `time.monotonic`."""
         self.log = log
         self.limits = limits
         self.deadline = deadline
         self.environ = dict(environ)
+        self.isolation = isolation
         self._secrets = secrets
 
     def value(self, name: str, key: str) -> str:
@@ -86,6 +99,17 @@ class Tools:
         for secret in layer.secrets if layer is not None else ():
             value = self.value(secret.handed_in, secret.key)
             environ[secret.variable or secret.key.replace("-", "_").upper()] = value
+        if self.isolation is not None:
+            assert site is not None
+            cache, uv = self.isolation.cache(base=layer is None), Path(find_uv_bin())
+            return self._isolated(
+                [str(uv), *arguments],
+                site,
+                env={**environ, "UV_CACHE_DIR": str(cache), "UV_LINK_MODE": "copy"},
+                folder=str(cwd),
+                visible=[uv, *self.isolation.configuration],
+                writable=[cache, *(self.isolation.sources if layer is not None else ())],
+            )
         try:
             return running.run(
                 [find_uv_bin(), *arguments],
@@ -98,6 +122,19 @@ class Tools:
             )
         except OSError as error:
             raise BuildFailed(f"uv does not run: {error}; reinstall it: python -m pip install uv") from error
+
+    def compile(self, site: Site) -> None:
+        """Compile the environment's modules, in isolation. Those with errors are skipped."""
+        self._isolated(compile_command(site.directory), site, env={}, folder="/")
+
+    def _isolated(self, argv: Sequence[str], site: Site, **options: Any) -> Ended:
+        root = Path(tempfile.mkdtemp(prefix="wingbeat-root-"))
+        options |= {"log": self.log, "limits": self.limits, "deadline": self.deadline}
+        try:
+            watches = [self.size_watch(site)]
+            return run_wrapped(argv, site=site, root=root, isolation=self.isolation, watches=watches, **options)
+        finally:
+            remove_tree(root)
 
     def size_watch(self, site: Site) -> Callable[[int], str]:
         next_look = time.monotonic() + _MEASURE_SECONDS

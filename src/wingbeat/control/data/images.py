@@ -36,17 +36,17 @@ TASK_VERSION = "builtin"
 class Images(Protocol):
     """What the control plane asks of the environments."""
 
-    async def problem(self, template: Any) -> str:
+    async def problem(self, template: Any, project: str = "") -> str:
         """Why no task with this template can run here, with what to do; empty when it can."""
 
-    async def built(self, name: str) -> Environment | None:
-        """The environment of that name, `flyte:<tag>`."""
+    async def built(self, name: str, project: str = "") -> Environment | None:
+        """The environment of that name, `flyte:<tag>`, that `project` may use."""
 
 
 class NoImages:
     """Every task runs as it is, and no image was built."""
 
-    async def problem(self, template: Any) -> str:
+    async def problem(self, template: Any, project: str = "") -> str:
         if is_build(template) and tuple(template.container.args[:1]) == Builder().command:
             return (
                 "this server builds no images. Build and push from the client: set `builder: local` (or "
@@ -54,7 +54,7 @@ class NoImages:
             )
         return ""
 
-    async def built(self, name: str) -> Environment | None:
+    async def built(self, name: str, project: str = "") -> Environment | None:
         return None
 
 
@@ -161,7 +161,8 @@ class ImageApi(ImageService):  # type: ignore[misc]
     async def get_image(self, request: Any, ctx: Any) -> Any:
         """The environment of that tag; without one the client asks for a build."""
         name = request.id.name
-        found = await self._images.built(name)
+        project = request.project_id.name
+        found = await self._images.built(name, project if caller().may(Role.VIEWER, project) else "")
         if found is None:
             raise Missing(f"the image {name!r} is not built here")
         response = GetImageResponse()

@@ -125,7 +125,7 @@ class Submission:
         rules = notices.rules_of(wanted.run_spec)
         for rule in rules:
             notices.check(rule)
-        if problem := await self._environments.problem(template):
+        if problem := await self._environments.problem(template, run.project):
             raise InvalidRequest(problem)
         await self._check_raw_data(wanted.run_spec.raw_data_storage.raw_data_prefix)
         await self._bundles.check(template)
