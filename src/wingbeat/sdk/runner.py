@@ -366,7 +366,7 @@ async def run(request: dict[str, Any]) -> int:
     try:
         if request["data"]:
             await lay_out_inputs(request, inputs)
-        if request["engine"] not in ("podman", "docker"):
+        if request["engine"] not in ("podman", "docker") and not request.get("image_used"):
             print(
                 f"wingbeat: running directly on this machine; the image {request['image']} is not used", file=sys.stderr
             )

@@ -7,16 +7,26 @@ this computer run the command, and takes what it has left. So limits, logs, abor
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
+import os
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
-from wingbeat.machine import SCRIPT, LaunchSpec, Machine
+from wingbeat.machine import SCRIPT, LaunchSpec, Machine, Mount
+from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.variables import FOR_CONTAINERS
 from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.container.confined import (
+    Confined,
+    ContainerPlaces,
+    confined_command,
+    has_built_image,
+    is_code_sandbox,
+)
 from wingbeat.plugins.container.engines import (
     INPUTS,
     OUTPUTS,
@@ -27,6 +37,7 @@ from wingbeat.plugins.container.engines import (
     client_variables,
     ending,
     words,
+    works,
 )
 from wingbeat.plugins.container.requests import data_request, with_inputs
 from wingbeat.plugins.process import Place, ProcessPlugin, ProcessSettings
@@ -42,11 +53,19 @@ class ContainerSpecs(Specs):
     """Wraps the command of a task into its runner."""
 
     def __init__(
-        self, settings: ProcessSettings, secrets: Secrets, storage: Storage, choice: Choice, hidden: Sequence[str]
+        self,
+        settings: ProcessSettings,
+        secrets: Secrets,
+        storage: Storage,
+        choice: Choice,
+        hidden: Sequence[str],
+        confined: Confined | None = None,
     ) -> None:
         super().__init__(settings, secrets)
+        self._confined = confined
+        self._bubblewrap_works = False
         self._storage = storage
-        self._choice = choice
+        self._choice: Choice = "sandbox" if choice == "auto" and confined and confined.sandboxed else choice
         self._hidden = tuple(hidden)
         self._engine = ""
         self._lock = asyncio.Lock()
@@ -63,9 +82,34 @@ class ContainerSpecs(Specs):
                     ) from error
         return self._engine
 
+    async def _confinement(self, context: TaskExecutionContext) -> Confined | None:
+        """None where the task runs with the server's engine instead. Raises PermanentPluginError."""
+        confined, template = self._confined, context.template
+        if confined is None or not confined.applies_to(template):
+            return None
+        if not is_code_sandbox(template):
+            return confined if await self.engine(context) == "sandbox" else None
+        with contextlib.suppress(PermanentPluginError):
+            if not has_built_image(template) and await self.engine(context) in ("podman", "docker"):
+                return None
+        if not self._bubblewrap_works and (problem := await works("sandbox")):
+            raise PermanentPluginError(
+                "SandboxUnavailable",
+                f"the flyte.sandbox code of {context.id} is not run without isolation: {problem}. It needs bubblewrap "
+                "(apt-get install bubblewrap), and for network access wingbeat up --auth --isolation sandbox",
+            )
+        self._bubblewrap_works = True
+        return confined
+
     async def spec(self, context: TaskExecutionContext, token: str, place: Place) -> LaunchSpec:
-        spec = await super().spec(context, token, place)
-        engine = await self.engine(context)
+        # The runner holds the credentials, so it never runs in the image's environment.
+        runner_place = (
+            await self._settings.places.find(context.id, context.template, token) if self._confined else place
+        )
+        assert isinstance(runner_place, Place)
+        spec = await super().spec(context, token, runner_place)
+        confined = await self._confinement(context)
+        engine = "sandbox" if confined else await self.engine(context)
         template = context.template.container
         data = template.data_config
         command = await with_inputs(self._storage, context, [*spec.argv])
@@ -93,12 +137,28 @@ class ContainerSpecs(Specs):
             **told,
             "engine": engine,
             "image": template.image,
-            "command": words(engine, container),
+            "command": [] if confined else words(engine, container),
             "end": ending(engine, token),
             "data": data.enabled,
             "withheld": sorted(self._settings.storage_access),
             "adapter": str(COPYING_SCRIPT),
         }
+        if confined:
+            request["command"] = await asyncio.to_thread(
+                confined_command,
+                container,
+                place,
+                confined,
+                own={name: spec.env.get(name, "") for name in (*own, *secret)},
+                network=confined.network or not is_code_sandbox(context.template),
+            )
+            others = {*client_variables(), *spec.env, "PYTHONPATH"} - {*container.variables}
+            request["withheld"] = sorted({*request["withheld"], *others, "_U_EP_OVERRIDE", CREDENTIAL_VARIABLE})
+            if has_built_image(context.template):
+                request["image_used"] = True
+                folder = str(Path(place.interpreter).parent.parent)
+                files = tuple((source, "scratch") for source, _ in place.launch.get("files", ()))
+                spec = msgspec.structs.replace(spec, files=files, mounts=(Mount(os.path.realpath(folder), folder),))
         argv = (SCRIPT, str(RUNNER), json.dumps(request))
         return msgspec.structs.replace(spec, argv=argv, env={**client_variables(), **spec.env}, private_tmp=False)
 
@@ -116,10 +176,12 @@ class ContainerPlugin(ProcessPlugin):
         *,
         choice: Choice = "auto",
         hidden: Sequence[str] = (),
+        confined: Confined | None = None,
     ) -> None:
         """`choice` is the engine that runs commands. What runs on this computer itself does not see `hidden`."""
-        super().__init__(machine, storage, secrets, settings)
-        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden)
+        places = ContainerPlaces(settings.places, confined) if confined else settings.places
+        super().__init__(machine, storage, secrets, msgspec.structs.replace(settings, places=places))
+        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined)
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         token = str((context.state or {}).get("token", ""))
