@@ -40,7 +40,8 @@ from wingbeat.server.engine import build_engine, collect_garbage, connector_plug
 from wingbeat.server.local.apps import app_serving, ingress, resolves
 from wingbeat.server.local.confinement import confine
 from wingbeat.server.local.folder import DataFolder
-from wingbeat.server.local.images import build_variables, care_for
+from wingbeat.server.local.image_access import build_access, confined_containers
+from wingbeat.server.local.images import care_for
 from wingbeat.server.local.sandboxes import sandboxes
 from wingbeat.server.runtime import (
     configure_logging as configure_logging,
@@ -50,7 +51,7 @@ from wingbeat.server.runtime import (
 )
 from wingbeat.server.web.gate import seen_from_here
 from wingbeat.server.wiring import NAMESPACE, TaskSecrets, storage_variables
-from wingbeat.storage import COPYING_SCRIPT, access_variables
+from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.stores import SqlStore
 
 log = structlog.get_logger("wingbeat.server")
@@ -144,6 +145,7 @@ class Server(Assembly):
             msgspec.structs.replace(processes, places=OnePlace(str(settings.python))),
             choice=settings.containers,
             hidden=(str(data), str(self.folder.runtime_dir)),
+            confined=confined_containers(settings, self.folder, self._places),
         )
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
         services = Services(
@@ -190,7 +192,7 @@ class Server(Assembly):
         images = EnvironmentStore(data / "images")
         # Code of strangers runs in a build: it shall not take the whole computer with it.
         memory = (settings.memory or BudgetSettings.of_this_computer().memory) * 3 // 4
-        private = {**build_variables(os.environ), **access_variables(settings.storage_uri, os.environ)}
+        private, isolation = build_access(settings)
         sdk = info.sdk_version if info else ""
         common = partial(
             BuildCommands,
@@ -200,6 +202,7 @@ class Server(Assembly):
             hidden=data,
             timeout=settings.image_build_timeout,
             max_size=settings.image_max_size,
+            isolation=isolation,
         )
         engine = "" if settings.images == "environments" else settings.images
         commands, of_tasks = common(), common(engine=engine)
@@ -211,6 +214,7 @@ class Server(Assembly):
             private=private,
             wake=self._wake,
             memory_limit=memory,
+            mounts=isolation.mounts if isolation else (),
         )
         self._stack.push_async_callback(builds.close)
         self._builder = Builder(
@@ -229,7 +233,7 @@ class Server(Assembly):
             sdk=sdk,
             unknown=settings.unknown_images,
         )
-        environments = Environments(images, here, builds, commands, private=private)
+        environments = Environments(images, here, builds, commands, private=private, isolation=isolation)
         if not engine:
             return environments, environments
         containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)

@@ -51,7 +51,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
     hidden_paths = tuple(sorted({os.path.realpath(path) for path in hidden}))
     access = access_variables(settings.storage_uri, os.environ)
     endpoints = [urlsplit(value) for name, value in access.items() if "ENDPOINT" in name]
-    programs = functools.cache(lambda: [*_programs(str(settings.python)), *_named_by_variables(access)])
+    programs = functools.cache(lambda: [*program_paths(str(settings.python)), *_named_by_variables(access)])
 
     def shared(project: str) -> list[SharedPath]:
         return sorted((each for each in paths if each.project in ("", project)), key=lambda each: each.writable)
@@ -94,7 +94,7 @@ def _mounts_of(path: str, writable: bool = False) -> list[Mount]:
     return [Mount(real, target, writable) for target in {real, os.path.normpath(path)}]
 
 
-def _programs(python: str) -> list[str]:
+def program_paths(python: str) -> list[str]:
     """Wingbeat, the server's and the tasks' Python with their packages, and the Pythons that images may be built on."""
     found = {str(Path(wingbeat.__file__).parent)}
     for interpreter in {python, sys.executable}:
@@ -102,7 +102,7 @@ def _programs(python: str) -> list[str]:
         said = subprocess.run([interpreter, "-c", _ASK_PATHS], capture_output=True, text=True, cwd="/", env=env).stdout
         found |= {path for path in json.loads(said.rstrip().rpartition("\n")[2] or "[]") if path.startswith("/")}
     for interpreter in {python, sys.executable, *map(str, pythons.candidates())}:
-        found |= {str(link.parent.parent) for link in _links(Path(interpreter))}
+        found |= {str(link.parent.parent) for link in pythons.links(Path(interpreter))}
     found.add(str(pythons.managed_folder()))
     home, data = Path.home().resolve(), Path.home().resolve() / ".local" / "share"
     # A prefix such as ~/.local holds much more than Python.
@@ -114,15 +114,6 @@ def _programs(python: str) -> list[str]:
 
 def _contains(folder: str, path: str) -> bool:
     return layout.is_below(path, folder) and layout.is_below(os.path.realpath(path), os.path.realpath(folder))
-
-
-def _links(path: Path) -> Iterator[Path]:
-    """The path, and each that its symbolic links lead through."""
-    for _ in range(20):
-        yield path
-        if not path.is_symlink():
-            return
-        path = Path(os.path.normpath(path.parent.resolve() / path.readlink()))
 
 
 def _named_by_variables(access: dict[str, str]) -> Iterator[str]:

@@ -1,0 +1,95 @@
+"""What image builds and confined container tasks get of this machine."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from wingbeat.images import pythons
+from wingbeat.images.isolation import BASE_CACHE, BuildIsolation
+from wingbeat.machine import Mount
+from wingbeat.machine.launch.variables import host_variables
+from wingbeat.plugins.container.confined import Confined
+from wingbeat.plugins.process import Places
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.local.confinement import private_files
+from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.local.images import build_variables
+from wingbeat.server.local.sandboxes import program_paths
+from wingbeat.storage import access_variables
+
+_HOST_ONLY = re.compile(r"TMPDIR|XDG_.*|(DOCKER|CONTAINERS?)_.*|REGISTRY_AUTH_FILE|(UV|PIP|POETRY).*(CACHE|TOOL).*_DIR")
+_NAMES_INDEX_FILES = re.compile(
+    r"CERT|CA_BUNDLE|CAINFO|CONFIG_FILE|CREDENTIALS|NETRC|FIND_LINKS|INDEX|CONSTRAINT|OVERRIDE"
+)
+_LOCAL_PATH = re.compile(r"""(?:^|[\s"'=,]|file://)(/[^/\s"',][^\s"',]*)""")
+
+
+def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | None]:
+    """The builder's private variables, and its isolation under `--isolation sandbox`."""
+    variables, storage = build_variables(os.environ), access_variables(settings.storage_uri, os.environ)
+    if settings.isolation != "sandbox":
+        return variables | storage, None
+    # Apart from the projects' download caches, which their tasks can write.
+    caches, managed = settings.data_dir / "caches" / "_builds", pythons.managed_folder()
+    caches.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with contextlib.suppress(OSError):  # Then no Python can be fetched, and the build says so.
+        managed.mkdir(parents=True, exist_ok=True)
+    variables = {name: value for name, value in variables.items() if not _HOST_ONLY.fullmatch(name)}
+    variables |= {name: os.environ[name] for name in ("XDG_CONFIG_HOME", "PYENV_ROOT") if name in os.environ}
+    configuration = sorted({path for path in _index_configuration(variables) if path.exists()})
+    writable = (settings.data_dir / "images", caches, managed)
+    isolation = BuildIsolation(
+        mounts=tuple(
+            Mount(os.path.realpath(path), str(path), path in writable)
+            for path in (*configuration, Path("/var/lib/dpkg"), *writable)
+        ),
+        options=(
+            f"--isolated={caches}",
+            *(f"--hidden={path}" for path in _storage_folder(settings)),
+            *(f"--configuration={path}" for path in configuration),
+        ),
+        per_project=settings.auth,
+    )
+    paths = {"HOME": Path.home(), "UV_PYTHON_INSTALL_DIR": managed, "UV_CACHE_DIR": caches / BASE_CACHE}
+    return variables | {name: str(path) for name, path in paths.items()} | storage, isolation
+
+
+def _index_configuration(variables: Mapping[str, str]) -> Iterator[Path]:
+    """The configuration files of uv and pip, and the certificates and local indexes that they or the variables name."""
+    home = Path.home()
+    folder = Path(variables.get("XDG_CONFIG_HOME") or home / ".config")
+    files = [folder / "uv/uv.toml", folder / "pip/pip.conf", home / ".pip/pip.conf"]
+    files += [Path("/etc", name) for name in ("uv/uv.toml", "xdg/uv/uv.toml", "pip.conf")]
+    files += [Path(variables[name]) for name in ("UV_CONFIG_FILE", "PIP_CONFIG_FILE") if variables.get(name)]
+    lines = [value for name, value in variables.items() if _NAMES_INDEX_FILES.search(name)]
+    for file in files:
+        with contextlib.suppress(OSError):
+            text = file.read_text(errors="replace")
+            lines += [line for line in text.splitlines() if not re.match(r"\s*([#;]|[\w-]*dir\s*=)", line)]
+    named = [Path(os.path.normpath(path)) for line in lines for path in _LOCAL_PATH.findall(line)]
+    for path in (*files, *named, home / ".netrc", home / ".local/share/uv/credentials/credentials.toml"):
+        if path.is_absolute() and not path.is_relative_to("/dev"):
+            yield path
+
+
+def confined_containers(settings: Settings, folder: DataFolder, images: Places) -> Confined:
+    sandboxed = settings.isolation == "sandbox"
+    hidden = (*private_files(settings), folder.runtime_dir, *_storage_folder(settings))
+    certificates = [x for name, x in host_variables().items() if _NAMES_INDEX_FILES.search(name) and x.startswith("/")]
+    return Confined(
+        images=images,
+        programs=functools.cache(lambda: [*program_paths(str(settings.python)), *certificates]),
+        hidden=tuple(os.path.realpath(path) for path in hidden),
+        sandboxed=sandboxed,
+        network=sandboxed and settings.auth,
+    )
+
+
+def _storage_folder(settings: Settings) -> list[Path]:
+    folder = settings.storage_uri.removeprefix("file://").removeprefix("local://")
+    return [] if "://" in folder else [Path(folder).absolute()]
