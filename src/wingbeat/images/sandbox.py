@@ -150,6 +150,7 @@ def _remove_empty(path: Path, root: Path) -> None:
         return  # A command has put a link there.
     if path.is_file() and not path.stat().st_size:
         path.unlink()
+        path = path.parent
     while path != root and root in path.parents:
         with contextlib.suppress(FileNotFoundError):
             try:

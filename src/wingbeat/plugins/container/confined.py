@@ -81,9 +81,9 @@ def confined_command(
     # By its full path, because the task chooses PATH.
     words = [shutil.which("bwrap") or "bwrap", "--die-with-parent", "--new-session", "--cap-drop", "ALL"]
     words += ["--unshare-pid", "--unshare-ipc", "--unshare-uts", *([] if network else ["--unshare-net"])]
-    for path in map(Path, _SYSTEM):
-        words += ["--symlink", str(path.readlink())] if path.is_symlink() else ["--ro-bind-try", str(path)]
-        words.append(str(path))
+    for path in _SYSTEM:
+        link = Path(path)
+        words += ["--symlink", str(link.readlink()), path] if link.is_symlink() else ["--ro-bind-try", path, path]
     words += ["--proc", "/proc", "--dev", "/dev", "--bind", SCRATCH, "/tmp", "--chdir", "/tmp"]
     for source, target in place.launch.get("view", ()):
         if not _is_within(target, _SYSTEM) or Path(target).is_dir():
