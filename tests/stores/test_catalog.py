@@ -10,6 +10,7 @@ import pytest
 from wingbeat.catalog import OutputCatalog
 from wingbeat.database import Database
 from wingbeat.engine import TaskFacts
+from wingbeat.engine.caching import ANNOTATION_SDK_KEY
 from wingbeat.resources import CacheStatus, ObjectMeta, TaskAction, TaskActionSpec, TaskActionStatus
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_SCOPE, LABEL_ORG
 from wingbeat.storage import open_storage
@@ -115,3 +116,19 @@ async def test_entries_under_the_sdks_key_are_found_and_the_newest_wins(catalog,
     for caller in (direct, action("deployed", key="sorted")):
         await catalog.lookup(caller, FACTS, str(tmp_path / caller.id.action))
         assert (tmp_path / caller.id.action / "outputs.pb").read_text() == written[-1]
+
+
+async def test_separate_projects_neither_wait_for_nor_move_each_others_entries(db, tmp_path, time):
+    catalog = OutputCatalog(db, open_storage(str(tmp_path)), time, across_projects=False)
+    ours, theirs = action("one", scope="GLOBAL"), action("one", project="q", scope="GLOBAL")
+    assert await catalog.reserve(ours, 30) is None
+    assert await catalog.reserve(theirs, 30) is None
+    assert await catalog.reserve(action("two", scope="GLOBAL"), 30) == ours.id
+    assert await catalog.extend([ours, theirs], 30) == []
+
+    (tmp_path / "outputs.pb").write_bytes(b"kept")
+    await catalog.put(ours, str(tmp_path))
+    renaming = action("three", project="q", key="new", scope="GLOBAL")
+    renaming.metadata.annotations[ANNOTATION_SDK_KEY] = "k"
+    assert (await catalog.lookup(renaming, FACTS, str(tmp_path / "q"))).status is CacheStatus.MISS
+    assert (await catalog.lookup(ours, FACTS, str(tmp_path / "p"))).status is CacheStatus.HIT

@@ -55,15 +55,17 @@ class OutputCatalog:
     def _micros(self, seconds: float = 0) -> int:
         return int((self._clock().timestamp() + seconds) * 1e6)
 
+    def _scope(self, action: TaskAction) -> str:
+        scope = scope_of(action)
+        return f"{scope}/{action.id.project}" if scope == action.id.org and not self._across_projects else scope
+
     async def lookup(self, action: TaskAction, facts: TaskFacts, prefix: str) -> CatalogAnswer:
         """HIT when outputs of the key are there, young enough, and were copied below `prefix`."""
         if action.metadata.annotations.get(ANNOTATION_CACHE_OVERWRITE) == "true":
             return CatalogAnswer(CacheStatus.SKIPPED)
-        scope, key = scope_of(action), action.spec.cache_key
-        if not self._across_projects and scope == action.id.org:
-            scope = f"{scope}/{action.id.project}"
+        scope, key = self._scope(action), action.spec.cache_key
         if old := action.metadata.annotations.get(ANNOTATION_SDK_KEY):
-            await self._rekey(old, key)
+            await self._rekey(old, key, "" if self._across_projects else f"{action.id.org}/{action.id.project}/")
 
         def find(connection: Connection) -> list[tuple[object, ...]]:
             return connection.query(
@@ -91,21 +93,23 @@ class OutputCatalog:
                 pass
         return CatalogAnswer(CacheStatus.HIT, output_uri=prefix, report_uri=report, source=source)
 
-    async def _rekey(self, old: str, new: str) -> None:
-        """Move entries to another key. Where both have one, the newer stays."""
+    async def _rekey(self, old: str, new: str, prefix: str) -> None:
+        """Move the entries of scopes with that prefix to another key. Where both have one, the newer stays."""
+        entries = "FROM cached_outputs WHERE cache_key = ? AND substr(scope, 1, ?) = ?"
+        which = (old, len(prefix), prefix)
 
         def move(connection: Connection) -> None:
             connection.execute(
                 "INSERT INTO cached_outputs (scope, cache_key, output_uri, report_uri, source, updated_at) "
-                "SELECT scope, ?, output_uri, report_uri, source, updated_at FROM cached_outputs WHERE cache_key = ? "
+                f"SELECT scope, ?, output_uri, report_uri, source, updated_at {entries} "
                 "ON CONFLICT (scope, cache_key) DO UPDATE SET output_uri = excluded.output_uri, "
                 "report_uri = excluded.report_uri, source = excluded.source, updated_at = excluded.updated_at "
                 "WHERE excluded.updated_at > cached_outputs.updated_at",
-                (new, old),
+                (new, *which),
             )
-            connection.execute("DELETE FROM cached_outputs WHERE cache_key = ?", (old,))
+            connection.execute(f"DELETE {entries}", which)
 
-        if await self._database.read(lambda c: c.query("SELECT 1 FROM cached_outputs WHERE cache_key = ?", (old,))):
+        if await self._database.read(lambda c: c.query(f"SELECT 1 {entries}", which)):
             await self._database.write(move)
 
     async def put(self, action: TaskAction, output_uri: str) -> None:
@@ -132,7 +136,7 @@ class OutputCatalog:
 
     async def reserve(self, action: TaskAction, seconds: float) -> ActionId | None:
         """None when the action has it now; else who has it."""
-        key = (scope_of(action), action.spec.cache_key)
+        key = (self._scope(action), action.spec.cache_key)
         holder = _holder(action.id)
         now, until = self._micros(), self._micros(seconds)
 
@@ -157,7 +161,7 @@ class OutputCatalog:
     async def extend(self, actions: Sequence[TaskAction], seconds: float) -> list[ActionId]:
         """Those that have lost theirs are returned. What nobody freed or took over for a day is removed."""
         until, forgotten = self._micros(seconds), self._micros(-FORGOTTEN)
-        held = [((scope_of(a), a.spec.cache_key), a.id, a.attempt) for a in actions]
+        held = [((self._scope(a), a.spec.cache_key), a.id, a.attempt) for a in actions]
 
         def keep(connection: Connection) -> list[ActionId]:
             connection.execute("DELETE FROM cache_reservations WHERE expires_at < ?", (forgotten,))
@@ -175,7 +179,7 @@ class OutputCatalog:
 
     async def release(self, action: TaskAction) -> None:
         """Of this attempt or an earlier one; a later one keeps it."""
-        params = (scope_of(action), action.spec.cache_key, *_holder(action.id), action.attempt)
+        params = (self._scope(action), action.spec.cache_key, *_holder(action.id), action.attempt)
 
         def free(connection: Connection) -> None:
             connection.execute(
