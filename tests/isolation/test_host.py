@@ -9,12 +9,13 @@ from tests.support.waiting import until
 from wingbeat.sdk.ports import failed_binds
 
 
-def test_the_second_task_on_a_port_gets_an_event_that_names_the_first(tmp_path, unused_tcp_port):
+@pytest.mark.parametrize("task", ["two_servers", "a_server_and_a_reused_one"])
+def test_the_second_task_on_a_port_gets_an_event_that_names_the_first(tmp_path, unused_tcp_port, task):
     server = Server(tmp_path / "data", tmp_path / "home")
     server.programs = Path(__file__).with_name("programs")
     server.up()
     try:
-        run = server.start("probing", "two_servers", "--folder", str(tmp_path), "--port", str(unused_tcp_port))
+        run = server.start("probing", task, "--folder", str(tmp_path), "--port", str(unused_tcp_port))
         until((tmp_path / "large").exists, 60, server.log_tail)
 
         def warned(_):

@@ -82,3 +82,9 @@ def serves(folder: str, name: str, port: int) -> str:
 @env.task
 async def two_servers(folder: str, port: int) -> list[str]:
     return list(await asyncio.gather(*(serves.aio(folder, name, port) for name in ("small", "large"))))
+
+
+@env.task
+async def a_server_and_a_reused_one(folder: str, port: int) -> list[str]:
+    reused = serves.override(reusable=flyte.ReusePolicy(replicas=1, idle_ttl=30))
+    return list(await asyncio.gather(serves.aio(folder, "small", port), reused.aio(folder, "large", port)))

@@ -21,7 +21,7 @@ from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
 from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import Specs, check_command
-from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
+from wingbeat.plugins.protocol import TAKEN_ALONG, Reason, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Replicas
@@ -62,7 +62,7 @@ class ReusablePlugin:
                 return await self._process_ended(context, end)
             if replica not in self.replicas.connections:
                 return await self._results.transition(context, ProcessStatus(state=ProcessState.LOST))
-            return await self._run(context, pool, token, replica)
+            return self._with_warnings(context, token, await self._run(context, pool, token, replica))
         if failure := self.replicas.failed_starts.pop(token, None):
             return _not_started(pool, *failure)
         replica, no_cpus = self.replicas.admit(context, pool, token)
@@ -75,6 +75,14 @@ class ReusablePlugin:
             state={"v": STATE_VERSION, "token": token},
             check_after=BUILD_LOOK_AGAIN,
         )
+
+    def _with_warnings(self, context: TaskExecutionContext, token: str, transition: Transition) -> Transition:
+        state, warnings = transition.state or context.state or {}, self.replicas.warnings.get(token, ())
+        new = tuple(Reason(each, context.now, warning=True) for each in warnings[state.get("warnings", 0) :])
+        if not new:
+            return transition
+        state = {**state, "warnings": len(warnings)}
+        return msgspec.structs.replace(transition, state=state, reasons=new + transition.reasons)
 
     @staticmethod
     def _intent(token: str, replica: str) -> Transition:

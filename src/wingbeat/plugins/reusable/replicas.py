@@ -65,6 +65,9 @@ class Replicas(WarmProcesses[End]):
         self._charged: dict[str, bool] = {}
         self.failed_starts: dict[str, tuple[ProcessStatus, list[str]]] = {}
         """By action token: the exit status and last log lines of the process that it was waiting for."""
+        self.warnings: dict[str, tuple[str, ...]] = {}
+        """By action token: the warnings that its process got while it ran there."""
+        self._warned: dict[str, int] = {}
 
     async def start(self, wake: Callable[[ActionId], None]) -> None:
         """Find what an earlier server left, and begin to look after it. `wake` is told of actions with news."""
@@ -106,6 +109,7 @@ class Replicas(WarmProcesses[End]):
     def release(self, id: ActionId, token: str) -> None:
         super().release(id, token)
         self.failed_starts.pop(token, None)
+        self.warnings.pop(token, None)
         self._reservations.release(token)
         for pool in self.pools.values():
             self._used(pool)
@@ -202,6 +206,7 @@ class Replicas(WarmProcesses[End]):
         """It is gone, or never was."""
         pool.replicas.pop(token, None)
         self._charged.pop(token, None)
+        self._warned.pop(token, None)
         connection = self.connections.pop(token, None)
         if connection is not None:
             await connection.close()
@@ -231,8 +236,17 @@ class Replicas(WarmProcesses[End]):
             for token in [token for token in self.connections if identity(token) == id]:
                 self._spawn(self._observe(token))
 
+    def _pass_on_warnings(self, name: str, warnings: tuple[str, ...]) -> None:
+        for pool in self.pools.values():
+            if name in pool.replicas and (new := warnings[self._warned.get(name, 0) :]):
+                self._warned[name] = len(warnings)
+                for token in pool.replicas[name].runs:
+                    self.warnings[token] = self.warnings.get(token, ()) + new
+                    self._tell(token)
+
     async def _observe(self, token: str) -> None:
         status = await self._machine.observe(token)
+        self._pass_on_warnings(token, status.warnings)
         if status.state not in _OVER or token not in self.connections:
             return
         path = self._settings.log_path(identity(token), 1)
