@@ -142,7 +142,7 @@ _SERVICES = {
         "CreateDownloadLink": viewer("action_attempt_id.action_id", "app_id", "task_id"),
         "GetActionData TailLogs": viewer("action_id"),
     },
-    "imagebuilder.ImageService": {"GetImage": AUTHENTICATED},  # Projects share images.
+    "imagebuilder.ImageService": {"GetImage": AUTHENTICATED},
     "org.DomainService": {"ListDomains GetDomain": AUTHENTICATED, "CreateDomain UpdateDomain DeleteDomain": admin()},
     "project.ProjectService": {
         "CreateProject UpdateProject": admin("project.id"),

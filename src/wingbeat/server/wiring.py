@@ -17,6 +17,7 @@ from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE
+from wingbeat.server.config.settings import folder_of
 from wingbeat.storage import access_variables
 
 NAMESPACE = "flyte"
@@ -74,10 +75,9 @@ def context_builder(
 
 def storage_variables(storage_uri: str, data_dir: Path) -> dict[str, str]:
     """The environment variables that tasks and apps on this machine need to use the storage."""
-    folder = storage_uri.removeprefix("file://").removeprefix("local://")
-    if "://" in folder:
+    if (folder := folder_of(storage_uri)) is None:
         return access_variables(storage_uri, os.environ)
-    return {STORAGE_VARIABLE: str(Path(folder).absolute()), LAUNCHES_VARIABLE: str(data_dir / "attempts")}
+    return {STORAGE_VARIABLE: str(folder), LAUNCHES_VARIABLE: str(data_dir / "attempts")}
 
 
 forward_attributes(__name__)

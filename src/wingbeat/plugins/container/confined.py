@@ -17,6 +17,7 @@ from wingbeat.machine.launch.variables import DEFAULT_PATH
 from wingbeat.plugins.container.engines import SCRATCH, Container
 from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.resources import ActionId
+from wingbeat.storage.layout import is_within
 
 _SYSTEM = ("/usr", "/etc", "/sys", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/gnu/store")
 _SANDBOX_IMAGE = re.compile(r"\bsandbox-[0-9a-f]{12}:")
@@ -86,12 +87,12 @@ def confined_command(
         words += ["--symlink", str(link.readlink()), path] if link.is_symlink() else ["--ro-bind-try", path, path]
     words += ["--proc", "/proc", "--dev", "/dev", "--bind", SCRATCH, "/tmp", "--chdir", "/tmp"]
     for source, target in place.launch.get("view", ()):
-        if not _is_within(target, _SYSTEM) or Path(target).is_dir():
+        if not is_within(target, _SYSTEM) or Path(target).is_dir():
             words += ["--ro-bind", source, target]
-    programs = [x for x in (*confined.programs(), os.path.realpath("/etc/resolv.conf")) if not _is_within(x, _SYSTEM)]
+    programs = [x for x in (*confined.programs(), os.path.realpath("/etc/resolv.conf")) if not is_within(x, _SYSTEM)]
     mounts = {path: ["--ro-bind-try", path, path] for path in programs}
     for path in confined.hidden:
-        if _is_within(path, [*_SYSTEM, *programs]) and Path(path).exists():
+        if is_within(path, [*_SYSTEM, *programs]) and Path(path).exists():
             mounts[path] = ["--tmpfs", path] if Path(path).is_dir() else ["--ro-bind", os.devnull, path]
     words += [word for path in sorted(mounts) for word in mounts[path]]
     if container.image.startswith("env:"):
@@ -106,7 +107,3 @@ def confined_command(
     variables["PATH"] = f"{commands}:{own.get('PATH') or variables.get('PATH') or DEFAULT_PATH}"
     words += [word for name, value in variables.items() for word in ("--setenv", name, value)]
     return [*words, "--", *container.command, *container.args]
-
-
-def _is_within(path: str, folders: Sequence[str]) -> bool:
-    return any(Path(path).is_relative_to(folder) for folder in folders)

@@ -40,6 +40,11 @@ _NOT_A_DATABASE = re.compile(
 """A mistyped URL or a libpq connection string, which would otherwise become the name of an SQLite file."""
 
 
+def folder_of(storage_uri: str) -> Path | None:
+    path = storage_uri.removeprefix("file://").removeprefix("local://")
+    return None if "://" in path else Path(path).absolute()
+
+
 class SettingsError(Exception):
     """A value that cannot be used: says which setting, where it was set, and what would be right."""
 
@@ -190,6 +195,11 @@ class Settings(AllFields, BaseSettings):
     @property
     def storage_uri(self) -> str:
         return self.storage or str(self.data_dir / "storage")
+
+    @property
+    def storage_folder(self) -> Path | None:
+        """Absolute; None for a bucket."""
+        return folder_of(self.storage_uri)
 
     @property
     def retention(self) -> str:

@@ -43,7 +43,7 @@ def trust_boundary() -> str:
 
 def sandbox_boundary(settings: Settings) -> str:
     text = "Tasks and apps run in sandboxes. They share this machine's kernel, and reach what its network does."
-    if "://" in settings.storage_uri.removeprefix("file://").removeprefix("local://"):
+    if settings.storage_folder is None:
         text += " They get the server's credentials for the bucket, and so can read the data of all projects."
     if os.getuid() == 0:
         text += " The server runs as root, so they can read /etc and change kernel settings: use an unprivileged user."
@@ -74,8 +74,8 @@ def confine(machine: LocalMachine, workloads: Workloads, settings: Settings, fol
         return
     images = folder.path / "images"
     images.mkdir(mode=0o700, exist_ok=True)
-    storage = Path(settings.storage_uri.removeprefix("file://").removeprefix("local://")).absolute()
-    visible = [path for path in (images, storage, settings.python.parent.parent) if folder.path in path.parents]
+    needed = (images, settings.storage_folder, settings.python.parent.parent)
+    visible = [path for path in needed if path and folder.path in path.parents]
     machine.confinement = Confinement(
         credential,
         hidden=tuple(str(path.resolve()) for path in private_files(settings)),

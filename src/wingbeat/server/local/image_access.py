@@ -50,7 +50,7 @@ def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | N
         ),
         options=(
             f"--isolated={caches}",
-            *(f"--hidden={path}" for path in _storage_folder(settings)),
+            *(f"--hidden={path}" for path in [settings.storage_folder] if path),
             *(f"--configuration={path}" for path in configuration),
         ),
         per_project=settings.auth,
@@ -79,7 +79,7 @@ def _index_configuration(variables: Mapping[str, str]) -> Iterator[Path]:
 
 def confined_containers(settings: Settings, folder: DataFolder, images: Places) -> Confined:
     sandboxed = settings.isolation == "sandbox"
-    hidden = (*private_files(settings), folder.runtime_dir, *_storage_folder(settings))
+    hidden = (*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder]))
     certificates = [x for name, x in host_variables().items() if _NAMES_INDEX_FILES.search(name) and x.startswith("/")]
     return Confined(
         images=images,
@@ -88,8 +88,3 @@ def confined_containers(settings: Settings, folder: DataFolder, images: Places) 
         sandboxed=sandboxed,
         network=sandboxed and settings.auth,
     )
-
-
-def _storage_folder(settings: Settings) -> list[Path]:
-    folder = settings.storage_uri.removeprefix("file://").removeprefix("local://")
-    return [] if "://" in folder else [Path(folder).absolute()]

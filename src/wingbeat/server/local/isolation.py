@@ -81,14 +81,13 @@ def _host_obstacle() -> str:
 
 
 def _check_shares(settings: Settings) -> None:
-    storage = settings.storage_uri.removeprefix("file://").removeprefix("local://")
     for _, path, _ in parse_paths(settings.share):
         real, problem = os.path.realpath(path), ""
         if not os.access(real, os.F_OK):
             problem = "does not exist, or this user cannot reach it; create it, or remove it from the setting"
         elif own := next((x for x in _SANDBOX_PATHS if layout.is_below(x, path) or layout.is_below(x, real)), ""):
             problem = f"would replace the sandbox's own {own}; share folders below it instead"
-        elif any(layout.is_below(real, os.path.realpath(x)) for x in (settings.data_dir, storage)):
+        elif any(layout.is_below(real, os.path.realpath(x)) for x in (settings.data_dir, settings.storage_folder) if x):
             problem = "is in the server's data or storage folder; pass stored data to tasks as inputs instead"
         if problem:
             raise SettingsError(f"share (from {settings.origins['share']}): {path} {problem}")

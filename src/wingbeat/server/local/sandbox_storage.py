@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-from pathlib import Path
 
 from wingbeat.machine import Mount
 from wingbeat.machine.protocol import Scope
@@ -16,10 +15,9 @@ from wingbeat.storage.layout import OFFLOADED_INPUTS, SHARDS, is_within, owner_o
 
 def storage_mounts(settings: Settings, scope: Scope) -> list[Mount]:
     """Called in a thread when the zygote of a scope starts. Creates the folders, also those of `scope.mounts`."""
-    folder = settings.storage_uri.removeprefix("file://").removeprefix("local://")
-    if "://" in folder:
+    if (folder := settings.storage_folder) is None:
         return []
-    real, root = os.path.realpath(folder), str(Path(folder).absolute())
+    real, root = os.path.realpath(folder), str(folder)
     if not settings.auth:
         return [Mount(real, root, True)]
 

@@ -46,8 +46,7 @@ _ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *
 def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str], list[Forward]]) -> Sandboxes:
     """`own_ports` returns the server's listeners for a project."""
     paths, ports = parse_paths(settings.share), parse_ports(settings.share_port)
-    storage = settings.storage_uri.removeprefix("file://").removeprefix("local://")
-    hidden = [*private_files(settings), folder.runtime_dir, *([] if "://" in storage else [Path(storage)])]
+    hidden = [*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder])]
     hidden_paths = tuple(sorted({os.path.realpath(path) for path in hidden}))
     access = access_variables(settings.storage_uri, os.environ)
     endpoints = [urlsplit(value) for name, value in access.items() if "ENDPOINT" in name]
