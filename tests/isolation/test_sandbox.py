@@ -49,7 +49,7 @@ def team(host, services):
         f"share:\n- {host}/datasets\n- {host}/results:rw\n- other: [{host}/of-other]\n"
         f"share_port:\n  default: {services[0]}\n  other: [{services[1]}]\n"
     )
-    server = Server(host / "results" / "data", host / "home", "--auth", "--config", str(settings))
+    server = Server(host / "results" / "data", Path(f"{host}-home"), "--auth", "--config", str(settings))
     server.up()
     server.flyte("create", "project", "--id", "other", "--name", "other")
     yield server
