@@ -7,6 +7,7 @@ import contextvars
 import functools
 import os
 from collections.abc import Iterator
+from pathlib import Path
 
 from .staging import INCOMING
 from .trees import MOUNT_STAGING
@@ -28,6 +29,11 @@ def plain_paths() -> Iterator[None]:
         yield
     finally:
         _plain.reset(token)
+
+
+def folder_of(storage_uri: str) -> Path | None:
+    path = storage_uri.removeprefix("file://").removeprefix("local://")
+    return None if "://" in path else Path(path).absolute()
 
 
 def local_path(uri: object) -> str:

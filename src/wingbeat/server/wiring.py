@@ -16,8 +16,7 @@ from wingbeat.engine import EngineState, task_facts
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME
-from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE
-from wingbeat.server.config.settings import folder_of
+from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE, folder_of
 from wingbeat.storage import access_variables
 
 NAMESPACE = "flyte"

@@ -21,12 +21,12 @@ from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
 from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import Specs, check_command
-from wingbeat.plugins.protocol import TAKEN_ALONG, Reason, Transition
+from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Replicas
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
-from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.sdk.reusable.server import CONTROLLER_LOST, UNABLE
 from wingbeat.storage import Storage
 

@@ -22,6 +22,7 @@ from pydantic import PrivateAttr, ValidationError
 from pydantic_settings import BaseSettings, EnvSettingsSource, PydanticBaseSettingsSource, SettingsConfigDict
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.sdk.roots import folder_of
 from wingbeat.server.config.fields import DEFAULTS, NAMES, REQUIRED, AllFields
 from wingbeat.server.config.fields import default_data_dir as default_data_dir
 from wingbeat.server.config.quantities import describe_duration, parse_links, parse_queues
@@ -38,11 +39,6 @@ _NOT_A_DATABASE = re.compile(
     r"(?!postgres(ql)?://|sqlite:///|\.{0,2}/)(.*://|[^/]*:.*@|(.* )?(password|dbname|host)=)", re.S
 )
 """A mistyped URL or a libpq connection string, which would otherwise become the name of an SQLite file."""
-
-
-def folder_of(storage_uri: str) -> Path | None:
-    path = storage_uri.removeprefix("file://").removeprefix("local://")
-    return None if "://" in path else Path(path).absolute()
 
 
 class SettingsError(Exception):
