@@ -385,9 +385,10 @@ def running_since(seconds: float, **kwargs) -> TaskAction:
 def test_an_attempt_over_its_runtime_is_ended_and_retried_within_the_budget_r6_5_r21_9():
     facts = TaskFacts(max_attempts=2, max_runtime=10)
     act = running_since(10, facts=facts)
-    decision = step(act, Transition(phase=PluginPhase.RUNNING), facts=facts)
+    running = Transition(phase=PluginPhase.RUNNING, occurred_at=NOW - dt.timedelta(seconds=10))
+    decision = step(act, running, facts=facts)
     timed_out, queued = decision.events
-    assert (timed_out.phase, timed_out.final) == (ActionPhase.TIMED_OUT, False)
+    assert (timed_out.phase, timed_out.final, timed_out.occurred_at) == (ActionPhase.TIMED_OUT, False, NOW)
     assert timed_out.error.code == "MAX_RUNTIME_EXCEEDED"
     assert queued.attempt == 2
     assert decision.abort_attempt

@@ -445,6 +445,7 @@ def _timed_out(
 ) -> Decision:
     error = ErrorInfo(message=timeout.message, code=timeout.code, kind=ErrorKind.USER)
     if timeout.retryable and action.attempt < facts.max_attempts:
+        transition = msgspec.structs.replace(transition, occurred_at=now)  # The plugin's is when it began to run.
         return _retry(
             action, state, facts, error, transition=transition, phase=ActionPhase.TIMED_OUT, now=now, abort=True
         )
