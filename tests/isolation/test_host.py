@@ -22,6 +22,7 @@ def test_the_second_task_on_a_port_gets_an_event_that_names_the_first(tmp_path, 
             return [name for name, action in server.details(run)["actions"].items() if "is held by" in str(action)]
 
         (second,) = server.until(run, warned)
+        failed = server.go("probing", "binds", "--port", str(unused_tcp_port))
         (tmp_path / "done").touch()
         actions = server.finish(run)["actions"]
     finally:
@@ -29,6 +30,7 @@ def test_the_second_task_on_a_port_gets_an_event_that_names_the_first(tmp_path, 
     (first,) = actions.keys() - {"a0", second}
     assert str(actions[second]).count(f"port {unused_tcp_port} is held by action {first} of run {run}") == 1
     assert "is held by" not in str(actions[first])
+    assert failed["phase"] == "FAILED" and f"is held by action {first} of run {run}" in str(failed["actions"])
 
 
 @pytest.mark.parametrize(

@@ -258,6 +258,8 @@ class LocalMachine:
 
     async def observe(self, token: str) -> ProcessStatus:
         handle = self._launches.get(token)
+        if handle and handle.launch.terminal and handle.conflict_checks:  # Nobody observes it again.
+            await asyncio.wait(handle.conflict_checks)
         return handle.status(self.budget.reason(token)) if handle else ProcessStatus(state=ProcessState.UNKNOWN)
 
     async def wait_ended(self, token: str) -> ProcessStatus:
@@ -296,7 +298,7 @@ class LocalMachine:
             case "listens", Handle() as handle:
                 self._notify(handle.spec.action)
             case "bind_failed", Handle() as handle:
-                self._executor.background(self._report_conflicts(handle, message["ports"]))
+                handle.conflict_checks += (self._executor.background(self._report_conflicts(handle, message["ports"])),)
             case "refused", Handle() as handle:
                 self._executor.send(handle, On.REFUSED)
             case "exit", Handle() as handle:

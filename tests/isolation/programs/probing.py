@@ -88,3 +88,8 @@ async def two_servers(folder: str, port: int) -> list[str]:
 async def a_server_and_a_reused_one(folder: str, port: int) -> list[str]:
     reused = serves.override(reusable=flyte.ReusePolicy(replicas=1, idle_ttl=30))
     return list(await asyncio.gather(serves.aio(folder, "small", port), reused.aio(folder, "large", port)))
+
+
+@env.task
+def binds(port: int) -> None:
+    socket.create_server(("127.0.0.1", port))

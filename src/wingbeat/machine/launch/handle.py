@@ -20,6 +20,8 @@ class Handle(msgspec.Struct):
     zygote: Zygote | None = None
     imports: str = ""
     warnings: tuple[str, ...] = ()
+    conflict_checks: tuple[asyncio.Task[None], ...] = ()
+    """They add to `warnings`."""
     request: asyncio.Task[None] | None = None
     forked: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set once it is running or terminal."""
