@@ -20,7 +20,7 @@ _SEARCHED = 20_000
 
 def with_sandbox_hint(message: str, storage: str = "") -> str:
     """A parent's error often quotes its child's, so the hint is added only once. `storage` is the storage folder."""
-    if "--share" in message or "belongs to another project" in message:
+    if "--share" in message or "belongs to another project" in message or "is stored data, which" in message:
         return message
     text = message[-_SEARCHED:]
     for line in filter(_PATH_ERROR.search, reversed(text.splitlines())):
@@ -34,9 +34,10 @@ def with_sandbox_hint(message: str, storage: str = "") -> str:
                     "parameter of the app."
                 )
             if not any(layout.is_below(path, own) for own in (layout.HOME, "/dev", "/proc", "/usr", "/bin")):
-                suffix = ":rw" if "read-only" in line.lower() else ""
+                verb, suffix = ("writes only to", ":rw") if "read-only" in line.lower() else ("sees only", "")
                 return (
-                    f"{message}\nThis ran in a sandbox, which sees only the host paths that the server shares. If "
+                    f"{message}\nThis ran in a sandbox, which {verb} the host paths that the server shares"
+                    f"{' as writable' if suffix else ''}. If "
                     f"{path} is on the host, an administrator can share it or its folder: wingbeat up --share "
                     f"PATH{suffix}"
                 )
