@@ -124,7 +124,7 @@ async def test_bad_requests_get_clear_errors(served, tmp_path):
         ("runs", 400, {"phase": "happy"}, "unknown phase"),
         ("runs", 400, {"limit": 10**30}, "limit"),
         ("runs", 400, {"colour": "red"}, "colour"),
-        ("actions", 400, {}, "run is required"),
+        ("actions", 400, {}, "missing required field `run`"),
         ("actions", 400, {"run": "x", "cursor": "{"}, "invalid cursor"),
         ("actions", 404, {"run": "x"}, "not found"),
         ("log", 404, {"run": "../x"}, "not found"),
@@ -141,6 +141,7 @@ async def test_the_openapi_document_describes_the_mounted_routes(served):
     log = document["paths"]["/wingbeat/v1/{project}/{domain}/log"]["get"]
     assert log["description"] == "Needs the viewer role in the project."
     assert {("project", "path"), ("attempt", "query")} <= {(each["name"], each["in"]) for each in log["parameters"]}
+    assert {each["name"] for each in log["parameters"] if each["required"]} == {"project", "domain", "run"}
     await made.success(served.make)
     schemas, (run,) = document["components"]["schemas"], (await get(served, "runs"))["runs"]
     assert run.keys() == schemas["Summary"]["properties"].keys()

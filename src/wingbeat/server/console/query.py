@@ -43,10 +43,8 @@ class RunsQuery(ListQuery, frozen=True):
     start: Position | None = None
 
 
-class ActionQuery(ProjectQuery, frozen=True):
-    """`run` is required."""
-
-    run: str = ""
+class ActionQuery(ProjectQuery, frozen=True, kw_only=True):
+    run: str
     action: str = ROOT_ACTION
 
     @property

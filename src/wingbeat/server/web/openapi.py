@@ -30,8 +30,8 @@ def document(routes: Iterable[Route]) -> dict[str, Any]:
         if route.method == POST:
             operation["requestBody"] = _json(request)
         else:
-            fields = components[request["$ref"].rpartition("/")[2]]["properties"]
-            operation["parameters"] = [_parameter(route, name, schema) for name, schema in fields.items()]
+            query = components[request["$ref"].rpartition("/")[2]]
+            operation["parameters"] = [_parameter(route, name, query) for name in query["properties"]]
         paths.setdefault(route.path, {})[route.method.lower()] = operation
     return {
         "openapi": "3.1.0",
@@ -46,9 +46,10 @@ def _json(schema: dict[str, Any]) -> dict[str, Any]:
     return {"content": {"application/json": {"schema": schema}}}
 
 
-def _parameter(route: Route, name: str, schema: dict[str, Any]) -> dict[str, Any]:
+def _parameter(route: Route, name: str, query: dict[str, Any]) -> dict[str, Any]:
     in_path = f"{{{name}}}" in route.pattern
-    return {"name": name, "in": "path" if in_path else "query", "required": in_path, "schema": schema}
+    required, schema = in_path or name in query["required"], query["properties"][name]
+    return {"name": name, "in": "path" if in_path else "query", "required": required, "schema": schema}
 
 
 def _access(route: Route) -> str:
