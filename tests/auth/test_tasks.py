@@ -54,6 +54,12 @@ def test_a_task_credential_covers_its_project_survives_a_restart_and_ends_with_t
     assert "needs the admin role in all projects" in as_user(team, folder, "wingbeat", "users", check=False).flat
 
 
+def test_why_looks_in_the_project_of_the_activated_user(team, tmp_path):
+    team.wingbeat("users", "add", "visitor", "--role", "other=viewer", "--folder", tmp_path / "issued")
+    result = as_user(team, tmp_path / "issued", "wingbeat", "why", "absent", check=False)
+    assert "run 'absent' not found in other/development" in result.flat
+
+
 def test_projects_do_not_share_cached_outputs(team):
     other = team.start("inside", "cached", options=("--project", "other"), cwd=PROGRAMS)
     run = {"project": "other", "domain": "development", "name": other}

@@ -19,6 +19,7 @@ from wingbeat.cli import client
 from wingbeat.cli.errors import CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.running import wait_until
+from wingbeat.cli.user_config import client_defaults
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.web.gate import is_loopback
 from wingbeat.text import read_text
@@ -45,6 +46,11 @@ class Server:
                     "wingbeat apps --help",
                 )
             self.endpoint = elsewhere
+            chosen = client_defaults(elsewhere)
+            if settings.origins["project"] == "default":
+                self.project = chosen.get("project", self.project)
+            if settings.origins["domains"] == "default":
+                self.domain = chosen.get("domain", self.domain)
             self.headers = _remote_headers(elsewhere, settings.data_dir)
             insecure = ("--insecure",) if elsewhere.startswith("http:") else ()
             self.client: tuple[str | Path, ...] = ("--endpoint", elsewhere, *insecure)
