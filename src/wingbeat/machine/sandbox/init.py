@@ -113,12 +113,11 @@ def _attach(tree: int, path: str) -> None:
 
 def _set_host_name(name: str, address: str) -> None:
     socket.sethostname(name)
-    with contextlib.suppress(FileNotFoundError), open("/etc/hosts") as shared, open("/dev/hosts", "w") as own:
+    with contextlib.suppress(FileNotFoundError), open("/etc/hosts") as shared, open("/dev/.hosts", "w") as own:
         own.write(f"{shared.read()}\n{address} {name}\n")
         own.flush()
-        kernel.mount(own.name, shared.name)
+        kernel.mount(own.name, shared.name)  # It stays: a nested sandbox cannot mount a deleted file.
         kernel.set_read_only(shared.name)
-        os.unlink(own.name)
 
 
 def _run_main(runtime: Runtime, request: dict[str, Any], start: Start, ready: int) -> int:
