@@ -49,6 +49,11 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     digest: str
     layers: tuple[AnyLayer, ...] = ()
 
+    @property
+    def installs(self) -> bool:
+        """Otherwise its layers only add files and settings, and execute nothing."""
+        return any(layer.installs for layer in self.layers)
+
 
 def nodes_of(recipe: Recipe, context: Context | None, python: Python, project: str = "") -> list[Node]:
     """From the base to the image itself. All but the base belong to `project`, if one is given. Raises BadSpec for a
@@ -175,8 +180,9 @@ class Builder:
                     if layer.title() not in error.message:
                         error.message = f"{layer.title()}: {error.message}"
                     raise
-            steps.finish(site)
-            if self._isolation and parent:
+            if node.installs or not parent:
+                steps.finish(site)
+            if self._isolation and node.installs:
                 share_files(stage.directory, self._store.directory(parent))
             environment = self._commit(stage, site, node, parent, python)
             if not self._isolation:
@@ -197,7 +203,8 @@ class Builder:
         before = nodes[index - 1].digest
         # Commands may write into files in place, which would write into those of the environment before as well.
         copies = any(isinstance(layer, Commands) and not layer.of_sdk for layer in nodes[index].layers)
-        copies |= self._isolation is not None  # So may build backends, and the .pth files of installed packages.
+        # So may build backends, and the .pth files of installed packages.
+        copies |= self._isolation is not None and nodes[index].installs
         while True:
             parent = self._ready(nodes, index - 1, recipe, python, context, steps)
             with self._store.hold(before) as held:
