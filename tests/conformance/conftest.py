@@ -32,8 +32,8 @@ AUTH = bool(os.environ.get("CONFORMANCE_AUTH"))
 """Servers get --auth. Clients use TLS: as a runner of the default project to run and deploy, otherwise as an admin."""
 SANDBOX = AUTH or "sandbox" in EXTRA
 """Tasks run in sandboxes, which share pytest's temporary folder as pods do in cluster.py."""
-PATIENCE = 4 if ON_CLUSTER else 1
-"""Times longer that everything may take."""
+PATIENCE = 4 if ON_CLUSTER else 2 if SANDBOX else 1
+"""Times longer that everything may take. In sandboxes, image builds hold the CPUs for longer."""
 sys.path.insert(0, str(HERE))
 
 
@@ -64,7 +64,7 @@ class Server(harness.Server):
         runner = self.home / "runner" / "config.yaml"
         if runner.exists() and args[0] in ("run", "rerun", "deploy", "serve") and not {"-p", "--project"} & {*args}:
             kwargs.setdefault("config", runner)
-        return super().flyte(*args, **kwargs)
+        return super().flyte(*args, **{"timeout": 120 * PATIENCE, **kwargs})
 
 
 @dataclasses.dataclass
@@ -207,7 +207,7 @@ def _submit(server: Server, folder: pathlib.Path, submission: Submission) -> str
         (folder / "frame").mkdir()
         pd.DataFrame({"n": [1, 2], "word": ["a", "b"]}).to_parquet(folder / "frame" / "part.parquet")
     ready = [a.replace("{folder}", str(folder)) for a in args]
-    return server.start(program, task, *ready, **dict(options))
+    return server.start(program, task, *ready, **{"timeout": BACKLOG_SECONDS, **dict(options)})
 
 
 @pytest.fixture

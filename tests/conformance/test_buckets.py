@@ -29,8 +29,9 @@ def test_ordinary_code_gets_the_results_of_a_bucket(outcome):
 @pytest.mark.submits("buckets", "interrupted", "--marker", "{folder}/marker")
 def test_an_interrupted_write_leaves_the_previous_object_and_no_partial_file(outcome):
     assert outcome.outputs == [["whole", "whole", "/model=whole"]]
-    incoming, deadline = outcome.server.data / "storage" / ".incoming", time.monotonic() + 60
-    while any(incoming.iterdir()):
+    storage, deadline = outcome.server.data / "storage", time.monotonic() + 60
+    staged = (".incoming/projects/*/*", "**/.wingbeat-incoming/*") if outcome.server.sandboxed else (".incoming/*",)
+    while any(path for pattern in staged for path in storage.glob(pattern)):
         assert time.monotonic() < deadline
         time.sleep(0.1)
 

@@ -49,5 +49,7 @@ def test_the_engine_is_given_the_gpus_of_a_container_task(server_with, tmp_path,
         "env = flyte.TaskEnvironment.from_task('gpu', train)\n"
     )
     path = os.pathsep.join([str(tmp_path), str(Path(sys.executable).parent), os.environ["PATH"]])
-    server = server_with(PATH=path, CUDA_VISIBLE_DEVICES="GPU-a,GPU-b,GPU-c", WINGBEAT_CONTAINERS=engine)
+    server = server_with(
+        "--isolation=host", PATH=path, CUDA_VISIBLE_DEVICES="GPU-a,GPU-b,GPU-c", WINGBEAT_CONTAINERS=engine
+    )
     assert expected in server.logs(server.go("gpu", "train", cwd=tmp_path)["run"])

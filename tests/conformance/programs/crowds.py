@@ -1,7 +1,6 @@
 """Fan-outs in reusable environments that want more than the machine has."""
 
 import asyncio
-import os
 import pathlib
 
 import flyte
@@ -26,7 +25,7 @@ async def nap(folder: str, i: int) -> int:
         (root / "small").touch()
     if (root / "small").exists():
         return 0
-    marker = root / f"busy-{i}.{os.getpid()}"
+    marker = root / f"busy-{i}.{process()}"
     marker.touch()
     await asyncio.sleep(0.5 + i % 3 / 5)
     busy = {path.suffix for path in root.glob("busy-*")}

@@ -1,6 +1,6 @@
 """A task, and as a script a client, that try to change stored data through its path and through downloads."""
 
-import contextlib
+import errno
 import json
 import os
 import pathlib
@@ -33,9 +33,11 @@ def tamper(file, folder, member="sub/rows.txt"):
     }
     succeeded = []
     for name, change in changes.items():
-        with contextlib.suppress(PermissionError):
+        try:
             change()
             succeeded.append(name)
+        except OSError as error:
+            assert error.errno in (errno.EACCES, errno.EPERM, errno.EROFS), error
     return succeeded
 
 
