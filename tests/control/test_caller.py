@@ -22,7 +22,10 @@ async def test_concurrent_requests_record_their_own_caller_and_not_a_claimed_one
     names = ["first", "second", "third"]
     try:
         runs = RunServiceClient(url)
-        await asyncio.gather(*(runs.create_run(plane.create_request(n), headers={"x-name": n}) for n in names))
+        requests = {name: plane.create_request(name) for name in names}
+        requests["third"].run_spec.annotations.values["wingbeat.dev/user"] = "claimed"
+        await asyncio.gather(*(runs.create_run(requests[n], headers={"x-name": n}) for n in names))
+        assert (await plane.store.get(plane.id("third"))).metadata.annotations["wingbeat.dev/user"] == "third"
         abort = AbortRequest(action_id=plane.action_id("first"), aborted_by=wire.identity("claimed"))
         await ActionsServiceClient(url).abort(abort, headers={"x-name": "second"})
     finally:

@@ -9,7 +9,7 @@ import msgspec
 
 from wingbeat.execution.paths import AttemptPaths
 from wingbeat.resources import ActionId, TaskAction
-from wingbeat.resources.taskaction import ANNOTATION_DEPTH, ANNOTATION_QUEUE, ANNOTATION_RUN_LIMIT
+from wingbeat.resources.taskaction import ANNOTATION_DEPTH, ANNOTATION_QUEUE, ANNOTATION_RUN_LIMIT, ANNOTATION_USER
 
 
 class TaskExecutionContext(msgspec.Struct, kw_only=True):
@@ -44,6 +44,11 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     def run_limit(self) -> int:
         """How many actions of the run may be active at once; 0: any number."""
         return int(self.action.metadata.annotations.get(ANNOTATION_RUN_LIMIT, "0"))
+
+    @property
+    def user(self) -> str:
+        """The authenticated user who started the run, or who deployed its trigger; otherwise empty."""
+        return self.action.metadata.annotations.get(ANNOTATION_USER, "")
 
     @property
     def depth(self) -> int:

@@ -90,6 +90,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The named queue that it waits in."""
     run_limit: int = 0
     """Launches of its run that may be active at once; 0: any number."""
+    user: str = ""
+    """Who started its run. Users take turns."""
     shared: bool = False
     """It runs actions that have concurrency slots of their own (`Machine.turns`), and so needs none."""
     log_path: str

@@ -85,6 +85,7 @@ def _turn(context: TaskExecutionContext) -> Turn:
         depth=context.depth,
         queue=context.queue,
         run_limit=context.run_limit,
+        user=context.user,
     )
 
 

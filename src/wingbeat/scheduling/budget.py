@@ -13,7 +13,7 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
-from wingbeat.scheduling.fair_queue import FairQueue, Position
+from wingbeat.scheduling.fair_share import FairShare
 
 OVER_BUDGET = "started over budget to avoid a deadlock with the actions that are waiting for it"
 _RESOURCES = ("cpus", "memory", "gpus")
@@ -63,6 +63,9 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     """The run and action, for messages."""
     run: str
     """Unique across projects and domains."""
+    project: str = ""
+    user: str = ""
+    """Who started its run."""
     cpus: float
     memory: int
     gpus: int = 0
@@ -107,8 +110,8 @@ class Budget:
     def __init__(self, settings: Capacity) -> None:
         self.settings = settings
         self.startups = settings.startups or max(1, int(settings.cpus))
-        self._fair_queue = FairQueue()
-        self._queued: dict[str, tuple[Position, Claim]] = {}
+        self._order = FairShare()
+        self._queued: dict[str, Claim] = {}
         self._by_shape: dict[Claim, dict[str, Claim]] = {}
         """The queued claims, grouped by `_shape`. Admission examines only the head of each group."""
         self._bodiless = 0
@@ -138,7 +141,8 @@ class Budget:
     def add(self, claim: Claim) -> None:
         """Queue a claim that `fit` has returned. Idempotent."""
         if claim.token not in self._allocations and claim.token not in self._queued:
-            self._queued[claim.token] = self._fair_queue.join(claim.run, self.priority(claim.queue)), claim
+            self._queued[claim.token] = claim
+            self._order.join(claim.token, claim.project, claim.user, claim.run, self.priority(claim.queue))
             self._by_shape.setdefault(_shape(claim), {})[claim.token] = claim
             self._bodiless += claim.bodiless
 
@@ -151,8 +155,8 @@ class Budget:
         """Release an admitted claim, or cancel a queued one."""
         self._allocations.pop(token, None)
         if token in self._queued:
-            _, claim = self._queued.pop(token)
-            self._fair_queue.leave(claim.run)
+            claim = self._queued.pop(token)
+            self._order.leave(token)
             self._bodiless -= claim.bodiless
             shape = _shape(claim)
             del self._by_shape[shape][token]
@@ -170,7 +174,7 @@ class Budget:
             self._allocations[token].blocked = waiting
 
     def admit(self) -> list[Admission]:
-        """Dequeue every claim that may start now, in fair queue order.
+        """Dequeue every claim that may start now, in fair share order.
 
         - A claim at the concurrency limit of its run or queue is skipped, and delays no other.
         - A claim that does not fit is overtaken only by claims that need none of the resources it lacks. When nothing
@@ -181,7 +185,7 @@ class Budget:
         admitted = []
         while admission := self._next():
             claim, devices = admission.claim, self._least_used_devices(admission.claim.gpus)
-            self._fair_queue.served(self._queued[claim.token][0])
+            self._order.served(claim.token)
             self.remove(claim.token)
             self._allocations[claim.token] = _Allocation(claim, devices, admission.over_budget, not claim.bodiless)
             admitted.append(replace(admission, devices=devices))
@@ -202,6 +206,8 @@ class Budget:
             lacks = self._lacks(claim, used)
             if not lacks and not (active and any(getattr(claim, resource) for resource in contended)):
                 return Admission(claim)
+            if not contended.issuperset(lacks):
+                self._order.hold(claim.token)  # It is first in line for a resource.
             contended.update(lacks)
         pinned = self._pinned(active)
         if any(each.over_budget for each in active) or any(not self._lacks(claim, pinned) for claim in heads):
@@ -209,8 +215,9 @@ class Budget:
         return Admission(max(heads, key=lambda claim: claim.depth), over_budget=True)
 
     def _heads(self) -> list[Claim]:
-        """The oldest claim of each shape, in fair queue order."""
-        return [claim for _, claim in sorted(self._queued[next(iter(group))] for group in self._by_shape.values())]
+        """The oldest claim of each shape, in fair share order."""
+        tokens = sorted((next(iter(group)) for group in self._by_shape.values()), key=self._order.rank)
+        return [self._queued[token] for token in tokens]
 
     def _starting(self) -> int:
         return len([each for each in self._allocations.values() if each.starting])
@@ -270,10 +277,10 @@ class Budget:
 
     def behind_other_run(self, token: str, ignore: Callable[[str], bool]) -> bool:
         """Whether another run has a claim that lacks only CPUs and is ahead of this queued one."""
-        position, own = self._queued[token]
+        rank, own = self._order.rank(token), self._queued[token]
         for group in self._by_shape.values():
             other = next((claim for claim in group.values() if not ignore(claim.token)), None)
-            if other is None or other.run == own.run or self._queued[other.token][0] > position:
+            if other is None or other.run == own.run or self._order.rank(other.token) >= rank:
                 continue
             if self._lacks(other, self.used()) == ["cpus"] and not self._limit(other, self._slots_in_use()):
                 return True
@@ -283,7 +290,7 @@ class Budget:
         """For users: why a claim is still queued, or that it was admitted over budget. Otherwise empty."""
         if token not in self._queued:
             return OVER_BUDGET if token in self._allocations and self._allocations[token].over_budget else ""
-        _, claim = self._queued[token]
+        claim = self._queued[token]
         if limit := self._limit(claim, self._slots_in_use()):
             return f"waiting for a concurrency slot: {limit}"
         used = self.used()
@@ -292,7 +299,9 @@ class Budget:
         if (starting := self._starting()) >= self.startups:
             return f"waiting for a start-up slot: {starting} of {self.startups} in use"
         head = self._heads()[0]
-        return f"queued behind {head.name}" if head.token != token else "about to start"
+        if head.token == token:
+            return "about to start"
+        return f"queued behind {head.name if head.project == claim.project else 'an action of another project'}"
 
     def _shortage(self, resource: str, claim: Claim, used: Amount) -> str:
         need, taken, total = (getattr(each, resource) for each in (claim, used, self.settings))
@@ -301,9 +310,14 @@ class Budget:
         else:
             text = f"{_count(need, 'CPU' if resource == 'cpus' else 'GPU')}: {taken:g} of {total:g} in use"
         charged = (each.claim for each in self._allocations.values() if not (resource == "cpus" and each.blocked))
-        names = [other.name for other in charged if getattr(other, resource)]
-        more = f" and {len(names) - 3} more" if len(names) > 3 else ""
-        return f"{text} by {', '.join(names[:3])}{more}" if names else text
+        holders = [other for other in charged if getattr(other, resource)]
+        names = [other.name for other in holders if other.project == claim.project]
+        parts = (
+            ", ".join(names[:3]),
+            f"{len(names) - 3} more" if len(names) > 3 else "",
+            "other projects" if len(holders) > len(names) else "",
+        )
+        return f"{text} by {' and '.join(filter(None, parts))}" if holders else text
 
 
 def _shape(claim: Claim) -> Claim:

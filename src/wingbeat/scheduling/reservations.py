@@ -22,7 +22,7 @@ class Reservations:
         self.priority = budget.priority
         self.behind_other_run = budget.behind_other_run
 
-    def request(self, token: str, action: ActionId, queue: str, process: str) -> str:
+    def request(self, token: str, action: ActionId, queue: str, process: str, user: str = "") -> str:
         """Queue for the CPUs of `process`. Returns why the action must wait; empty once granted. Idempotent."""
         if token not in self.actions:
             self._budget.add(
@@ -30,6 +30,8 @@ class Reservations:
                     token=token,
                     name=f"{action.run}/{action.action}",
                     run=str(action.run_id),
+                    project=action.project,
+                    user=user,
                     cpus=self._budget.cpus_of(process),
                     memory=0,
                     queue=queue,

@@ -22,6 +22,7 @@ class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
     depth: int = 0
     queue: str = ""
     run_limit: int = 0
+    user: str = ""
 
 
 class ConcurrencySlots:
@@ -52,6 +53,8 @@ class ConcurrencySlots:
                 token=token,
                 name=f"{action.run}/{action.action}",
                 run=str(action.run_id),
+                project=action.project,
+                user=turn.user,
                 cpus=0.0,
                 memory=0,
                 depth=turn.depth,

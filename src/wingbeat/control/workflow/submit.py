@@ -11,7 +11,7 @@ from flyteidl2.task.common_pb2 import Inputs
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.message import Message
 
-from wingbeat.auth import caller_name
+from wingbeat.auth import caller, caller_name
 from wingbeat.control.data import blobs, images
 from wingbeat.control.data.bundles import Bundles
 from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
@@ -65,6 +65,8 @@ class Wanted(msgspec.Struct):
     stored: tuple[Message, ...] = ()
     """The deployed messages that it was resolved from."""
     trigger_grant: DataGrant | None = None
+    deployed_by: str = ""
+    """Of the trigger."""
 
 
 class Submission:
@@ -152,7 +154,8 @@ class Submission:
         record = self.record(id, wanted, request.source, at)
         record.input_uri, record.run_output_base = input_uri, base
         seen = as_the_task_sees_them(inputs, start)
-        annotations = run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from)
+        user = "" if caller().workload else caller_name(wanted.deployed_by)
+        annotations = run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from, user=user)
         events = add_defaults(annotations, stored, at, pods=self._settings.runs_pods)
         action = root_action(
             id,
@@ -278,6 +281,7 @@ class Submission:
             offloaded=trigger.spec.offloaded_input_data if wrapper == "offloaded_input_data" else None,
             trigger_name=trigger.id.name.name,
             trigger_revision=trigger.id.revision,
+            deployed_by=trigger.metadata.deployed_by.user.id.subject,
             stored=(spec, trigger.spec, trigger.automation_spec),
             trigger_grant=take_grant(trigger.spec.run_spec.annotations.values),
         )
@@ -328,7 +332,7 @@ class Submission:
             environment=environment,
             run_spec=wanted.run_spec.SerializeToString(deterministic=True),
             labels=dict(wanted.run_spec.labels.values),
-            created_by=caller_name(self._user),
+            created_by=caller_name(wanted.deployed_by or self._user),
             source=source,
             trigger_name=wanted.trigger_name,
             trigger_revision=wanted.trigger_revision,

@@ -36,6 +36,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_RUN_LIMIT,
     ANNOTATION_RUN_START_TIME,
     ANNOTATION_SERVICE_ACCOUNT,
+    ANNOTATION_USER,
     FINALIZER,
     LABEL_ACTION,
     LABEL_ACTION_TYPE,
@@ -74,11 +75,14 @@ def identity_labels(id: ActionId, action_type: str, *, root: bool) -> dict[str, 
 
 
 def run_annotations(
-    run_spec: Any, settings: ControlSettings, start: dt.datetime, *, recover_from: str = ""
+    run_spec: Any, settings: ControlSettings, start: dt.datetime, *, recover_from: str = "", user: str = ""
 ) -> dict[str, str]:
     """What the run specification says that the custom resource has no field for."""
     annotations = dict(run_spec.annotations.values)
-    annotations.pop(ANNOTATION_TASK_DEFAULTS, None)  # set only by the server
+    for name in (ANNOTATION_TASK_DEFAULTS, ANNOTATION_USER):  # set only by the server
+        annotations.pop(name, None)
+    if user:
+        annotations[ANNOTATION_USER] = user
     annotations[ANNOTATION_DEPTH] = "0"
     if run_spec.queue:
         annotations[ANNOTATION_QUEUE] = run_spec.queue

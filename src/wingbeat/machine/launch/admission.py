@@ -96,6 +96,8 @@ def claim_of(spec: LaunchSpec) -> Claim:
         token=spec.token,
         name=f"{spec.action.run}/{spec.action.action}",
         run=str(spec.action.run_id),
+        project=spec.action.project,
+        user=spec.user,
         cpus=spec.cpus,
         memory=spec.memory,
         gpus=spec.gpus,

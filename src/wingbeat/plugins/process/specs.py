@@ -81,6 +81,7 @@ class Specs:
             depth=context.depth,
             queue=context.queue,
             run_limit=context.run_limit,
+            user=context.user,
             log_path=self._settings.log_path(context.id, context.attempt),
             log_limit=self._settings.log_limit,
             secret_env={

@@ -91,7 +91,7 @@ class Replicas(WarmProcesses[End]):
         if not candidates:
             reservations.release(token)
             return "", ""
-        if reason := reservations.request(token, context.id, context.queue, candidates[0].token):
+        if reason := reservations.request(token, context.id, context.queue, candidates[0].token, context.user):
             # A busy process has its CPUs already. But it must drain when it is another run's turn to have them.
             candidates = [replica for replica in candidates if pool.busy(replica)]
             if not candidates or reservations.behind_other_run(
