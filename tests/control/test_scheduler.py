@@ -8,6 +8,7 @@ import datetime as dt
 import pytest
 from flyteidl2.common.identifier_pb2 import ProjectIdentifier, TriggerName
 from flyteidl2.project.project_service_pb2 import Project, ProjectState, UpdateProjectRequest
+from flyteidl2.task.common_pb2 import FixedRateUnit
 from flyteidl2.task.task_definition_pb2 import TaskIdentifier, TaskTrigger
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.trigger.trigger_service_pb2 import GetTriggerDetailsRequest, UpdateTriggersRequest
@@ -175,3 +176,38 @@ async def test_a_stored_six_field_trigger_keeps_firing_and_warns_once(plane, sch
     assert caplog.text.count("has six fields") == 1
     await plane.triggers.update_triggers(UpdateTriggersRequest(names=[NAME], active=False))
     assert not (await shown(plane)).spec.active
+
+
+@pytest.mark.parametrize("column", ["triggered_at", "deployed_at", "updated_at"])
+@pytest.mark.parametrize("rate", [False, True], ids=["cron", "fixed rate"])
+async def test_a_schedule_resumes_when_a_clock_that_ran_ahead_is_corrected(plane, scheduler, clock, column, rate):
+    if rate:
+        automation = (await shown(plane)).automation_spec
+        automation.schedule.rate.value, automation.schedule.rate.unit = 1, FixedRateUnit.FIXED_RATE_UNIT_MINUTE
+        await plane.db.write(
+            lambda c: c.execute("UPDATE triggers SET automation = ?", (automation.SerializeToString(),))
+        )
+    await plane.db.write(lambda c: c.execute(f"UPDATE triggers SET {column} = {column} + ?", (8 * 3600 * 10**6,)))
+    await scheduler.fire()
+    before = len(await runs(plane))
+    for _ in range(3):
+        clock.pass_minutes(1)
+        await scheduler.fire()
+    assert len(await runs(plane)) == before + 3
+
+
+async def test_a_time_that_fired_while_the_clock_ran_ahead_does_not_fire_again(plane, scheduler, clock):
+    before = len(await runs(plane))
+    for minutes in (5, -5, 1, 1, 1, 1, 1, 1):
+        clock.pass_minutes(minutes)
+        await scheduler.fire()
+    assert len(await runs(plane)) == before + 6
+
+
+async def test_a_scheduled_run_belongs_to_whoever_deployed_the_trigger(plane, scheduler, clock):
+    await plane.db.write(lambda c: c.execute("UPDATE triggers SET deployed_by = 'bob'"))
+    before = {run.action.id.run.name for run in await runs(plane)}
+    clock.pass_minutes(1)
+    await scheduler.fire()
+    (run,) = (run for run in await runs(plane) if run.action.id.run.name not in before)
+    assert run.action.metadata.executed_by.user.id.subject == "bob"

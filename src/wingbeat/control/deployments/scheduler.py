@@ -27,7 +27,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow, Unsupported
 from wingbeat.control.rpc.wire import timestamp
 from wingbeat.database import Database, DatabaseUnavailable
-from wingbeat.database.times import from_micros
+from wingbeat.database.times import from_micros, to_micros
 
 log = logging.getLogger(__name__)
 
@@ -35,6 +35,7 @@ LATE = dt.timedelta(minutes=1)
 """What was due longer ago was missed; how many of those are made up for is a setting."""
 RETRY_SECONDS = 10.0
 TOPIC = "triggers"
+_TIMES = ("updated_at", "deployed_at", "triggered_at")
 
 
 class Runs(Protocol):
@@ -132,6 +133,7 @@ class Scheduler:
         """Start all that is due; returns the seconds until something is due again."""
         at = self._clock()
         upcoming = []
+        await self._rewind(at)
         for timed in await self._timed():
             for due in due_times(timed.schedule, timed.since, at, self._catch_up):
                 async with self._starting:
@@ -145,6 +147,17 @@ class Scheduler:
             if following is not None:
                 upcoming.append(following)
         return max((min(upcoming) - self._clock()).total_seconds(), 0.0) if upcoming else LONGEST
+
+    async def _rewind(self, at: dt.datetime) -> None:
+        """Move stored times back that a clock which ran ahead has left. Run names keep a time from firing twice."""
+        limit, back = to_micros(at + LATE), to_micros(at - LATE)
+        ahead = f"SELECT task_name, name FROM triggers WHERE {' OR '.join(f'{column} > ?' for column in _TIMES)}"
+        found = await self._db.read(lambda c: c.query(ahead, [limit] * len(_TIMES)))
+        if found:
+            updates = [f"UPDATE triggers SET {column} = ? WHERE {column} > ?" for column in _TIMES]
+            await self._db.write(lambda c: [c.execute(update, (back, limit)) for update in updates])
+        for task, name in found:
+            log.warning("trigger %s of task %s resumes from now, because the system clock was set back", name, task)
 
     async def _timed(self) -> list[Timed]:
         sql = (
