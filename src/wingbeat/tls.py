@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import logging
 import ssl
 from pathlib import Path
 
 HANDSHAKE = b"\x16"
 """The first byte of every TLS connection, and of no HTTP request."""
+EXPIRY_WARNING = dt.timedelta(days=21)
+"""ACME clients renew a 90-day certificate with 30 days left."""
 
 
 class ServerCertificate:

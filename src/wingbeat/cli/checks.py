@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import enum
 import os
 import platform
@@ -21,6 +22,7 @@ from wingbeat.auth.owner import owner_headers
 from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, configured_endpoint
 from wingbeat.cli.disk import GOOD_FREE, LEAST_FREE, NETWORK, file_system_type, free_space
 from wingbeat.cli.errors import command, existing
+from wingbeat.cli.expiry import expiry_of
 from wingbeat.cli.interpreter import look_at, package_version
 from wingbeat.cli.running import data_dir_option, readiness, try_rpc
 from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
@@ -30,6 +32,7 @@ from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
+from wingbeat.tls import EXPIRY_WARNING
 
 
 class Level(enum.StrEnum):
@@ -71,6 +74,20 @@ def _server(settings: Settings) -> Iterator[Finding]:
         check = command(sys.executable, "-m", "uv", "pip", "check", "--python", sys.executable)
         todo = f"see the error in {info.log or 'the terminal of the server'}; check package versions: {check}"
         yield Finding("RPC", Level.FAIL, f"ListProjects failed: {why}", todo)
+
+
+def _certificates(settings: Settings) -> Iterator[Finding]:
+    """Those of the local CA renew themselves, apart from the clients' copies of it."""
+    now = dt.datetime.now(dt.UTC)
+    for file in (*settings.tls_files[:1], Path(settings.apps_certificate)):
+        if expiry := expiry_of(file):
+            level = Level.FAIL if expiry < now else Level.WARN if expiry < now + EXPIRY_WARNING else Level.OK
+            detail = f"{file} {'expired' if level is Level.FAIL else 'expires'} on {expiry.date()}"
+            yield Finding("certificate", level, detail, "" if level is Level.OK else "renew it")
+    previous = expiry_of(settings.data_dir / "auth" / "authority-previous.pem")
+    if previous and now < previous < now + dt.timedelta(days=400) and settings.tls in ("", "local"):
+        detail = f"the local CA was renewed; clients that were set up before cannot connect after {previous.date()}"
+        yield Finding("certificate", Level.WARN, detail, "give them a new folder: wingbeat users add-key NAME")
 
 
 def _app_proxy(settings: Settings) -> Iterator[Finding]:
@@ -424,6 +441,7 @@ def _cgroup_number(name: str) -> int | None:
 CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _computer,
     _server,
+    _certificates,
     _app_proxy,
     _project,
     _port,

@@ -60,7 +60,7 @@ def data_dir_option(folder: DataFolder) -> tuple[str, ...]:
     return () if folder.path == default_data_dir().resolve() else ("--data-dir", str(folder.path))
 
 
-def describe(folder: DataFolder, info: ServerInfo) -> str:
+def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None = None) -> str:
     """The lines that one needs to begin."""
     versions = f" (Python {info.python_version}, flyte {info.sdk_version})" if info.sdk_version else ""
     lines = {
@@ -80,6 +80,7 @@ def describe(folder: DataFolder, info: ServerInfo) -> str:
         lines["Retention"] = info.retention
     if info.log:
         lines["Log"] = info.log
+    lines |= more or {}
     first = folder.first_command
     init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)

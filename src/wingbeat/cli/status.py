@@ -10,6 +10,7 @@ from typing import Any
 import rich_click as click
 
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, command
+from wingbeat.cli.expiry import SERVED_CERTIFICATE, expiry_of
 from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import data_dir_option, describe, readiness
 
@@ -48,9 +49,12 @@ def status(output: str, **values: Any) -> None:
             "log": info.log,
             "app_proxy": info.app_proxy,
         }
+        expiry = expiry_of(folder.path / SERVED_CERTIFICATE) if info.client_url else None
+        facts["certificate_expires"] = expiry and expiry.isoformat()
         what = "ready" if ready else f"running, but not ready: {why}"
         since = _duration(time.time() - info.started_at)
-        text = f"Wingbeat {info.version} is {what} (pid {info.pid}, for {since}).\n{describe(folder, info)}"
+        text = f"Wingbeat {info.version} is {what} (pid {info.pid}, for {since}).\n"
+        text += describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None)
         code = 0 if ready else EXIT_FAILED
     click.echo(json.dumps(facts, indent=2) if output == "json" else text)
     sys.exit(code)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import ipaddress
+import logging
 import os
 import ssl
 from collections.abc import Iterable
@@ -15,9 +16,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from wingbeat.apps.local.dataplane import Ingress, Route, app_names, machine_names
+from wingbeat.text import read_text
 
 AUTHORITY = "authority.pem"
 """What browsers and programs have to trust. The key is beside it, and signs nothing but names of apps."""
+PREVIOUS_AUTHORITY = "authority-previous.pem"
+"""What clients that were set up before the last renewal trust."""
 AUTHORITY_DAYS = 3650
 LEAF_DAYS = 397
 """Browsers accept no longer ones."""
@@ -54,7 +58,7 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         names = sorted(set(names))
         leaf = (
-            _builder(names[0][:64], authority.subject, key, now, LEAF_DAYS)
+            _builder(_name(names[0][:64]), authority.subject, key, now, LEAF_DAYS)
             .add_extension(x509.SubjectAlternativeName([_general_name(name) for name in names]), critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
@@ -64,24 +68,37 @@ class Authority:
         return _pem(leaf) + _pem(authority), _pem_key(key)
 
     def _load(self, now: dt.datetime) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+        """Clients trust the authority's name and key, so neither is ever replaced. Raises CertificateError."""
+        file, authority = self._key_path, None
         try:
-            authority = x509.load_pem_x509_certificate(self.path.read_bytes())
-            key = serialization.load_pem_private_key(self._key_path.read_bytes(), None)
-            if authority.not_valid_after_utc > now + dt.timedelta(days=LEAF_DAYS):
-                assert isinstance(key, ec.EllipticCurvePrivateKey)
-                return authority, key
-        except (OSError, ValueError):
-            pass
-        return self._create(now)
+            if not file.exists() and not self.path.exists():
+                _write(file, _pem_key(ec.generate_private_key(ec.SECP256R1())), 0o600)
+            key = serialization.load_pem_private_key(read_text(file).encode(), None)
+            if not isinstance(key, ec.EllipticCurvePrivateKey):
+                raise ValueError("it is not an elliptic curve key")
+            if (file := self.path).exists():
+                authority = x509.load_pem_x509_certificate(read_text(file).encode())
+                if authority.public_key() != key.public_key():
+                    raise ValueError(f"it does not match {self._key_path.name}")
+        except (OSError, ValueError, TypeError) as error:
+            raise CertificateError(
+                f"cannot use {file} of the local CA: {getattr(error, 'strerror', None) or error}. Restore it from a "
+                f"backup, or delete {self.path.name} and {self._key_path.name} there and give every client the new CA"
+            ) from None
+        enough = now + dt.timedelta(days=LEAF_DAYS)
+        if authority is None or not authority.not_valid_before_utc <= now <= enough < authority.not_valid_after_utc:
+            authority = self._renew(key, authority, now)
+        return authority, key
 
-    def _create(self, now: dt.datetime) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-        key = ec.generate_private_key(ec.SECP256R1())
-        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Wingbeat on this computer")])
+    def _renew(
+        self, key: ec.EllipticCurvePrivateKey, old: x509.Certificate | None, now: dt.datetime
+    ) -> x509.Certificate:
+        subject = old.subject if old else _name("Wingbeat on this computer")
         usage = dict.fromkeys(
             ("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement"), False
         )
         authority = (
-            _builder("Wingbeat on this computer", subject, key, now, AUTHORITY_DAYS)
+            _builder(subject, subject, key, now, AUTHORITY_DAYS)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
             .add_extension(
@@ -90,12 +107,15 @@ class Authority:
             )
             .sign(key, hashes.SHA256())
         )
-        self.path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        handle = os.open(self._key_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-        with open(handle, "w") as file:
-            file.write(_pem_key(key))
-        self.path.write_text(_pem(authority))
-        return authority, key
+        if old and old.not_valid_before_utc <= now:
+            _write(self.path.with_name(PREVIOUS_AUTHORITY), _pem(old), 0o644)
+            logging.getLogger(__name__).warning(
+                "renewed the local CA %s with the same key; clients need the new file by %s",
+                self.path,
+                old.not_valid_after_utc.date(),
+            )
+        _write(self.path, _pem(authority), 0o644)
+        return authority
 
 
 class Certificates:
@@ -111,23 +131,38 @@ class Certificates:
             return read_given(ingress.certificate, ingress.key)
         now = dt.datetime.now(dt.UTC)
         names = machine_names(ingress) | {name.lower() for route in routes for name in app_names(ingress, route)}
-        if self._made is None or self._made[0] != names or now - self._made[1] > dt.timedelta(days=LEAF_DAYS / 2):
+        if self._made is None or self._made[0] != names or abs(now - self._made[1]) > dt.timedelta(days=LEAF_DAYS / 2):
             self._made = frozenset(names), now, self._authority.certificate(names, now)
         return self._made[2]
 
 
 def _builder(
-    name: str, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, now: dt.datetime, days: int
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, now: dt.datetime, days: int
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
-        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
+        .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=1))
         .not_valid_after(now + dt.timedelta(days=days - 1))
     )
+
+
+def _name(common_name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+
+
+def _write(path: Path, text: str, mode: int) -> None:
+    """Atomically, because a damaged file stops the server."""
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    new = path.with_name(f"{path.name}.new")
+    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(path)
 
 
 def _general_name(name: str) -> x509.GeneralName:

@@ -11,12 +11,15 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from cryptography import x509
+from prometheus_client import Gauge
 
 from wingbeat.apps.local.certificates import Authority, CertificateError
 from wingbeat.text import read_text
+from wingbeat.tls import EXPIRY_WARNING
 
 CHECK_SECONDS = 60
 RENEW_AFTER = dt.timedelta(days=30)
+SECONDS_LEFT = Gauge("wingbeat_certificate_expiry_seconds", "Until the certificate expires.", ["listener"])
 
 
 class Certificate:
@@ -29,6 +32,8 @@ class Certificate:
         self._authority = Authority(folder)
         self._issued: dt.datetime | None = None
         self._text = ""
+        self._expiry: dt.datetime | None = None
+        self._warned: dt.date | None = None
 
     @property
     def authority(self) -> str:
@@ -42,7 +47,7 @@ class Certificate:
         try:
             if self._given:
                 self._install("\n".join(read_text(path) for path in self._given), now)
-            elif self._issued is None or now - self._issued > RENEW_AFTER:
+            elif self._issued is None or not self._issued <= now <= self._issued + RENEW_AFTER:
                 self._install("".join(self._authority.certificate(self._names, now)), now)
                 self._issued = now
         except (OSError, ValueError) as error:
@@ -50,6 +55,17 @@ class Certificate:
                 f"cannot use {source} for TLS: {error}. --tls needs a PEM certificate chain, and --tls-key its "
                 "unencrypted key"
             ) from None
+        finally:
+            self._announce(source, now)
+
+    def _announce(self, source: str, now: dt.datetime) -> None:
+        if self._expiry is None:
+            return
+        SECONDS_LEFT.labels("api").set((self._expiry - now).total_seconds())
+        if self._expiry - now < EXPIRY_WARNING and self._warned != now.date():
+            self._warned = now.date()
+            message = "the TLS certificate expires on %s; renew %s, which is reloaded within a minute"
+            logging.getLogger(__name__).warning(message, self._expiry.date(), source)
 
     def _install(self, text: str, now: dt.datetime) -> None:
         if text and text == self._text:
@@ -63,7 +79,7 @@ class Certificate:
             if (end := x509.load_pem_x509_certificate(text.encode()).not_valid_after_utc) < now:
                 raise ValueError(f"the certificate expired on {end:%Y-%m-%d}")
             new.replace(self.path)
-            self._text = text
+            self._text, self._expiry = text, end
         finally:
             new.unlink(missing_ok=True)
 

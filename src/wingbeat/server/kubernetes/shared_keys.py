@@ -13,7 +13,7 @@ from typing import Any
 
 import structlog
 
-from wingbeat.apps.local.certificates import Authority
+from wingbeat.apps.local.certificates import Authority, CertificateError
 from wingbeat.kubernetes import ApiError, Client, Resource, Unreachable
 from wingbeat.server.config.settings import SettingsError
 from wingbeat.storage.keyfile import KEY_BYTES, load_key
@@ -85,7 +85,10 @@ async def _complete(client: Client, namespace: str, folder: Path, auth: bool) ->
         load_key(folder / file, "restore it from a backup, or move it away")
     if auth and not all(file.name in data for file in AUTHORITY):
         # Issuing a certificate creates the authority, unless there is one.
-        Authority(folder / "auth").certificate(["localhost"], dt.datetime.now(dt.UTC))
+        try:
+            Authority(folder / "auth").certificate(["localhost"], dt.datetime.now(dt.UTC))
+        except CertificateError as error:
+            raise SettingsError(str(error)) from None
         missing += AUTHORITY
     if missing:
         data |= {file.name: base64.b64encode((folder / file).read_bytes()).decode() for file in missing}
