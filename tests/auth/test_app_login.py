@@ -137,3 +137,23 @@ def test_app_keys_keep_working_even_without_the_server(team, http):
     finally:
         team.up()
     assert http.get("/keyed/", headers=bearer(user_key)).status_code == 200
+
+
+def test_removing_a_user_revokes_the_app_keys_that_they_created(team, http):
+    name, key = team.user({"*": "admin"})
+    keys = {}
+    for key_name, by in (("laptop", key), ("billing", team.owner)):
+        made = team.http.post("/wingbeat/apps/add-key", json={"key": key_name}, headers=bearer(by))
+        keys[key_name] = re.search(r"wbk_[-\w]+", made.text)[0]
+        until(lambda key=keys[key_name]: http.get("/keyed/", headers=bearer(key)).status_code == 200)
+    assert "app keys that they created: laptop, for all apps" in team.wingbeat("users", "remove", name).flat
+    until(lambda: http.get("/keyed/", headers=bearer(keys["laptop"])).status_code == 401)
+    assert http.get("/keyed/", headers=bearer(keys["billing"])).status_code == 200
+
+
+def test_users_and_app_keys_cannot_be_mistaken_for_each_other(team):
+    name, _ = team.user({})
+    assert "from the user of that name" in team.wingbeat("apps", "keys", "add", name.upper(), check=False).flat
+    assert "only in case" in team.wingbeat("users", "add", name.title(), check=False).flat
+    team.wingbeat("apps", "keys", "add", "kiosk")
+    assert "from the app key of that name" in team.wingbeat("users", "add", "kiosk", check=False).flat

@@ -47,6 +47,10 @@ class Keys:
         """A new key, to be shown to whoever asked. Raises Exists, InvalidRequest."""
         if not _NAME.fullmatch(name):
             raise InvalidRequest(f"the key name {name[:80]!r} is not valid: use letters, digits, '-', '_' and '.'")
+        if await self._db.read(lambda c: c.query("SELECT 1 FROM users WHERE lower(name) = lower(?)", (name,))):
+            raise InvalidRequest(
+                f"apps could not tell the key {name!r} from the user of that name; choose another name"
+            )
         nonce = secrets.token_hex(16)
         added = await self._change(
             "INSERT INTO app_keys (org, project, domain, name, key_name, nonce, created_by, created_at) "

@@ -66,6 +66,10 @@ class Users:
             raise UserError(f"the user name {name[:130]!r} is not valid: use up to 128 letters, digits and -_.@+")
 
         def job(c: Connection) -> str:
+            for (twin,) in c.query("SELECT name FROM users WHERE lower(name) = lower(?) AND name <> ?", (name, name)):
+                raise UserError(f"the user name {name!r} differs from {twin!r} only in case; choose another")
+            if c.query("SELECT 1 FROM app_keys WHERE lower(key_name) = lower(?)", (name,)):
+                raise UserError(f"apps could not tell user {name!r} from the app key of that name; choose another name")
             if not c.execute("INSERT INTO users VALUES (?, ?) ON CONFLICT DO NOTHING", (name, _now())):
                 raise UserError(f"user {name!r} already exists; issue another key with: wingbeat users add-key {name}")
             _set_roles(c, name, roles)

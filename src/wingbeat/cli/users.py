@@ -194,9 +194,12 @@ def revoke(server: Server, name: str, key: str) -> None:
 @click.argument("name")
 @on_server
 def remove(server: Server, name: str) -> None:
-    """Remove a user and revoke its keys. Its runs, triggers and apps stay."""
-    _ask(server, "remove", name=name)
+    """Remove a user, and revoke their keys and the app keys that they created. List their work that continues."""
+    result = _ask(server, "remove", name=name) or {}
     click.echo(f"Removed {name}.")
+    for title, field in (("Revoked the app keys that they created", "app_keys"), ("Still active", "continuing")):
+        if result.get(field):
+            click.echo("\n  ".join([f"\n{title}:", *result[field]]))
 
 
 @users.command()

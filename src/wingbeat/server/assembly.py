@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import socket
 from abc import ABC, abstractmethod
 from functools import partial
@@ -25,6 +26,7 @@ from wingbeat.control.workflow.waiting import SetWaiting
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
 from wingbeat.scheduling.budget import Budget
+from wingbeat.server.access.offboarding import offboard
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.settings import Settings
@@ -278,6 +280,8 @@ class Assembly(ABC):
         self._stack.push_async_callback(control.close)
         self.apps = await self.build_apps()
         await self.apps.start()
+        if self.access:
+            self.access.offboard = functools.partial(offboard, self.database, self.apps)
         self._stack.push_async_callback(lambda: self.apps.close(keep=self.keep_running()))
         first_command = (
             f"flyte --endpoint {self.endpoint.partition('://')[2] or self.endpoint} --insecure run hello.py main"

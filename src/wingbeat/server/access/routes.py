@@ -11,6 +11,7 @@ from wingbeat.auth.users import User, UserError
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.server.access import app_login, oauth
 from wingbeat.server.access.login import Login, step
+from wingbeat.server.access.offboarding import Offboarded
 from wingbeat.server.access.user_verbs import ClientConfig, IssuedKey, UserAdmin, UserRequest
 from wingbeat.server.web.routing import ANY, GET, POST, Routes, WrongMethod, command_errors
 
@@ -40,7 +41,7 @@ USERS.json(POST, "/add", admin(), UserRequest, IssuedKey, UserAdmin.add)
 USERS.json(POST, "/add-key", admin(), UserRequest, IssuedKey, UserAdmin.add_key)
 USERS.json(POST, "/set-role", admin(), UserRequest, NoneType, UserAdmin.set_role)
 USERS.json(POST, "/revoke", admin(), UserRequest, int, UserAdmin.revoke)
-USERS.json(POST, "/remove", admin(), UserRequest, NoneType, UserAdmin.remove)
+USERS.json(POST, "/remove", admin(), UserRequest, Offboarded, UserAdmin.remove)
 USERS.fallback(POST, "/{verb}", admin())
 
 forward_attributes(__name__)

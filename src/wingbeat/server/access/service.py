@@ -6,6 +6,7 @@ import copy
 import datetime as dt
 import logging
 import socket
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -35,6 +36,7 @@ from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import Guard
 from wingbeat.server.access.login import Login
 from wingbeat.server.access.oauth import AuthMetadataApi, Tokens
+from wingbeat.server.access.offboarding import Offboarded
 from wingbeat.server.access.routes import APP_LOGIN, LOGIN, OAUTH, USERS
 from wingbeat.server.access.rpc import RpcGuard
 from wingbeat.server.access.user_verbs import ClientConfig, UserAdmin
@@ -53,6 +55,8 @@ class Access:
         self.settings = settings
         self.vault = Vault(database, settings.data_dir / "secrets.key")
         self.users = Users(database)
+        self.offboard: Callable[[str], Awaitable[Offboarded]] | None = None
+        """Set once apps are served."""
         self.audit = AuditLog(database)
         self.throttle = Throttle()
         self.keys = KeyLogin(self.users, self.vault.derive("access tokens"), self.throttle, self.audit)
@@ -74,11 +78,14 @@ class Access:
         self.apps = app_login.AppLogin(settings.client_url, self.guard, self.sessions, self.vault.derive("app logins"))
         urls = (endpoint, settings.client_url, settings.data_endpoint, *(f"//{name}" for name in settings.allow_host))
         self.host_names = (*LOOPBACK, socket.gethostname().lower(), *filter(None, (urlsplit(u).hostname for u in urls)))
-        self.certificate = None if settings.tls == "proxy" else self._load_certificate()
+        self.certificate = self._load_certificate()
 
-    def _load_certificate(self) -> Certificate:
+    def _load_certificate(self) -> Certificate | None:
         folder = self.settings.data_dir / TOKEN_FILE.parent
         certificate = Certificate(folder, self.settings.tls_files, self.host_names)
+        if self.settings.tls == "proxy":
+            certificate.path.unlink(missing_ok=True)  # `wingbeat status` would report its expiry.
+            return None
         try:
             certificate.refresh()
         except CertificateError as error:
@@ -115,7 +122,7 @@ class Access:
         key = self.vault.derive("pending logins")
         login = Login(settings.client_url, self.keys, self.sessions, self.sso, key, self.guard.recheck)
         self.guard.login_url = login.url_for
-        users = UserAdmin(self.users, self.sessions, self.audit, defaults, self.guard.recheck)
+        users = UserAdmin(self.users, self.sessions, self.audit, defaults, self.guard.recheck, self.offboard)
         tokens = Tokens(self.keys, self.sso)
         routes = [*routes, *LOGIN.bind(login), *APP_LOGIN.bind(self.apps), *OAUTH.bind(tokens), *USERS.bind(users)]
         if missing := [path for service in services for path in paths_of(service) if path not in RPC_RULES]:

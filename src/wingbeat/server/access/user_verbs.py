@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypedDict
 
@@ -14,6 +14,7 @@ from wingbeat.auth import Role
 from wingbeat.auth.audit import AuditEntry, AuditLog
 from wingbeat.auth.sessions import Sessions
 from wingbeat.auth.users import User, UserError, Users, key_id
+from wingbeat.server.access.offboarding import Offboarded
 
 Text = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]*$")]
 
@@ -60,6 +61,7 @@ class UserAdmin:
     defaults: ClientConfig
     changed: Callable[[], None]
     """Called when a caller may have lost access."""
+    offboard: Callable[[str], Awaitable[Offboarded]] | None = None
 
     async def everyone(self, request: UserRequest) -> list[User]:
         return [*await self.users.all(), *await self.sessions.external_users()]
@@ -88,9 +90,13 @@ class UserAdmin:
         self.changed()
         return count
 
-    async def remove(self, request: UserRequest) -> None:
-        await self.users.remove(request.name)
+    async def remove(self, request: UserRequest) -> Offboarded:
+        """The user goes last, so that an interrupted removal can be repeated."""
+        await self.users.revoke(request.name)
         self.changed()
+        result = await self.offboard(request.name) if self.offboard else Offboarded()
+        await self.users.remove(request.name)
+        return result
 
     async def _issued(self, key: str) -> IssuedKey:
         found = await self.users.find_key(key_id(key))
