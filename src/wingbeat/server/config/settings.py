@@ -166,6 +166,11 @@ class Settings(AllFields, BaseSettings):
         for name in ("public_url", "data_endpoint"):
             if self.auth and (url := getattr(self, name)) and not url.startswith("https://"):
                 raise SettingsError(f"with --auth, {flag(name)} must start with https://, but it is {url}")
+        if self.auth and urlsplit(self.public_url).path:
+            raise SettingsError(
+                f"--public-url {self.public_url} has a path, but logins and the web UI work only at the root; give the "
+                "server a host name or port of its own"
+            )
 
     @property
     def uses_postgresql(self) -> bool:

@@ -79,6 +79,8 @@ class Application:
         if refused := self.gate.refuse_request(scope) if self.gate else "":
             return await refuse(scope, receive, send, 403, Code.PERMISSION_DENIED, refused)
         if not all(value.isascii() for _, value in scope["headers"]):
+            scope["headers"] = [(n, _ascii_cookies(v) if n == b"cookie" else v) for n, v in scope["headers"]]
+        if not all(value.isascii() for _, value in scope["headers"]):
             if scope.get("http_version") == "2":
                 await discard_body(receive)
             return await respond(send, 400, b"a header of this request is not text\n", TEXT)
@@ -162,3 +164,8 @@ class Application:
             task.cancel()
         if left:
             await asyncio.wait(left, timeout=1.0)
+
+
+def _ascii_cookies(header: bytes) -> bytes:
+    """Apps on the same host name can set any cookie. Ours are ASCII."""
+    return b";".join(cookie for cookie in header.split(b";") if cookie.isascii()).strip()
