@@ -38,7 +38,7 @@ def storage(tmp_path):
 
 
 def mounts(storage, project, *, org="org", auth=True):
-    settings = types.SimpleNamespace(storage_uri=storage.base_uri, auth=auth, domains=DOMAINS)
+    settings = types.SimpleNamespace(storage_folder=Path(storage.base_uri), auth=auth, domains=DOMAINS)
     return storage_mounts(settings, Scope(org, project))
 
 

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shlex
 import sys
 import time
@@ -170,7 +171,8 @@ async def test_workers_live_until_the_main_process_has_saved_its_checkpoint(fold
 
 @pytest.mark.parametrize("engine", ["host", pytest.param("sandbox", marks=pytest.mark.needs("bubblewrap"))])
 async def test_the_command_of_a_raw_container_is_its_main_process(folders: Folders, engine: str) -> None:
-    container = Container(name="t1", image="any", command=(sys.executable, "-c", TRAINS), args=(), variables=())
+    python = os.path.realpath(sys.executable)  # A virtual environment may be in /tmp, which the sandbox replaces.
+    container = Container(name="t1", image="any", command=(python, "-c", TRAINS), args=(), variables=())
     request = {"command": words(engine, container), "withheld": [], "end": [], "engine": engine}
     code = f"from wingbeat.sdk.runner import execute; execute({request!r}, '', '')"
     async with folders.running() as machine:
