@@ -18,6 +18,9 @@ def document(routes: Iterable[Route]) -> dict[str, Any]:
     typed = sorted((route for route in routes if route.request), key=lambda route: route.path)
     types = list({kind: None for route in typed for kind in (route.request, route.response) if kind is not Response})
     found, components = msgspec.json.schema_components(types, ref_template=_REF)
+    for component in components.values():
+        if "description" in component:  # Older versions of msgspec keep a docstring's indentation.
+            component["description"] = " ".join(component["description"].split())
     schemas = dict(zip(types, found, strict=True))
     paths: dict[str, dict[str, Any]] = {}
     for route in typed:
