@@ -233,3 +233,18 @@ def test_a_callback_records_the_logged_in_user(team):
     assert name in str(until(lambda: details()["details"].get("signalInfo")))
     assert team.users("audit", name=name)[-1]["operation"] == "signal"
     team.rpc(key, "workflow.RunService/AbortRun", runId=run)
+
+
+def test_backfills_and_usage_keep_to_the_callers_projects(team):
+    def post(key, path, **body):
+        return team.http.post(f"/wingbeat/{path}", json=body, headers={"authorization": f"Bearer {key}"})
+
+    _, key = team.user({"default": "runner", "other": "viewer"})
+    ask = {"domain": "development", "trigger": "none", "start": "2025-01-01"}
+    assert post(key, "backfills/create", project="default", **ask).status_code == 404
+    assert post(key, "backfills/create", project="other", **ask).status_code == 403
+    assert post(key, "backfills/list", project="other", domain="development").json() == []
+    _, outsider = team.user({"default": "viewer"})
+    assert post(outsider, "backfills/list", project="other", domain="development").status_code == 403
+    assert [each["project"] for each in post(outsider, "usage").json()] == ["default"]
+    assert post(outsider, "usage", project="other").status_code == 409

@@ -191,6 +191,7 @@ export interface Resources {
   log: LogPage;
   files: FileList;
   triggers: Trigger[];
+  ticks: Tick[];
   app: AppDetails;
   "app-log": AppLogLine[];
   capacity: Capacity;
@@ -255,13 +256,25 @@ export interface Summary {
   user: string;
 }
 
+/** For a series of missed ticks, `first` and `due` are the times of its ends. */
+export interface Tick {
+  due: string;
+  first: string;
+  outcome: "failed" | "late" | "missed" | "skipped" | "started";
+  detail: string;
+  run: string;
+  count: number;
+}
+
 export interface Trigger {
   active: boolean;
   error: string;
+  irregular: Record<string, number>;
   last: string | null;
   name: string;
   next: string[];
   on_artifact: boolean;
+  overlap: string;
   task: string;
   when: string;
 }

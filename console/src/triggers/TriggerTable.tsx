@@ -48,6 +48,7 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
           ["Trigger", (trigger) => <Link href={path(trigger)}>{trigger.name}</Link>],
           ["Task", ({ task }) => <Link href={pagePath(scope, "tasks", task)}>{task}</Link>],
           ["Fires", ({ when }) => when],
+          ["Overlap", ({ overlap }) => overlap, 80],
           [
             "Next (local time)",
             ({ next }) =>

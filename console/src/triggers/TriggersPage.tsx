@@ -3,6 +3,7 @@ import { usePathParams } from "../lib/location";
 import { RunList } from "../runs/RunList";
 import { Page, Section } from "../ui/layout";
 import { Empty, Loaded } from "../ui/states";
+import { IrregularTicks } from "./IrregularTicks";
 import { TriggerTable } from "./TriggerTable";
 
 /** All triggers, or one with its runs. */
@@ -14,6 +15,7 @@ export default function TriggersPage() {
       <Loaded query={query}>
         {(triggers) => <TriggerTable triggers={triggers.filter((each) => !name || each.name === name)} />}
       </Loaded>
+      {name && <IrregularTicks trigger={`${task}/${name}`} />}
       {name && (
         <Section title="Runs">
           <RunList of={{ task, trigger: name }} empty={<Empty title="This trigger has started no runs." />} />

@@ -8,6 +8,11 @@ from collections.abc import Iterable
 from wingbeat.auth.principal import ALL_PROJECTS, Role
 
 
+def is_user_rule(group: str) -> bool:
+    """`sso:EMAIL` names one user, in any letter case."""
+    return group.startswith("sso:") and "@" in group
+
+
 class GroupRoles:
     """Each rule is `GROUP=[PROJECT:]ROLE`, with further grants after spaces. Raises ValueError."""
 
@@ -15,6 +20,7 @@ class GroupRoles:
         self._grants: dict[str, list[tuple[str, Role]]] = {}
         for rule in rules:
             group, _, grants = rule.rpartition("=")
+            group = group.lower() if is_user_rule(group) else group
             for grant in grants.split() or [""]:
                 match = re.fullmatch(r"(?:([-\w.]+):)?(viewer|runner|admin)", grant)
                 # `team=project=admin` would otherwise be a grant in all projects. LDAP names have commas.

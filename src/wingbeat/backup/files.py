@@ -10,7 +10,7 @@ from pathlib import Path
 
 STAGING = ".restoring"
 _EXCLUDED = (
-    "caches",
+    *("caches", "reserve"),
     # These name processes or the server itself. With them, a restored server would adopt the original's tasks.
     *("id", "lock", "server.json", "stop.json", "flyte.yaml", "locations.json*", "attempts"),
     *("apps/replicas/*/app.json*", "apps/data-plane/*", "auth/owner.token", "auth/server.*"),

@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import rich_click as click
+from click.core import ParameterSource
 
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
@@ -29,6 +30,10 @@ PATIENCE = 60.0
 _COLOURS = {"running": "green", "idle": "green", "waking": "green", "failed": "red", "stopped": "bright_black"}
 
 Json = Any
+
+
+class Unreachable(CliError):
+    """The server did not respond, or cannot serve the request now."""
 
 
 class Server:
@@ -85,14 +90,20 @@ class Server:
 
     def post(self, path: str, ask: Json, patience: float | None = PATIENCE) -> Json:
         """What the server answers. Raises CliError with its own words."""
-        body = json.dumps(ask).encode()
+        return self._request(path, json.dumps(ask).encode(), patience)
+
+    def get(self, path: str) -> Json:
+        return self._request(urlsplit(self.endpoint).path + path, None, PATIENCE)
+
+    def _request(self, path: str, body: bytes | None, patience: float | None) -> Json:
         try:
             status, content = client.request(self.endpoint, path, body, headers=self.headers, timeout=patience)
             value = json.loads(content)
         except (*client.FAILURES, ValueError) as error:
-            raise CliError(f"request to {self.endpoint} failed: {error!r}", self.look) from None
+            raise Unreachable(f"request to {self.endpoint} failed: {error!r}", self.look) from None
         if status != 200:
-            raise CliError(str(value.get("error") or value.get("message") if isinstance(value, dict) else value), "")
+            message = str(value.get("error") or value.get("message") if isinstance(value, dict) else value)
+            raise (Unreachable if status == 503 else CliError)(message, "")
         return value
 
 
@@ -124,6 +135,15 @@ def server_options(function: Callable[..., Any]) -> Callable[..., Any]:
         help="URL of a remote server, such as `wingbeat serve` on a cluster. Default: the data folder's server.",
     )
     return setting_options("data_dir", "project")(elsewhere(function))
+
+
+domain_option = click.option("--domain", default="", help="Domain. Default: the server's first domain.")
+
+
+def chosen_server(values: dict[str, Any]) -> Server:
+    """The server that `server_options` name. --data-dir wins over WINGBEAT_ENDPOINT."""
+    from_variable = click.get_current_context().get_parameter_source("endpoint") is not ParameterSource.COMMANDLINE
+    return Server({**values, "endpoint": None} if from_variable and values.get("data_dir") else values)
 
 
 def on_server(function: Callable[..., None]) -> Callable[..., None]:

@@ -9,7 +9,9 @@ import psutil
 
 from wingbeat.cli.errors import CliError, command, existing, other_folder
 from wingbeat.server.config.quantities import format_size
+from wingbeat.server.config.reserve import ROOM, Reserve
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.local.folder import DataFolder
 
 NETWORK = frozenset(
     ["nfs", "nfs4", "cifs", "smb3", "smbfs", "afs", "9p", "fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"]
@@ -54,8 +56,10 @@ def check_disk(settings: Settings) -> None:
             f"the data folder {folder} is on a network file system ({kind}), which would corrupt the database",
             command("wingbeat", "up", "--data-dir", other_folder(folder)),
         )
+    Reserve(folder).make_room()
     free = free_space(folder)
-    if free < LEAST_FREE:
+    # A server that has data must start, so that it can be pruned.
+    if free < (ROOM // 2 if DataFolder(folder).is_ours() else LEAST_FREE):
         raise CliError(
             f"the disk of the data folder {folder} is full: {format_size(free)} left, at least "
             f"{format_size(LEAST_FREE)} are needed",

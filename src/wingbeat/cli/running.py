@@ -10,6 +10,7 @@ import rich_click as click
 
 from wingbeat.cli import client
 from wingbeat.cli.errors import command
+from wingbeat.server.config.reserve import disk_problem
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
 
@@ -80,6 +81,8 @@ def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None =
         lines["Retention"] = info.retention
     if info.log:
         lines["Log"] = info.log
+    if problem := disk_problem(folder.path):
+        lines["Warning"] = problem
     lines |= more or {}
     first = folder.first_command
     init = command("wingbeat", "init", *data_dir_option(folder))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,8 +30,10 @@ from wingbeat.control.data.grants import Grants
 from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.control.data.specs import Specs
+from wingbeat.control.deployments.backfiller import Backfiller
 from wingbeat.control.deployments.scheduler import Scheduler
 from wingbeat.control.deployments.tasks import TaskApi
+from wingbeat.control.deployments.ticks import Ticks
 from wingbeat.control.deployments.triggers import TriggerApi
 from wingbeat.control.forms.api import TranslatorApi
 from wingbeat.control.notifications.notifier import MailServer, Notifier
@@ -45,6 +48,7 @@ from wingbeat.control.tenancy.secrets import SecretApi, SecretKeeper, Vault
 from wingbeat.control.tenancy.stored_settings import SettingsApi
 from wingbeat.control.workflow.actions import ActionsApi, QueueApi, StateApi
 from wingbeat.control.workflow.callbacks import Callbacks, Webhooks
+from wingbeat.control.workflow.callers import calling_task
 from wingbeat.control.workflow.dataproxy import DataProxyApi, Links
 from wingbeat.control.workflow.endings import Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
@@ -129,8 +133,11 @@ class ControlPlane:
             user,
         )
         enqueuer = Enqueuer(store, db, records, storage, recovery, ChildWarnings(db, records, settings))
-        self.scheduler = Scheduler(db, self.submission, catch_up=settings.catch_up)
-        self.publisher = Publisher(db, storage, self.submission, user)
+        abort = partial(self.aborts.run, by="")
+        ticks = Ticks(db, abort, settings.overlap_by_queue)
+        self.scheduler = Scheduler(db, self.submission, catch_up=settings.catch_up, ticks=ticks)
+        self.backfiller = Backfiller(db, self.submission, abort)
+        self.publisher = Publisher(db, storage, self.submission, user, ticks)
         self.artifacts = ArtifactApi(db, self.publisher, self.projects, user)
         tracked = TrackedRuns(db, storage, self.submission)
         data = DataProxyApi(
@@ -149,6 +156,7 @@ class ControlPlane:
             user=user,
             heartbeat=settings.heartbeat_seconds,
             data=data,
+            calling_task=partial(calling_task, records, settings),
         )
         services: list[tuple[type[Any], Any]] = [
             (ClusterServiceASGIApplication, ClusterApi(settings.mode)),
@@ -180,11 +188,13 @@ class ControlPlane:
         await self.projects.ensure_default()
         self.feed.start()
         self.scheduler.start()
+        self.backfiller.start()
         self.notifier.start()
         self.publisher.start()
 
     async def close(self) -> None:
         await self.scheduler.close()
+        await self.backfiller.close()
         await self.notifier.close()
         await self.publisher.close()
         await self.feed.close()

@@ -29,6 +29,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How many runs of each schedule that were missed (no server ran) are made up for, the newest."""
     queues: tuple[str, ...] = ()
     """The named queues that there are."""
+    overlap_by_queue: dict[str, str] = {}
+    """The overlap policy of triggers that use the queue and name none."""
     log_links: dict[str, str] = {}
     """Links beside the attempts of all tasks: names, and URLs with variables."""
     deliveries: dict[str, str] = {}

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import msgspec
 import structlog
@@ -26,6 +26,7 @@ from wingbeat.engine.decide import Policy, decide_cache_hit, decide_invalid, dec
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts, task_facts, validation_problem
 from wingbeat.engine.queueing import ReconcileQueue
+from wingbeat.engine.run_limits import RunLimits
 from wingbeat.engine.state import EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
 from wingbeat.engine.timeouts import overdue
@@ -77,10 +78,11 @@ class Controller:
         trace: Trace | None = None,
         storage: Storage | None = None,
         review: Mode | None = None,
+        run_limits: Mapping[str, int] | None = None,
     ) -> None:
         """A plugin has `plugin_timeout` seconds for `handle`, and `kill_timeout` for `abort`. Checkpoints are looked up
         in `storage`; without it, a retry gets the path of the previous attempt's. `review` is for actions from a
-        control plane that does not check their fields against Wingbeat's rules."""
+        control plane that does not check their fields against Wingbeat's rules. `run_limits` are by queue."""
         self._store, self._storage, self._review, self._trace = store, storage, review, trace
         self._policy = policy or Policy()
         self._clock = clock = clock or Clock(steady=time.monotonic)
@@ -88,6 +90,7 @@ class Controller:
         self._tracker = Tracker(store, registry, queue)
         self._workloads = Workloads(registry, context, plugin_timeout, kill_timeout)
         self._conditions = Conditions(announce, queue.add)
+        self._run_limits = RunLimits(run_limits or {}, queue.add)
         self._caching = (
             Caching(catalog, wake=queue.add, find=self.informer.get, clock=clock) if catalog is not None else None
         )
@@ -115,7 +118,10 @@ class Controller:
         if isinstance(workload, Decision):
             return await self._apply(r.action, workload)
 
-        # 4. Look up the cache, and before a relaunch the newest checkpoint.
+        # 4. Wait for a run slot. Look up the cache, and before a relaunch the newest checkpoint.
+        if reason := self._run_limits.wait_reason(r.action.id):
+            waiting = Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason)
+            return await self._apply(r.action, self._decide(r, waiting), workload)
         if decision := await self._check_cache(r, workload, step) or await self._find_checkpoint(r, workload):
             return await self._apply(r.action, decision, workload)
 
@@ -324,6 +330,7 @@ class Controller:
     async def start(self) -> None:
         """Returns when every existing action has been queued once."""
         self.informer.add_handler(self._conditions.changed)
+        self.informer.add_handler(self._run_limits.on_watch_event)
         failed: list[Exception] = []
         watch = supervise("TaskAction watch", lambda: self._watch(failed))
         self._background.append(watch)
@@ -334,6 +341,7 @@ class Controller:
             await watch
             raise failed[0]
         self._resume()
+        self._run_limits.start()
         self._dispatcher.append(supervise("reconciler", self._queue.run))
         if self._caching is not None:
             self._background.append(supervise("cache reservations", self._caching.run))

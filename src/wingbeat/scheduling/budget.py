@@ -8,7 +8,7 @@ deadlock (children need what their blocked parents hold) and starvation (small c
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -41,6 +41,17 @@ class Queue(msgspec.Struct, frozen=True):
 NO_QUEUE = Queue()
 
 
+class Amount(msgspec.Struct, kw_only=True):
+    cpus: float = 0.0
+    memory: int = 0
+    gpus: int = 0
+
+    def add(self, claim: Claim, *, cpus: bool = True) -> None:
+        self.cpus += claim.cpus if cpus else 0.0
+        self.memory += claim.memory
+        self.gpus += claim.gpus
+
+
 class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """What a budget can allocate. Without resources it enforces only the concurrency limits."""
 
@@ -53,6 +64,12 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     queues: dict[str, Queue] = {}
     devices: tuple[str, ...] = ()
     """The CUDA names of the GPUs; empty means their indexes."""
+    quotas: dict[str, Amount] = {}
+    """By project; `*` is for every project without its own."""
+
+    def quota(self, project: str) -> Amount | None:
+        """The server's own work, such as building an image that several projects use, has no quota."""
+        return self.quotas.get(project) or (self.quotas.get("*") if project not in ("", "system") else None)
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,17 +95,6 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     """It starts no process, so it needs no start-up slot: a concurrency slot or a CPU reservation."""
     shared: bool = False
     """Exempt from concurrency limits, because the actions that it runs have slots of their own."""
-
-
-class Amount(msgspec.Struct, kw_only=True):
-    cpus: float = 0.0
-    memory: int = 0
-    gpus: int = 0
-
-    def add(self, claim: Claim, *, cpus: bool = True) -> None:
-        self.cpus += claim.cpus if cpus else 0.0
-        self.memory += claim.memory
-        self.gpus += claim.gpus
 
 
 class Admission(msgspec.Struct, frozen=True):
@@ -120,7 +126,7 @@ class Budget:
 
     def fit(self, claim: Claim) -> tuple[Claim, str]:
         """The claim with its CPUs capped at the capacity, and a note if they were. Raises LaunchError if it needs more
-        memory or GPUs than exist."""
+        memory or GPUs than its project can get."""
         if claim.memory > self.settings.memory:
             raise LaunchError(
                 "ResourcesExceedMachine",
@@ -133,8 +139,19 @@ class Budget:
                 f"It requests {_count(claim.gpus, 'GPU')}, but this machine has {self.settings.gpus or 'none'}. Lower "
                 "the request in its resources, or run it on a machine with more GPUs.",
             )
-        if claim.cpus > (cpus := self.settings.cpus):
-            note = f"requested {_count(claim.cpus, 'CPU')}, capped at the {_count(cpus, 'CPU')} that this machine has"
+        total = self.total(claim.project)
+        if claim.memory > total.memory or claim.gpus > total.gpus:
+            wanted, allowed = f"{size(claim.memory)} of memory", size(total.memory)
+            if claim.gpus > total.gpus:
+                wanted, allowed = _count(claim.gpus, "GPU"), str(total.gpus)
+            raise LaunchError(
+                "ResourcesExceedQuota",
+                f"It requests {wanted}, but the quota of project {claim.project!r} is {allowed}. Lower the request in "
+                "its resources, or ask an administrator to raise the setting `quotas`.",
+            )
+        if claim.cpus > (cpus := total.cpus):
+            owner = "that this machine has" if cpus == self.settings.cpus else "of its project's quota"
+            note = f"requested {_count(claim.cpus, 'CPU')}, capped at the {_count(cpus, 'CPU')} {owner}"
             return replace(claim, cpus=cpus), note
         return claim, ""
 
@@ -149,7 +166,8 @@ class Budget:
     def adopt(self, claim: Claim, devices: tuple[str, ...] = ()) -> None:
         """Charge for work that is already running, even if that exceeds the capacity."""
         self.remove(claim.token)
-        self._allocations[claim.token] = _Allocation(replace(claim, cpus=min(claim.cpus, self.settings.cpus)), devices)
+        cpus = min(claim.cpus, self.total(claim.project).cpus)
+        self._allocations[claim.token] = _Allocation(replace(claim, cpus=cpus), devices)
 
     def remove(self, token: str) -> None:
         """Release an admitted claim, or cancel a queued one."""
@@ -181,6 +199,8 @@ class Budget:
           is active, any claim that fits may overtake, since the blocked ones may be waiting for it.
         - If no claim would fit even after all active work has finished, the deepest is admitted over budget to break
           the deadlock. At most one such claim is active at a time.
+
+        A project's quota applies these rules to its claims first. Those that it holds back delay no other project.
         """
         admitted = []
         while admission := self._next():
@@ -199,20 +219,44 @@ class Budget:
         heads = [claim for claim in self._heads() if (may_start or claim.bodiless) and not self._limit(claim, slots)]
         if not heads:
             return None
-        used = self.used()
-        active = [x for x in self._allocations.values() if not x.blocked and (x.claim.cpus or not x.claim.bodiless)]
+        allocations = list(self._allocations.values())
+        if not self.settings.quotas:
+            return next(self._admissible(heads, allocations, self.total()), None)
+        within_quota: dict[str, Admission] = {}
+        for project in {claim.project for claim in heads}:
+            own = [claim for claim in heads if claim.project == project]
+            if (quota := self.settings.quota(project)) is not None:
+                found = self._admissible(own, _of_project(allocations, project), quota)
+            else:
+                found = map(Admission, own)
+            within_quota |= {each.claim.token: each for each in found}
+        candidates = [claim for claim in heads if claim.token in within_quota]
+        later = [claim for claim in heads if claim.token not in within_quota]
+        chosen = next(self._admissible(candidates, allocations, self.total(), later), None)
+        return within_quota[chosen.claim.token] if chosen and not chosen.over_budget else chosen
+
+    def _admissible(
+        self, heads: list[Claim], allocations: list[_Allocation], total: Amount, later: Sequence[Claim] = ()
+    ) -> Iterator[Admission]:
+        """The claims of which any one may start within `total`: the machine, or a project's quota. The `later` ones
+        wait for their quota, and may unblock a parent once they have run."""
+        used = _used(allocations)
+        active = [x for x in allocations if not x.blocked and (x.claim.cpus or not x.claim.bodiless)]
         contended: set[str] = set()
+        fitting = False
         for claim in heads:
-            lacks = self._lacks(claim, used)
+            lacks = _lacks(claim, used, total)
             if not lacks and not (active and any(getattr(claim, resource) for resource in contended)):
-                return Admission(claim)
-            if not contended.issuperset(lacks):
+                fitting = True
+                yield Admission(claim)
+            elif not contended.issuperset(lacks):
                 self._order.hold(claim.token)  # It is first in line for a resource.
-            contended.update(lacks)
-        pinned = self._pinned(active)
-        if any(each.over_budget for each in active) or any(not self._lacks(claim, pinned) for claim in heads):
-            return None
-        return Admission(max(heads, key=lambda claim: claim.depth), over_budget=True)
+                contended.update(lacks)
+        if fitting or not heads or any(each.over_budget for each in active):
+            return
+        pinned = _pinned(allocations, active)
+        if all(_lacks(claim, pinned, total) for claim in (*heads, *(later if active else ()))):
+            yield Admission(max(heads, key=lambda claim: claim.depth), over_budget=True)
 
     def _heads(self) -> list[Claim]:
         """The oldest claim of each shape, in fair share order."""
@@ -237,21 +281,6 @@ class Budget:
             return f"the queue {claim.queue!r} has reached its limit ({limit})"
         return ""
 
-    def _lacks(self, claim: Claim, used: Amount) -> list[str]:
-        needs = ((name, getattr(claim, name)) for name in _RESOURCES)
-        return [x for x, need in needs if need and getattr(used, x) + need > getattr(self.settings, x) + _SLACK]
-
-    def _pinned(self, active: list[_Allocation]) -> Amount:
-        """What stays allocated after all active work finishes, along with the shallower claims that it may unblock."""
-        deepest: dict[str, int] = {}
-        for each in active:
-            deepest[each.claim.run] = max(deepest.get(each.claim.run, 0), each.claim.depth)
-        amount = Amount()
-        for each in self._allocations.values():
-            if each.blocked and each.claim.depth >= deepest.get(each.claim.run, 0):
-                amount.add(each.claim, cpus=False)
-        return amount
-
     def _least_used_devices(self, count: int) -> tuple[str, ...]:
         """Free ones, unless a claim is admitted over budget and has to share."""
         used = Counter(device for each in self._allocations.values() for device in each.devices)
@@ -259,10 +288,20 @@ class Budget:
         return tuple(sorted(devices, key=lambda device: used[device])[:count])
 
     def used(self) -> Amount:
-        amount = Amount()
-        for each in self._allocations.values():
-            amount.add(each.claim, cpus=not each.blocked)
-        return amount
+        return _used(self._allocations.values())
+
+    def total(self, project: str = "") -> Amount:
+        """The machine's resources, or what `project` can get of them."""
+        machine = Amount(cpus=self.settings.cpus, memory=self.settings.memory, gpus=self.settings.gpus)
+        if (quota := self.settings.quota(project)) is None:
+            return machine
+        return Amount(**{name: min(getattr(quota, name), getattr(machine, name)) for name in _RESOURCES})
+
+    def _quota_shortages(self, claim: Claim) -> list[str]:
+        if (quota := self.settings.quota(claim.project)) is None:
+            return []
+        own = _of_project(self._allocations.values(), claim.project)
+        return [_shortage(resource, claim, own, quota) for resource in _lacks(claim, _used(own), quota)]
 
     def limits(self, queue: str, run_limit: int) -> bool:
         """Whether a concurrency limit applies."""
@@ -282,7 +321,15 @@ class Budget:
             other = next((claim for claim in group.values() if not ignore(claim.token)), None)
             if other is None or other.run == own.run or self._order.rank(other.token) >= rank:
                 continue
-            if self._lacks(other, self.used()) == ["cpus"] and not self._limit(other, self._slots_in_use()):
+            if self._limit(other, self._slots_in_use()):
+                continue
+            lacks = set(_lacks(other, self.used(), self.total()))
+            if (quota := self.settings.quota(other.project)) is not None:
+                over_quota = _lacks(other, _used(_of_project(self._allocations.values(), other.project)), quota)
+                if over_quota and other.project != own.project:
+                    continue
+                lacks.update(over_quota)
+            if lacks == {"cpus"}:
                 return True
         return False
 
@@ -293,9 +340,11 @@ class Budget:
         claim = self._queued[token]
         if limit := self._limit(claim, self._slots_in_use()):
             return f"waiting for a concurrency slot: {limit}"
-        used = self.used()
-        if lacks := self._lacks(claim, used):
-            return "waiting for " + "; ".join(self._shortage(resource, claim, used) for resource in lacks)
+        if shortages := self._quota_shortages(claim):
+            return "waiting for its project's quota: " + "; ".join(shortages)
+        allocations, total = list(self._allocations.values()), self.total()
+        if lacks := _lacks(claim, self.used(), total):
+            return "waiting for " + "; ".join(_shortage(resource, claim, allocations, total) for resource in lacks)
         if (starting := self._starting()) >= self.startups:
             return f"waiting for a start-up slot: {starting} of {self.startups} in use"
         head = self._heads()[0]
@@ -303,21 +352,46 @@ class Budget:
             return "about to start"
         return f"queued behind {head.name if head.project == claim.project else 'an action of another project'}"
 
-    def _shortage(self, resource: str, claim: Claim, used: Amount) -> str:
-        need, taken, total = (getattr(each, resource) for each in (claim, used, self.settings))
-        if resource == "memory":
-            text = f"{size(need)} of memory: {size(taken)} of {size(total)} in use"
-        else:
-            text = f"{_count(need, 'CPU' if resource == 'cpus' else 'GPU')}: {taken:g} of {total:g} in use"
-        charged = (each.claim for each in self._allocations.values() if not (resource == "cpus" and each.blocked))
-        holders = [other for other in charged if getattr(other, resource)]
-        names = [other.name for other in holders if other.project == claim.project]
-        parts = (
-            ", ".join(names[:3]),
-            f"{len(names) - 3} more" if len(names) > 3 else "",
-            "other projects" if len(holders) > len(names) else "",
-        )
-        return f"{text} by {' and '.join(filter(None, parts))}" if holders else text
+
+def _of_project(allocations: Iterable[_Allocation], project: str) -> list[_Allocation]:
+    return [each for each in allocations if each.claim.project == project]
+
+
+def _used(allocations: Iterable[_Allocation]) -> Amount:
+    amount = Amount()
+    for each in allocations:
+        amount.add(each.claim, cpus=not each.blocked)
+    return amount
+
+
+def _lacks(claim: Claim, used: Amount, total: Amount) -> list[str]:
+    needs = ((name, getattr(claim, name)) for name in _RESOURCES)
+    return [name for name, need in needs if need and getattr(used, name) + need > getattr(total, name) + _SLACK]
+
+
+def _pinned(allocations: list[_Allocation], active: list[_Allocation]) -> Amount:
+    """What stays allocated after all active work finishes, along with the shallower claims that it may unblock."""
+    deepest: dict[str, int] = {}
+    for each in active:
+        deepest[each.claim.run] = max(deepest.get(each.claim.run, 0), each.claim.depth)
+    return _used(each for each in allocations if each.blocked and each.claim.depth >= deepest.get(each.claim.run, 0))
+
+
+def _shortage(resource: str, claim: Claim, allocations: list[_Allocation], capacity: Amount) -> str:
+    need, taken, total = (getattr(each, resource) for each in (claim, _used(allocations), capacity))
+    if resource == "memory":
+        text = f"{size(need)} of memory: {size(taken)} of {size(total)} in use"
+    else:
+        text = f"{_count(need, 'CPU' if resource == 'cpus' else 'GPU')}: {taken:g} of {total:g} in use"
+    charged = (each.claim for each in allocations if not (resource == "cpus" and each.blocked))
+    holders = [other for other in charged if getattr(other, resource)]
+    names = [other.name for other in holders if other.project == claim.project]
+    parts = (
+        ", ".join(names[:3]),
+        f"{len(names) - 3} more" if len(names) > 3 else "",
+        "other projects" if len(holders) > len(names) else "",
+    )
+    return f"{text} by {' and '.join(filter(None, parts))}" if holders else text
 
 
 def _shape(claim: Claim) -> Claim:

@@ -48,8 +48,8 @@ class Reservations:
             self._budget.remove(token)
             self._admit()
 
-    def capacity(self, memory: int, gpus: int) -> int:
+    def capacity(self, memory: int, gpus: int, project: str = "") -> int:
         """How many processes of this size fit in the budget; at least 1. Idle ones keep their memory and GPUs."""
-        total = self._budget.settings
+        total = self._budget.total(project)
         fits = [have // need for have, need in ((total.memory, memory), (total.gpus, gpus)) if need]
         return max(1, min(fits, default=sys.maxsize))

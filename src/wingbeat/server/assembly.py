@@ -19,7 +19,9 @@ from wingbeat.auth.locations import Locations
 from wingbeat.catalog import OutputCatalog
 from wingbeat.control import Builder, ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
 from wingbeat.control.data.images import Images
+from wingbeat.control.deployments.backfills import Backfills
 from wingbeat.control.pruning.retention import RunLogs
+from wingbeat.control.pruning.usage import UsageReport
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.control.tenancy.secrets import SecretKeeper
 from wingbeat.control.workflow.waiting import SetWaiting
@@ -29,10 +31,11 @@ from wingbeat.scheduling.budget import Budget
 from wingbeat.server.access.offboarding import offboard
 from wingbeat.server.access.remote_clients import with_remote_data
 from wingbeat.server.config.quantities import parse_deliveries
+from wingbeat.server.config.reserve import Reserve
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.apps import AppMonitor
 from wingbeat.server.console.files import Files
-from wingbeat.server.console.routes import APPS, PAGES, PRUNE, SIGNALS, V1, Console
+from wingbeat.server.console.routes import APPS, BACKFILLS, PAGES, PRUNE, SIGNALS, USAGE, V1, Console
 from wingbeat.server.console.site import Pages
 from wingbeat.server.runtime import spare_cycle_collector
 from wingbeat.server.web.application import Application
@@ -41,7 +44,7 @@ from wingbeat.server.web.dependencies import Dependencies
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
-from wingbeat.server.web.metrics import publish
+from wingbeat.server.web.metrics import DISK_FREE, publish
 from wingbeat.storage import DataServer, FolderStorage, open_storage
 from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
@@ -88,6 +91,7 @@ class Assembly(ABC):
         self.checks: dict[str, Check] = {}
         """Readiness. What all replicas share goes to `watch_dependency` instead."""
         self._dependencies = Dependencies()
+        self._reserve = Reserve(settings.data_dir)
         self.tracing: Tracing | None = None
         self.access: Access | None = None
         # A back end's own arguments for DataServer, ControlPlane and Pages.
@@ -199,6 +203,9 @@ class Assembly(ABC):
         settings, data = self.settings, self.settings.data_dir
         if self.has_control_plane:
             data.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._reserve.make_room()
+            DISK_FREE.set_function(self._reserve.free_bytes)
+            self.watch_dependency("disk", partial(asyncio.to_thread, self._reserve.check))
             self.database = await open_database(settings.database_location, url_file=settings.database_file)
             self._stack.push_async_callback(self.database.close)
             self.checks["database"] = lambda: self.database.read(lambda connection: connection.query("SELECT 1"))
@@ -253,6 +260,7 @@ class Assembly(ABC):
             domains=tuple((name, name.capitalize()) for name in settings.domains),
             catch_up=settings.catch_up,
             queues=tuple(settings.limits_by_queue),
+            overlap_by_queue=settings.overlap_by_queue,
             log_links=settings.links_by_name,
             deliveries=parse_deliveries(settings.deliveries),
             mail_server=settings.mail_server,
@@ -270,7 +278,7 @@ class Assembly(ABC):
     async def _start_control_plane(self) -> tuple[list[Any], list[Any]]:
         """Start the services, retention and apps. Returns the RPC services and the other routes."""
         settings, control = self.settings, self.control
-        retention = Retention(self.database, self.store, self.storage, self.run_logs)
+        retention = Retention(self.database, self.store, self.storage, self.run_logs, make_room=self._reserve.make_room)
         policy = RetentionPolicy(
             runs=settings.keep_runs, data=settings.keep_data, logs=settings.keep_logs, uploads=settings.keep_uploads
         )
@@ -281,6 +289,7 @@ class Assembly(ABC):
         self.apps = await self.build_apps()
         await self.apps.start()
         if self.access:
+            self.access.make_room = self._reserve.make_room
             self.access.offboard = functools.partial(offboard, self.database, self.apps)
         self._stack.push_async_callback(lambda: self.apps.close(keep=self.keep_running()))
         first_command = (
@@ -296,6 +305,8 @@ class Assembly(ABC):
             settings, self.database, control.records, self.store, self.storage, self.logs, files, monitor, self.budget
         )
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
+        routes += BACKFILLS.bind(Backfills(self.database))
+        routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)

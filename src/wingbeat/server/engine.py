@@ -35,7 +35,9 @@ def build_engine(
         gather_runs=runs,
         gather_queued=10 * starts,
     )
-    return Controller(store, PluginRegistry(plugins, settings.plugins_by_type), context, policy=policy, **options)
+    registry = PluginRegistry(plugins, settings.plugins_by_type)
+    run_limits = {queue: each.runs for queue, each in settings.run_limits_by_queue.items()}
+    return Controller(store, registry, context, policy=policy, run_limits=run_limits, **options)
 
 
 def connector_plugins(

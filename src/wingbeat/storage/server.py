@@ -254,8 +254,10 @@ class DataHandler(BaseHTTPRequestHandler):
             except FileExistsError:
                 if digest_of(storage, grant.uri) != digest:
                     message = (
-                        f"{grant.uri} already exists with different content and cannot be overwritten; upload to a "
-                        "new location: flyte delete local-cache"
+                        f"{grant.uri} already exists with different content and cannot be overwritten. If it is in "
+                        "a Dir that has this file name in several subfolders, install the client plugin "
+                        "wingbeat-client, which keeps them apart. Otherwise upload to a new location: flyte delete "
+                        "local-cache"
                     )
                     raise Refused(HTTPStatus.CONFLICT, message) from None
                 renew(storage, grant.uri, received)

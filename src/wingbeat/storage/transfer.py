@@ -18,6 +18,8 @@ from wingbeat.storage.protocol import ObjectMissing, Storage, unreachable
 _BUFFER = 512 * 1024
 _BUFFERS = 4
 """Of `_BUFFER` bytes each, for one upload: being filled, being written and being digested at the same time."""
+_FLUSH = 2 * 1024 * 1024
+"""Bytes between flushes. A database commit waits for the data that the disk is writing, so there must be little."""
 
 
 class Interrupted(Exception):
@@ -43,6 +45,7 @@ def receive(read_into: Callable[[memoryview], int], length: int, file: int) -> s
         free.put(bytearray(min(_BUFFER, max(length, 1))))
     worker = threading.Thread(target=work, daemon=True)
     worker.start()
+    unflushed = 0
     try:
         while length:
             buffer = free.get()
@@ -58,6 +61,9 @@ def receive(read_into: Callable[[memoryview], int], length: int, file: int) -> s
                 written += os.write(file, view[written:])
             full.put((buffer, used))
             length -= used
+            if (unflushed := unflushed + used) >= _FLUSH:
+                os.fsync(file)
+                unflushed = 0
     finally:
         full.put(None)
         worker.join()

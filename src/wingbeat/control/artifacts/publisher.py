@@ -22,7 +22,8 @@ from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 from wingbeat.control.artifacts import firings, specs, versions
 from wingbeat.control.artifacts.firings import Firing
 from wingbeat.control.data import blobs
-from wingbeat.control.deployments.scheduler import Runs, fire, run_name
+from wingbeat.control.deployments.scheduler import Runs
+from wingbeat.control.deployments.ticks import Ticks, run_name
 from wingbeat.control.deployments.triggers import find_trigger
 from wingbeat.control.rounds import LONGEST, Rounds
 from wingbeat.control.rpc import wire
@@ -47,8 +48,9 @@ AT_ONCE = 100
 
 
 class Publisher:
-    def __init__(self, db: Database, storage: Storage, runs: Runs, user: str) -> None:
+    def __init__(self, db: Database, storage: Storage, runs: Runs, user: str, ticks: Ticks | None = None) -> None:
         self._db = db
+        self._ticks = ticks or Ticks(db)
         self._storage = storage
         self._runs = runs
         self._user = user
@@ -143,12 +145,15 @@ class Publisher:
         if trigger.automation_spec.artifact.artifact_name != firing.artifact[3]:
             return True  # deployed anew, for something else
 
+        # With its time: a version may be deleted, and made anew.
+        run = run_name(firing.trigger, f"{firing.artifact[3]}@{firing.version} {artifact.created_at.ToJsonString()}")
+
         async def start() -> None:
-            await self._runs.create_run(await self._request(firing, trigger, artifact))
+            await self._runs.create_run(await self._request(firing, trigger, artifact, run))
 
-        return await fire(self._db, firing.trigger, wire.from_timestamp(artifact.created_at), start)
+        return await self._ticks.fire(firing.trigger, wire.from_timestamp(artifact.created_at), run, start)
 
-    async def _request(self, firing: Firing, trigger: Any, artifact: Any) -> Any:
+    async def _request(self, firing: Firing, trigger: Any, artifact: Any, run_name: str) -> Any:
         """A CreateRunRequest. Raises ControlError."""
         org, project, domain, task_name, name = firing.trigger
         request = CreateRunRequest(
@@ -157,10 +162,7 @@ class Publisher:
             run_spec=trigger.spec.run_spec,
         )
         run = request.run_id
-        run.org, run.project, run.domain = org, project, domain
-        # With its time: a version may be deleted, and made anew.
-        cause = f"{firing.artifact[3]}@{firing.version} {artifact.created_at.ToJsonString()}"
-        run.name = run_name(firing.trigger, cause)
+        run.org, run.project, run.domain, run.name = org, project, domain, run_name
         if artifact.spec.source.HasField("task_action"):
             request.run_spec.relation.related_to.CopyFrom(artifact.spec.source.task_action.action.run)
             request.run_spec.relation.relation_type = RelationType.RELATION_TYPE_ON_ARTIFACT

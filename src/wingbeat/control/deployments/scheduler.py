@@ -9,30 +9,31 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-import hashlib
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
+from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
-from flyteidl2.common.identifier_pb2 import TriggerName
+from flyteidl2.common.identifier_pb2 import RunIdentifier, TriggerName
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec, TriggerAutomationSpecType
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 
-from wingbeat.control.deployments.schedules import BadSchedule, Schedule, SecondsField, schedule_of
-from wingbeat.control.deployments.triggers import Key, note_fired
+from wingbeat.control.deployments.schedules import BadSchedule, Schedule, SecondsField, schedule_of, times_between
+from wingbeat.control.deployments.ticks import LATE, Tick, Ticks, export_metrics, run_name
+from wingbeat.control.deployments.triggers import Key
 from wingbeat.control.rounds import LONGEST, Rounds
 from wingbeat.control.rpc.clock import now
-from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow, Unsupported
 from wingbeat.control.rpc.wire import timestamp
 from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.database.times import from_micros, to_micros
 
 log = logging.getLogger(__name__)
 
-LATE = dt.timedelta(minutes=1)
-"""What was due longer ago was missed; how many of those are made up for is a setting."""
+MAX_COUNTED = 10_000
+"""Of the ticks that one outage has missed."""
 RETRY_SECONDS = 10.0
 TOPIC = "triggers"
 _TIMES = ("updated_at", "deployed_at", "triggered_at")
@@ -53,58 +54,57 @@ class Timed(msgspec.Struct, frozen=True):
 def due_times(schedule: Schedule, since: dt.datetime, at: dt.datetime, catch_up: int) -> list[dt.datetime]:
     """What to start at `at`: all that came due in the last minute, and the newest `catch_up` of what was missed
     before, oldest first. `since` itself was looked after."""
-    fresh = _between(schedule, max(since, at - LATE), at)
+    fresh = list(times_between(schedule, max(since, at - LATE), at))
     if not catch_up or since >= at - LATE:
         return fresh
     # Looked for in a growing span before now, as there may be years of minutes.
     span = dt.timedelta(hours=1)
     while True:
         start = max(since, at - LATE - span)
-        missed = _between(schedule, start, at - LATE)
+        missed = list(times_between(schedule, start, at - LATE))
         if len(missed) >= catch_up or start == since:
             return missed[-catch_up:] + fresh
         span *= 4
 
 
-def _between(schedule: Schedule, start: dt.datetime, end: dt.datetime) -> list[dt.datetime]:
-    """Times after `start`, up to `end`."""
-    found: list[dt.datetime] = []
-    due = schedule.after(start)
-    while due is not None and due <= end:
-        found.append(due)
-        due = schedule.after(due)
-    return found
+def missed_times(schedule: Schedule, since: dt.datetime, last: dt.datetime) -> Tick:
+    """The series of missed ticks after `since` that ends with `last`."""
+    times = list(islice(times_between(schedule, since, last), MAX_COUNTED))
+    count = f"{'at least ' if len(times) == MAX_COUNTED else ''}{len(times)} time{'s' * (len(times) > 1)}"
+    detail = f"{count} passed while the server was down or could not start runs; see: wingbeat backfill --help"
+    return Tick(last, times[0], "missed", detail, count=len(times))
 
 
-def run_name(key: Key, cause: str) -> str:
-    """The name of the run that a trigger starts for one cause, such as the time that was due."""
-    digest = hashlib.sha256("\0".join([*key, cause]).encode()).hexdigest()
-    return f"r{digest[:19]}"
+def scheduled_run(key: Key, due: dt.datetime, run: str) -> Any:
+    """The CreateRunRequest for one time of a trigger."""
+    org, project, domain, task_name, name = key
+    return CreateRunRequest(
+        run_id=RunIdentifier(org=org, project=project, domain=domain, name=run),
+        trigger_name=TriggerName(org=org, project=project, domain=domain, task_name=task_name, name=name),
+        source=RunSource.RUN_SOURCE_SCHEDULE_TRIGGER,
+        run_start_time=timestamp(due),
+    )
 
 
 async def fire(db: Database, key: Key, at: dt.datetime, start: Callable[[], Awaitable[Any]]) -> bool:
-    """Have a trigger `start` its run of the time `at`, and note that and what kept it from it; False when it has to be
-    tried again. A run that is there already will do."""
-    trouble = ""
-    try:
-        await start()
-    except Exists:
-        pass
-    except (InvalidRequest, Missing, NotNow, Unsupported) as error:
-        trouble = str(error)
-        log.warning("trigger %s of task %s could not start its run of %s: %s", key[4], key[3], at, error)
-    except Exception as error:
-        log.warning("trigger %s of task %s is delayed: %s", key[4], key[3], error)
-        return False
-    await db.write(lambda c: note_fired(c, key, at, trouble))
-    return True
+    """`Ticks.fire` for released callers."""
+    return await Ticks(db).fire(key, at, "", start)
 
 
 class Scheduler:
     """One task that sleeps until the next trigger is due. Tell it by `changed` when triggers are."""
 
-    def __init__(self, db: Database, runs: Runs, *, catch_up: int = 1, clock: Callable[[], dt.datetime] = now) -> None:
+    def __init__(
+        self,
+        db: Database,
+        runs: Runs,
+        *,
+        catch_up: int = 1,
+        clock: Callable[[], dt.datetime] = now,
+        ticks: Ticks | None = None,
+    ) -> None:
         self._db = db
+        self._ticks = ticks or Ticks(db, clock=clock)
         self._runs = runs
         self._catch_up = catch_up
         self._clock = clock
@@ -135,11 +135,18 @@ class Scheduler:
         upcoming = []
         await self._rewind(at)
         for timed in await self._timed():
-            for due in due_times(timed.schedule, timed.since, at, self._catch_up):
+            export_metrics(timed.key)
+            times = due_times(timed.schedule, timed.since, at, self._catch_up + 1)
+            if sum(due <= at - LATE for due in times) > self._catch_up:
+                missed = await asyncio.to_thread(missed_times, timed.schedule, timed.since, times.pop(0))
+                await self._ticks.record(timed.key, missed)
+            for due in times:
+                run = run_name(timed.key, due.isoformat())
+                start = partial(self._runs.create_run, scheduled_run(timed.key, due, run))
                 async with self._starting:
                     if self._rounds.woken:
                         return 0.0
-                    started = await self._start(timed.key, due)
+                    started = await self._ticks.fire(timed.key, due, run, start)
                 if not started:
                     upcoming.append(at + dt.timedelta(seconds=RETRY_SECONDS))
                     break
@@ -181,15 +188,3 @@ class Scheduler:
             since = from_micros(max(updated_at, deployed_at, triggered_at or 0))
             found.append(Timed(tuple(key), schedule, since))
         return found
-
-    async def _start(self, key: Key, due: dt.datetime) -> bool:
-        """Start the run of one time; False when that has to be tried again."""
-        org, project, domain, task_name, name = key
-        request = CreateRunRequest(
-            trigger_name=TriggerName(org=org, project=project, domain=domain, task_name=task_name, name=name),
-            source=RunSource.RUN_SOURCE_SCHEDULE_TRIGGER,
-            run_start_time=timestamp(due),
-        )
-        run = request.run_id
-        run.org, run.project, run.domain, run.name = org, project, domain, run_name(key, due.isoformat())
-        return await fire(self._db, key, due, lambda: self._runs.create_run(request))

@@ -80,6 +80,14 @@ class Every(msgspec.Struct, frozen=True):
             return None
 
 
+def times_between(schedule: Schedule, start: dt.datetime, end: dt.datetime) -> Iterator[dt.datetime]:
+    """After `start`, up to `end`."""
+    due = schedule.after(start)
+    while due is not None and due <= end:
+        yield due
+        due = schedule.after(due)
+
+
 @contextlib.contextmanager
 def _within_calendar() -> Iterator[None]:
     try:

@@ -21,6 +21,7 @@ from flyteidl2.trigger.trigger_definition_pb2 import TriggerSpec
 from wingbeat.auth import caller_name
 from wingbeat.control.data import images
 from wingbeat.control.data.grants import Grants
+from wingbeat.control.deployments.overlap import check_overlap
 from wingbeat.control.deployments.triggers import (
     delete_trigger,
     normalize_automation,
@@ -123,6 +124,7 @@ class TaskApi(TaskService):  # type: ignore[misc]
         carry_over(request, request.spec)
         automations = [normalize_automation(t.automation_spec, t.name) for t in request.triggers]
         for each in request.triggers:
+            check_overlap(each.spec.run_spec, each.name)
             await self._grants.for_trigger(id.org, id.project, each.spec, request.spec)
         spec, user = request.spec, caller_name(self._user)
         environment = spec.environment.name

@@ -32,6 +32,7 @@ from flyteidl2.trigger.trigger_service_pb2 import (
 
 from wingbeat.auth import caller_name
 from wingbeat.control.data.grants import Grants
+from wingbeat.control.deployments.overlap import check_overlap
 from wingbeat.control.deployments.schedules import BadSchedule, schedule_of
 from wingbeat.control.rpc import listing, wire
 from wingbeat.control.rpc.admission import admit
@@ -50,7 +51,7 @@ _COLUMNS = (
     "org, project, domain, task_name, name, revision, active, task_version, automation_type, spec, automation, "
     "deployed_by, updated_by, deployed_at, updated_at, triggered_at, deleted_at, trouble"
 )
-_KEY = "org = ? AND project = ? AND domain = ? AND task_name = ? AND name = ?"
+KEY = "org = ? AND project = ? AND domain = ? AND task_name = ? AND name = ?"
 _TABLE = listing.Table(
     {
         "project": ("project", str),
@@ -75,12 +76,12 @@ Key = tuple[str, str, str, str, str]
 def put_trigger(c: Connection, key: Key, spec: Any, automation: Any, by: str, expected: int = 0) -> None:
     """Store a trigger, as its next revision. `expected`, when not 0, is the revision that must be there."""
     at = now_micros()
-    rows = c.query(f"SELECT revision, active, updated_at FROM triggers WHERE {_KEY}", key)
+    rows = c.query(f"SELECT revision, active, updated_at FROM triggers WHERE {KEY}", key)
     revision = rows[0][0] if rows else 0
     if expected and expected != revision:
         raise Stale(f"the trigger {key[4]!r} is at revision {revision}, not {expected}; read it again")
     updated = rows[0][2] if rows and bool(rows[0][1]) == spec.active else at
-    c.execute(f"DELETE FROM triggers WHERE {_KEY}", key)
+    c.execute(f"DELETE FROM triggers WHERE {KEY}", key)
     c.execute(
         f"INSERT INTO triggers ({_COLUMNS}, deleted) VALUES ({', '.join('?' * 18)}, 0)",
         (
@@ -105,7 +106,7 @@ def put_trigger(c: Connection, key: Key, spec: Any, automation: Any, by: str, ex
 
 def note_fired(c: Connection, key: Key, due: dt.datetime, trouble: str) -> None:
     """The time `due` of a trigger has been looked after; `trouble` says why no run came of it."""
-    c.execute(f"UPDATE triggers SET triggered_at = ?, trouble = ? WHERE {_KEY}", (to_micros(due), trouble, *key))
+    c.execute(f"UPDATE triggers SET triggered_at = ?, trouble = ? WHERE {KEY}", (to_micros(due), trouble, *key))
 
 
 def triggers_of_task(c: Connection, org: str, project: str, domain: str, task_name: str) -> list[Any]:
@@ -117,7 +118,7 @@ def triggers_of_task(c: Connection, org: str, project: str, domain: str, task_na
 
 def find_trigger(c: Connection, key: Key) -> Any | None:
     """TriggerDetails; with an empty task name any trigger of that name will do."""
-    where, params = (_KEY, list(key)) if key[3] else (_KEY.replace("task_name = ? AND ", ""), [*key[:3], key[4]])
+    where, params = (KEY, list(key)) if key[3] else (KEY.replace("task_name = ? AND ", ""), [*key[:3], key[4]])
     rows = c.query(f"SELECT {_COLUMNS} FROM triggers WHERE {where} AND deleted = 0", params)
     return _details(rows[0]) if rows else None
 
@@ -126,7 +127,7 @@ def delete_trigger(c: Connection, key: Key, by: str) -> None:
     at = now_micros()
     changed = c.execute(
         f"UPDATE triggers SET deleted = 1, active = 0, deleted_at = ?, updated_by = ?, revision = revision + 1 "
-        f"WHERE {_KEY} AND deleted = 0",
+        f"WHERE {KEY} AND deleted = 0",
         (at, by, *key),
     )
     if changed:
@@ -136,7 +137,7 @@ def delete_trigger(c: Connection, key: Key, by: str) -> None:
 def _switch(c: Connection, key: Key, active: bool, by: str) -> None:
     changed = c.execute(
         f"UPDATE triggers SET active = ?, updated_at = ?, updated_by = ?, revision = revision + 1 "
-        f"WHERE {_KEY} AND deleted = 0 AND active <> ?",
+        f"WHERE {KEY} AND deleted = 0 AND active <> ?",
         (int(active), now_micros(), by, *key, int(active)),
     )
     if changed:
@@ -145,7 +146,7 @@ def _switch(c: Connection, key: Key, active: bool, by: str) -> None:
 
 
 def _note(c: Connection, key: Key, change: int) -> None:
-    row = c.query(f"SELECT {_COLUMNS} FROM triggers WHERE {_KEY}", key)[0]
+    row = c.query(f"SELECT {_COLUMNS} FROM triggers WHERE {KEY}", key)[0]
     details = _details(row)
     c.execute(
         "INSERT INTO trigger_revisions (org, project, domain, task_name, name, revision, change, details, created_at) "
@@ -249,6 +250,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
             log.warning(warning, task=key[3], trigger=key[4])
         carry_over(request, request.spec)
         automation = normalize_automation(request.automation_spec, key[4])
+        check_overlap(request.spec.run_spec, key[4])
         task_spec = await self._db.read(lambda c: _task_spec(c, key, request.spec.task_version))
         await self._grants.for_trigger(key[0], key[1], request.spec, task_spec)
         user, expected = caller_name(self._user), request.revision
@@ -273,7 +275,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         key = trigger_key(request.id.name)
         rows = await self._db.read(
             lambda c: c.query(
-                f"SELECT details FROM trigger_revisions WHERE {_KEY} AND revision = ?", (*key, request.id.revision)
+                f"SELECT details FROM trigger_revisions WHERE {KEY} AND revision = ?", (*key, request.id.revision)
             )
         )
         if not rows:
@@ -298,7 +300,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         key = trigger_key(request.name)
         limit, offset = listing.page(request.request)
         sql = (
-            f"SELECT details, change, created_at FROM trigger_revisions WHERE {_KEY} "
+            f"SELECT details, change, created_at FROM trigger_revisions WHERE {KEY} "
             "ORDER BY revision DESC LIMIT ? OFFSET ?"
         )
         rows = await self._db.read(lambda c: c.query(sql, (*key, limit + 1, offset)))

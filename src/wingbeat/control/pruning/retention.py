@@ -42,6 +42,7 @@ CLIENTS_REMEMBER = 86400.0 + 3600
 BEING_SENT = 3600.0
 """Seconds for which inputs stay whatever is said: the run that they are for may be on its way."""
 EVERY = 6 * 3600.0
+SHORTEST_INTERVAL = 15.0
 READ_AT_ONCE = 64
 FINALIZER_BACKOFF = (0, 0.05, 0.2, 0.5, 1, 3, 5)
 
@@ -66,6 +67,12 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     @property
     def empty(self) -> bool:
         return self.runs is self.data is self.logs is self.uploads is self.cache is None
+
+    @property
+    def interval(self) -> float:
+        """Seconds between sweeps. A short retention period gets a short interval, or it would not bound the disk."""
+        periods = (self.runs, self.data, self.logs, self.uploads, self.cache)
+        return max(min([EVERY, *(period / 4 for period in periods if period is not None)]), SHORTEST_INTERVAL)
 
 
 class Share(msgspec.Struct):
@@ -133,8 +140,11 @@ class Retention:
         *,
         clock: Callable[[], dt.datetime] = now,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+        make_room: Callable[[], None] = lambda: None,
     ) -> None:
-        """`clock` tells what is old, and `sleep` waits for the next time to look."""
+        """`clock` tells what is old, and `sleep` waits for the next time to look. `make_room` is called before the
+        database is written, which must work on a full disk."""
+        self._make_room = make_room
         self._db = db
         self._store = store
         self._storage = storage
@@ -152,8 +162,8 @@ class Retention:
                     done = await self.prune(policy)
                     log.info("pruned", runs=done.runs.count, uploads=done.uploads.count, bytes=done.bytes)
             except Exception:
-                log.exception("retention sweep failed; retrying later", hours=EVERY / 3600)
-            await self._sleep(EVERY)
+                log.exception("retention sweep failed; retrying later", seconds=policy.interval)
+            await self._sleep(policy.interval)
 
     async def finish(self) -> None:
         """Remove what an earlier server had begun to."""
@@ -269,6 +279,7 @@ class Retention:
 
     async def _remove(self, plan: _Plan, policy: Policy, began: dt.datetime) -> Pruned:
         result = plan.result
+        self._make_room()
         if policy.cache is not None:
             until = int((began.timestamp() - policy.cache) * 1e6)
             await self._db.write(lambda c: c.execute("DELETE FROM cached_outputs WHERE updated_at < ?", (until,)))
@@ -310,6 +321,7 @@ class Retention:
 
     async def _remove_run(self, run: RunId, plan: _Plan, *, whole: bool) -> bool:
         """False when it has to stay: it goes on after all."""
+        self._make_room()
         if whole:
             page = await self._store.list(Selector(run=run))
             if not all(settled(action) for action in page.items):
@@ -339,6 +351,7 @@ class Retention:
             await self._logs.remove(run)
         for top in tops:
             await self._storage.delete_prefix(top)
+        self._make_room()
         await self._db.write(lambda c: removed(c, run))
 
 

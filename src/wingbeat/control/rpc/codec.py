@@ -6,9 +6,14 @@ they look at its size. Both are mended here.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import gzip
 import struct
 import zlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 from connectrpc.code import Code
@@ -16,11 +21,14 @@ from connectrpc.errors import ConnectError
 from google.protobuf.json_format import MessageToJson, Parse
 
 from wingbeat.control.rpc.errors import CLIENT
+from wingbeat.control.rpc.limits import LARGE, current_limit, too_large
 from wingbeat.control.rpc.streams import STREAM_LIMIT
 from wingbeat.execution.fields import note_json
 
-MAX_MESSAGE_BYTES = 64 * 1024 * 1024
+MAX_MESSAGE_BYTES = LARGE
 """Of one message, decompressed."""
+INLINE_JSON_BYTES = 8192
+"""Larger JSON bodies are parsed in a thread."""
 
 STORED_BYTES = 4096
 """Up to here compression costs more than it saves: setting it up takes longer than answering most calls."""
@@ -74,6 +82,30 @@ class JsonCodec:
         return message
 
 
+class _DeferredJson(JsonCodec):
+    """A codec cannot await, so it leaves a large body to this class as the outermost interceptor."""
+
+    _thread = ThreadPoolExecutor(1, thread_name_prefix="wingbeat-json")
+    """One, so that large requests wait for each other instead of starving the event loop."""
+
+    def decode(self, data: bytes | bytearray, message: Any) -> Any:
+        parse = partial(super().decode, data, message)
+        return parse if len(data) > INLINE_JSON_BYTES else parse()
+
+    async def _parsed(self, request: Any) -> Any:
+        return await asyncio.wrap_future(self._thread.submit(request)) if isinstance(request, partial) else request
+
+    async def intercept_unary(self, call_next: Callable[[Any, Any], Awaitable[Any]], request: Any, ctx: Any) -> Any:
+        return await call_next(await self._parsed(request), ctx)
+
+    async def intercept_server_stream(
+        self, call_next: Callable[[Any, Any], Any], request: Any, ctx: Any
+    ) -> AsyncIterator[Any]:
+        async with contextlib.aclosing(call_next(await self._parsed(request), ctx)) as stream:
+            async for message in stream:
+                yield message
+
+
 class BoundedGzip:
     """Gzip that stops inflating at the size limit, and spends little on answers: the peer is near."""
 
@@ -86,17 +118,13 @@ class BoundedGzip:
         return gzip.compress(data, compresslevel=1, mtime=0)
 
     def decompress(self, data: bytes | bytearray | memoryview) -> bytes:
-        inflater = zlib.decompressobj(wbits=31)
+        inflater, limit = zlib.decompressobj(wbits=31), current_limit.get()
         try:
-            result = inflater.decompress(data, MAX_MESSAGE_BYTES + 1)
+            result = inflater.decompress(data, limit + 1)
         except zlib.error as error:
             raise ConnectError(Code.INVALID_ARGUMENT, f"the body is not gzip ({error}); {CLIENT}") from error
-        if len(result) > MAX_MESSAGE_BYTES:
-            raise ConnectError(
-                Code.RESOURCE_EXHAUSTED,
-                f"the request is larger than {MAX_MESSAGE_BYTES} bytes after decompression; pass large values as "
-                "files (flyte.io.File): flyte run ... --NAME FILE",
-            )
+        if len(result) > limit:
+            raise too_large("the request", limit, " after decompression")
         if not inflater.eof:
             raise ConnectError(Code.INVALID_ARGUMENT, f"the body is not gzip (it is truncated); {CLIENT}")
         return result
@@ -104,14 +132,15 @@ class BoundedGzip:
 
 def mount(application: type[Any], service: Any, interceptors: tuple[Any, ...]) -> Any:
     """The generated `application` around `service`, with our codecs, limits and interceptors."""
+    json = _DeferredJson()
     app = application(
         service,
-        interceptors=(*interceptors, STREAM_LIMIT),
+        interceptors=(json, *interceptors, STREAM_LIMIT),
         read_max_bytes=MAX_MESSAGE_BYTES,
         compressions=[BoundedGzip()],
     )
     # The generated constructors do not pass codecs on; a test pins that this attribute is what is used.
-    codecs = (ProtobufCodec(), JsonCodec())
+    codecs = (ProtobufCodec(), json)
     app._codecs = {codec.name(): codec for codec in codecs}
     return app
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Any
 
@@ -85,7 +85,9 @@ class RunApi(RunService):  # type: ignore[misc]
         user: str,
         heartbeat: float,
         data: DataProxyService | None = None,
+        calling_task: Callable[[Any], Awaitable[ActionId | None]] | None = None,
     ) -> None:
+        self._calling_task = calling_task
         self._data = data
         self._submission = submission
         self._records = records
@@ -184,7 +186,8 @@ class RunApi(RunService):  # type: ignore[misc]
     # --- watches
 
     async def watch_action_details(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
-        async with aclosing(self._watches.details(wire.action_id(request.action_id))) as details:
+        watcher = await self._calling_task(ctx) if self._calling_task else None
+        async with aclosing(self._watches.details(wire.action_id(request.action_id), watcher)) as details:
             waited = False
             async for each in details:
                 if waited:

@@ -17,6 +17,7 @@ from wingbeat.control.data.bundles import Bundles
 from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
 from wingbeat.control.data.grants import Grants, take_grant
 from wingbeat.control.data.inputs import as_the_task_sees_them, complete
+from wingbeat.control.deployments.overlap import SERIAL, overlap_policy
 from wingbeat.control.deployments.tasks import find_spec, missing_task, task_short_name
 from wingbeat.control.deployments.triggers import find_trigger, missing_trigger, trigger_key
 from wingbeat.control.notifications import notices
@@ -47,6 +48,7 @@ from wingbeat.resources import (
     normalize_org,
 )
 from wingbeat.resources.grants import DataGrant
+from wingbeat.resources.taskaction import ANNOTATION_SERIAL_TRIGGER
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, frames_for_tasks
 from wingbeat.stores import AlreadyExists, Store
 
@@ -156,6 +158,8 @@ class Submission:
         seen = as_the_task_sees_them(inputs, start)
         user = "" if caller().workload else caller_name(wanted.deployed_by)
         annotations = run_annotations(wanted.run_spec, self._settings, start, recover_from=recover_from, user=user)
+        if wanted.trigger_name and overlap_policy(wanted.run_spec, self._settings.overlap_by_queue) in SERIAL:
+            annotations[ANNOTATION_SERIAL_TRIGGER] = f"{wanted.task.name}/{wanted.trigger_name}"
         events = add_defaults(annotations, stored, at, pods=self._settings.runs_pods)
         action = root_action(
             id,

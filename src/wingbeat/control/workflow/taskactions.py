@@ -35,6 +35,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_RECOVER_FROM,
     ANNOTATION_RUN_LIMIT,
     ANNOTATION_RUN_START_TIME,
+    ANNOTATION_SERIAL_TRIGGER,
     ANNOTATION_SERVICE_ACCOUNT,
     ANNOTATION_USER,
     FINALIZER,
@@ -57,6 +58,7 @@ _NOT_INHERITED = (
     ANNOTATION_ABORT_REASON,
     ANNOTATION_ABORTED_BY,
     ANNOTATION_RECOVER_FROM,
+    ANNOTATION_SERIAL_TRIGGER,
     LABEL_TERMINATION_STATUS,
     LABEL_COMPLETED_TIME,
 )
@@ -79,7 +81,7 @@ def run_annotations(
 ) -> dict[str, str]:
     """What the run specification says that the custom resource has no field for."""
     annotations = dict(run_spec.annotations.values)
-    for name in (ANNOTATION_TASK_DEFAULTS, ANNOTATION_USER):  # set only by the server
+    for name in (ANNOTATION_TASK_DEFAULTS, ANNOTATION_USER, ANNOTATION_SERIAL_TRIGGER):  # set only by the server
         annotations.pop(name, None)
     if user:
         annotations[ANNOTATION_USER] = user

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, closing, nullcontext
 from typing import Any
 
 from flyteidl2.task.run_pb2 import RunSpec
@@ -84,11 +84,14 @@ class Watches:
                 if record.phase.terminal:
                     return
 
-    async def details(self, id: ActionId) -> AsyncGenerator[Any, None]:
-        """ActionDetails, as `record`."""
-        async with aclosing(self.record(id)) as records:
-            async for record in records:
-                yield await self.details_of(record)
+    async def details(self, id: ActionId, watcher: ActionId | None = None) -> AsyncGenerator[Any, None]:
+        """ActionDetails, as `record`. The task `watcher` waits for the action as a parent does for a child."""
+        with closing(self._waiting.open(watcher)) if watcher and watcher != id else nullcontext() as watch:
+            async with aclosing(self.record(id)) as records:
+                async for record in records:
+                    if watch:
+                        watch.saw(record)
+                    yield await self.details_of(record)
 
     async def details_of(self, record: ActionRecord) -> Any:
         attempts = await self._records.attempts(record.id)

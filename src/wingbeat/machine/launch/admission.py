@@ -96,7 +96,7 @@ def claim_of(spec: LaunchSpec) -> Claim:
         token=spec.token,
         name=f"{spec.action.run}/{spec.action.action}",
         run=str(spec.action.run_id),
-        project=spec.action.project,
+        project=spec.owner[1],
         user=spec.user,
         cpus=spec.cpus,
         memory=spec.memory,

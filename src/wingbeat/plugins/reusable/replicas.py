@@ -139,7 +139,7 @@ class Replicas(WarmProcesses[End]):
                     await self._drop(pool, token)
                     return place.reason
                 spec = await self._specs.spec(context, token, place)
-                pool.capacity = self._reservations.capacity(spec.memory, spec.gpus)
+                pool.capacity = self._reservations.capacity(spec.memory, spec.gpus, context.id.project)
                 if not sized and len(pool.replicas) > pool.capacity:
                     await self._drop(pool, token)
                     continue

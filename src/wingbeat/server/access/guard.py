@@ -93,7 +93,7 @@ class Guard:
             if route and rule:
                 body, receive = await buffered(receive)
                 named = route.match(split_path(scope)) or {}
-                project = _project_of_app(body) if rule.fields else named.get("project", "")
+                project = _project_in(body, whole="project" in rule.fields) if rule.fields else named.get("project", "")
                 if route.audited:
                     send = self._audited(send, principal, client, path, project, body)
                 if rule.role is not None and not rule.filtered:
@@ -181,10 +181,10 @@ class Guard:
         return Unauthenticated(f"the roles of {before.name} have changed; repeat the request")
 
 
-def _project_of_app(body: bytes) -> str:
-    """Empty unless the body names one app: a key without an app opens the apps of all projects."""
+def _project_in(body: bytes, *, whole: bool) -> str:
+    """Unless the route is about a `whole` project, the body must name one app: a key without one opens all apps."""
     try:
         app = msgspec.json.decode(body, type=_App)
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return ""
-    return app.project if app.name else ""
+    return app.project if whole or app.name else ""

@@ -14,6 +14,7 @@ _CONTINUING = {
     "trigger": "SELECT project, domain, task_name || '/' || name FROM triggers "
     "WHERE deployed_by = ? AND active = 1 AND deleted = 0",
     "app": "SELECT project, domain, name FROM apps WHERE created_by = ? AND running = 1 AND deleting = 0",
+    "backfill": "SELECT project, domain, id FROM backfills WHERE created_by = ? AND state = 'running'",
     "run": "SELECT project, domain, run FROM actions WHERE created_by = ? AND parent = '' AND ended_at IS NULL",
 }
 
@@ -22,7 +23,7 @@ class Offboarded(msgspec.Struct, frozen=True):
     app_keys: list[str] = []
     """Revoked."""
     continuing: list[str] = []
-    """Active triggers, running apps and unfinished runs. They belong to their projects."""
+    """Active triggers, running apps, and unfinished backfills and runs. They belong to their projects."""
 
 
 async def offboard(db: Database, apps: AppServing, user: str) -> Offboarded:

@@ -57,6 +57,7 @@ class Access:
         self.users = Users(database)
         self.offboard: Callable[[str], Awaitable[Offboarded]] | None = None
         """Set once apps are served."""
+        self.make_room: Callable[[], None] = lambda: None
         self.audit = AuditLog(database)
         self.throttle = Throttle()
         self.keys = KeyLogin(self.users, self.vault.derive("access tokens"), self.throttle, self.audit)
@@ -122,7 +123,9 @@ class Access:
         key = self.vault.derive("pending logins")
         login = Login(settings.client_url, self.keys, self.sessions, self.sso, key, self.guard.recheck)
         self.guard.login_url = login.url_for
-        users = UserAdmin(self.users, self.sessions, self.audit, defaults, self.guard.recheck, self.offboard)
+        users = UserAdmin(
+            self.users, self.sessions, self.audit, defaults, self.guard.recheck, self.offboard, self.make_room
+        )
         tokens = Tokens(self.keys, self.sso)
         routes = [*routes, *LOGIN.bind(login), *APP_LOGIN.bind(self.apps), *OAUTH.bind(tokens), *USERS.bind(users)]
         if missing := [path for service in services for path in paths_of(service) if path not in RPC_RULES]:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
 from typing import Any
 
 from wingbeat.auth import Denied
 from wingbeat.auth.audit import AuditLog
 from wingbeat.auth.authenticator import LoginFailed
-from wingbeat.auth.oidc import Identity, Provider
+from wingbeat.auth.oidc import Client, Identity, Provider
 from wingbeat.auth.sessions import Sessions
 from wingbeat.auth.throttle import Throttle
 from wingbeat.server.access.connection import current_client
@@ -28,23 +29,23 @@ class SingleSignOn:
 
     def __init__(self, settings: Settings, sessions: Sessions, throttle: Throttle, audit: AuditLog) -> None:
         """Raises SettingsError."""
-        path = settings.oidc_secret_file
-        try:
-            secret = read_text(path).strip() if path else ""
-        except (OSError, UnicodeError) as error:
-            raise SettingsError(f"cannot read --oidc-secret-file {path}: {error}") from None
+        device = Client(settings.oidc_device_client_id, _secret(settings.oidc_device_secret_file, "device-secret"))
+        if device.secret and not device.id:
+            raise SettingsError("--oidc-device-secret-file needs --oidc-device-client-id")
         self.provider = Provider(
             settings.oidc_issuer,
             settings.oidc_client_id,
-            secret,
+            _secret(settings.oidc_secret_file, "secret"),
             scope=" ".join(dict.fromkeys(("openid", *settings.oidc_scopes))),
             user_claim=settings.oidc_user_claim,
             groups_claim=settings.oidc_groups_claim,
+            device_client=device if device.id else None,
+            auth_method=settings.oidc_auth_method,
         )
         self.sessions, self._throttle, self._audit = sessions, throttle, audit
         self._device_codes = Throttle()
         self._slots = asyncio.Semaphore(8)
-        self._client_scope = settings.oidc_client_scope
+        self._client_scope, self._audience = settings.oidc_client_scope, settings.oidc_client_audience
 
     async def device_authorization(self) -> dict[str, Any]:
         """Anyone can ask for a code, so each request counts toward a rate limit."""
@@ -54,7 +55,7 @@ class SingleSignOn:
         return await self.provider.device_authorization()
 
     async def client(self, id: str, secret: str) -> str:
-        return await self._log_in(lambda: self.provider.client(id, secret, self._client_scope))
+        return await self._log_in(lambda: self.provider.client(id, secret, self._client_scope, self._audience))
 
     async def user(self, form: Mapping[str, str], redirect_uri: str) -> str:
         """A session token. PKCE and a fixed `redirect_uri` keep others from redeeming a leaked code through us."""
@@ -85,6 +86,13 @@ class SingleSignOn:
         except Denied as error:
             await self._audit.record(identity.name, address, "login", "denied", target=str(error))
             # Not `access_denied`, for which the SDK hides the description.
-            raise LoginFailed("invalid_grant", str(error)) from None
+            raise LoginFailed("invalid_grant", f"{error}. {identity.hint}" if identity.hint else str(error)) from None
         await self._audit.record(identity.name, address, "login", "ok")
         return token
+
+
+def _secret(path: Path | None, option: str) -> str:
+    try:
+        return read_text(path).strip() if path else ""
+    except (OSError, UnicodeError) as error:
+        raise SettingsError(f"cannot read --oidc-{option}-file {path}: {error}") from None

@@ -62,6 +62,8 @@ class UserAdmin:
     changed: Callable[[], None]
     """Called when a caller may have lost access."""
     offboard: Callable[[str], Awaitable[Offboarded]] | None = None
+    make_room: Callable[[], None] = lambda: None
+    """Called before access is taken away, which must work on a full disk."""
 
     async def everyone(self, request: UserRequest) -> list[User]:
         return [*await self.users.all(), *await self.sessions.external_users()]
@@ -82,16 +84,19 @@ class UserAdmin:
         return await self._issued(await self.users.add_key(request.name, request.expires_at))
 
     async def set_role(self, request: UserRequest) -> None:
+        self.make_room()
         await self.users.set_roles(request.name, request.granted)
         self.changed()
 
     async def revoke(self, request: UserRequest) -> int:
+        self.make_room()
         count = await (self.sessions if ":" in request.name else self.users).revoke(request.name, request.key)
         self.changed()
         return count
 
     async def remove(self, request: UserRequest) -> Offboarded:
         """The user goes last, so that an interrupted removal can be repeated."""
+        self.make_room()
         await self.users.revoke(request.name)
         self.changed()
         result = await self.offboard(request.name) if self.offboard else Offboarded()

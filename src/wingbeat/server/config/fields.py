@@ -18,6 +18,7 @@ from pydantic_settings import NoDecode
 from wingbeat.auth.groups import GroupRoles
 from wingbeat.installation import extra_command
 from wingbeat.server.config import quantities
+from wingbeat.server.config.limits import parse_quotas, parse_run_limits
 from wingbeat.server.config.shares import parse_paths, parse_ports
 
 DEFAULT_PORT = 7878
@@ -96,6 +97,11 @@ class CommonFields:
         description="Named queues, each with a concurrency limit (0: unlimited) and an optional priority: "
         "NAME=LIMIT[:PRIORITY],... Higher priorities run first; actions without a queue have priority 0.",
     )
+    run_limits: Annotated[Names, _checked(parse_run_limits)] = Field(
+        (),
+        description="Concurrent runs per queue: NAME=RUNS[:POLICY],... Further runs wait. POLICY is the default "
+        "overlap policy of the queue's triggers: allow, skip, queue or replace.",
+    )
     connectors: Annotated[Names, AfterValidator(quantities.parse_addresses)] = Field(
         (), description="Addresses of connector servers, e.g. http://127.0.0.1:8000. Start one with the SDK's `c0`."
     )
@@ -161,13 +167,21 @@ class ControlPlaneFields:
     oidc_issuer: Url = Field("", description="Issuer URL of an OpenID Connect provider, for single sign-on.")
     oidc_client_id: str = Field("", description="Wingbeat's client ID at the provider.")
     oidc_secret_file: Resolved | None = Field(None, description="File with that client's secret, if it has one.")
-    oidc_roles: Annotated[Names, _checked(GroupRoles)] = Field((), description="Roles: GROUP=[PROJECT:]ROLE,...")
+    oidc_roles: Annotated[Names, _checked(GroupRoles)] = Field(
+        (), description="Roles: GROUP=[PROJECT:]ROLE,... The group `sso:EMAIL` is one user."
+    )
     oidc_scopes: Names = Field(("openid", "profile", "email"), description="Scopes to request.")
     oidc_client_scope: str = Field(
         "", description="Scope to request for client credentials, if the provider needs one."
     )
+    oidc_client_audience: str = Field("", description="Audience to request for client credentials, as Auth0 needs.")
+    oidc_device_client_id: str = Field("", description="A separate client for the device flow. Default: the same.")
+    oidc_device_secret_file: Resolved | None = Field(None, description="File with that client's secret, if it has one.")
+    oidc_auth_method: Literal["auto", "basic", "post"] = Field(
+        "auto", description="Send client secrets in a Basic header, or in the body. auto: a header if it is supported."
+    )
     oidc_user_claim: str = Field("email", description="Claim with the user's name.")
-    oidc_groups_claim: str = Field("groups", description="Claim with the user's groups.")
+    oidc_groups_claim: str = Field("groups", description="Claim with the user's groups, or a dotted path to it.")
     data_port: Port = Field(0, description="Port for uploads and downloads by clients. 0: the previous or a free one.")
     data_endpoint: str = Field("", description="URL of the data port for clients. Default: on the endpoint's host.")
     allow_host: Hosts = Field((), description="Additional host names to accept in the Host header. Repeatable.")
@@ -222,6 +236,11 @@ class MachineFields:
     cpus: float | None = Field(None, gt=0, description="CPUs that running tasks may use. Default: all.")
     memory: Size | None = Field(None, description="Memory that running tasks may use, e.g. 8GiB. Default: all of it.")
     gpus: int | None = Field(None, ge=0, description="GPUs that running tasks may use. Default: all.")
+    quotas: Annotated[Items, _checked(parse_quotas)] = Field(
+        (),
+        description="What one project's tasks and apps may use: `PROJECT=cpus:4 memory:8GiB gpus:1`, with any of the "
+        "three. The project `*` sets the default. Repeatable.",
+    )
     startups: int | None = Field(None, ge=1, description="Maximum number of task processes starting at once.")
     mode: Literal["zygote", "spawn"] = Field(
         "zygote", description="Fork tasks from a warm process, or spawn a new interpreter for each."

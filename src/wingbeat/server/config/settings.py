@@ -25,6 +25,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.sdk.roots import folder_of
 from wingbeat.server.config.fields import DEFAULTS, NAMES, REQUIRED, AllFields
 from wingbeat.server.config.fields import default_data_dir as default_data_dir
+from wingbeat.server.config.limits import RunLimit, parse_run_limits
 from wingbeat.server.config.quantities import describe_duration, parse_links, parse_queues
 from wingbeat.server.config.settings_yaml import load_yaml, normalize
 from wingbeat.text import read_text
@@ -187,7 +188,15 @@ class Settings(AllFields, BaseSettings):
     @property
     def limits_by_queue(self) -> dict[str, tuple[int, int]]:
         """Of each queue the limit and the priority."""
-        return parse_queues(self.queues)
+        return dict.fromkeys(self.run_limits_by_queue, (0, 0)) | parse_queues(self.queues)
+
+    @property
+    def run_limits_by_queue(self) -> dict[str, RunLimit]:
+        return parse_run_limits(self.run_limits)
+
+    @property
+    def overlap_by_queue(self) -> dict[str, str]:
+        return {queue: each.overlap for queue, each in self.run_limits_by_queue.items()}
 
     @property
     def links_by_name(self) -> dict[str, str]:

@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin
 import yaml  # type: ignore[import-untyped]
 from pydantic.fields import FieldInfo
 
-PAIR_LISTS = ("queues", "plugin_for", "log_links", "deliveries", "oidc_roles")
+PAIR_LISTS = ("queues", "run_limits", "quotas", "plugin_for", "log_links", "deliveries", "oidc_roles")
 """Lists of NAME=VALUE, which may also be written as mappings."""
 PROJECT_LISTS = ("share", "share_port")
 """Lists of [PROJECT=]VALUE, in which a mapping gives each project a value or a list."""
@@ -56,6 +56,10 @@ def _by_project(value: Any, prefix: str = "") -> Iterator[str]:
         raise ValueError("expected a list, whose entries may be `PROJECT: [VALUE, ...]`")
 
 
+def _amounts(quota: dict[Any, Any]) -> str:
+    return " ".join(f"{resource}:{str(amount).replace(' ', '')}" for resource, amount in quota.items())
+
+
 def normalize(name: str, field: FieldInfo, value: Any) -> Any:
     """`value` in the form that the setting's type validates. Raises ValueError."""
     choices = get_args(field.annotation)
@@ -72,6 +76,8 @@ def normalize(name: str, field: FieldInfo, value: Any) -> Any:
         return ""
     if isinstance(value, dict | list) and name in PROJECT_LISTS:
         return tuple(_by_project(value))
+    if isinstance(value, dict) and name == "quotas":
+        value = {project: _amounts(quota) if isinstance(quota, dict) else quota for project, quota in value.items()}
     if isinstance(value, dict) and name in PAIR_LISTS:
         if not all(isinstance(each, str) for each in value.values()):
             raise ValueError("each entry needs one value, as in `NAME: VALUE`")

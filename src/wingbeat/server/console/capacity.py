@@ -59,8 +59,7 @@ async def capacity(
     for name, (limit, priority) in queues.items():
         result["queues"].append({"name": name, "limit": limit, "priority": priority, "actions": members[name]})
     if budget is not None:
-        total = Amount(cpus=budget.settings.cpus, memory=budget.settings.memory, gpus=budget.settings.gpus)
-        result["budget"] = {"used": budget.used(), "total": total}
+        result["budget"] = {"used": budget.used(), "total": budget.total()}
     return result
 
 

@@ -77,6 +77,12 @@ class TriggersQuery(ProjectQuery, frozen=True):
     task: str = ""
 
 
+class TicksQuery(ListQuery, frozen=True, kw_only=True):
+    """`trigger` is TRIGGER or TASK/TRIGGER."""
+
+    trigger: Annotated[str, msgspec.Meta(pattern=r"^[^\x00]+$")]
+
+
 class AppQuery(ListQuery, frozen=True):
     name: str = ""
 

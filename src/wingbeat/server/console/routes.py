@@ -15,10 +15,13 @@ from wingbeat.apps.service import AppServing
 from wingbeat.auth import caller
 from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, admin, filtered, runner, viewer
 from wingbeat.control import LogSource, Retention, RetentionPolicy
+from wingbeat.control.deployments.backfills import Backfill, BackfillRequest, Backfills
+from wingbeat.control.deployments.ticks import Tick
 from wingbeat.control.pruning.retention import Pruned
+from wingbeat.control.pruning.usage import ProjectUsage, UsageReport, UsageRequest
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
-from wingbeat.database import Database, Records
+from wingbeat.database import Database, DatabaseUnavailable, Records
 from wingbeat.resources import RunId
 from wingbeat.scheduling.budget import Budget
 from wingbeat.server.config.settings import Settings
@@ -29,12 +32,12 @@ from wingbeat.server.console.capacity import Capacity, capacity
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.story import Story
 from wingbeat.server.console.timeline import ActionPage, actions
-from wingbeat.server.console.triggers import Trigger, triggers
+from wingbeat.server.console.triggers import Trigger, ticks, triggers
 from wingbeat.server.web import openapi
 from wingbeat.server.web.responses import Request, Response, json_response
 from wingbeat.server.web.routing import ANY, GET, POST, BadRequest, NoRoute, Routes, WrongMethod, command_errors
 from wingbeat.storage import Storage, StorageUnavailable
-from wingbeat.stores import Store
+from wingbeat.stores import Store, Unavailable
 
 _STATUS = {
     Code.INVALID_ARGUMENT: 400,
@@ -43,6 +46,7 @@ _STATUS = {
     Code.NOT_FOUND: 404,
     Code.UNAVAILABLE: 503,
 }
+_REFUSALS = {ControlError: 409, DatabaseUnavailable: 503, StorageUnavailable: 503, Unavailable: 503}
 
 
 class Session(TypedDict):
@@ -80,6 +84,9 @@ class Console:
     async def capacity(self, query: q.ListQuery) -> Capacity:
         return await capacity(self.db, self.store, self.settings.limits_by_queue, self.budget, query)
 
+    async def triggers(self, query: q.TriggersQuery) -> list[Trigger]:
+        return await triggers(self.db, query, self.settings.overlap_by_queue)
+
     def openapi(self, request: Request) -> Response:
         return json_response(openapi.document(each.route for each in request.scope["router"].endpoints))
 
@@ -111,14 +118,15 @@ V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: ac
 V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))
 V1.json(GET, f"{IN}/file", viewer(), q.FileQuery, Response, lambda c, r: c.files.content(r))
-V1.json(GET, f"{IN}/triggers", viewer(), q.TriggersQuery, list[Trigger], lambda c, r: triggers(c.db, r))
+V1.json(GET, f"{IN}/triggers", viewer(), q.TriggersQuery, list[Trigger], Console.triggers)
+V1.json(GET, f"{IN}/ticks", viewer(), q.TicksQuery, list[Tick], lambda c, r: ticks(c.db, r))
 V1.json(GET, f"{IN}/app", viewer(), q.AppQuery, apps.AppDetails, lambda c, r: c.apps.details(r))
 V1.json(GET, f"{IN}/app-log", viewer(), q.AppQuery, list[apps.AppLogLine], lambda c, r: c.apps.log(r))
 V1.json(GET, f"{IN}/capacity", viewer(), q.ListQuery, Capacity, Console.capacity)
 V1.fallback(GET, IN + "/{resource}", viewer())
 V1.fallback(GET, "/{path}", None)
 
-APPS = Routes[AppServing]("/wingbeat/apps", command_errors({WrongMethod: 404, Missing: 404, ControlError: 409}))
+APPS = Routes[AppServing]("/wingbeat/apps", command_errors({WrongMethod: 404, Missing: 404, **_REFUSALS}))
 APPS.json(POST, "/list", filtered(), AppRequest, list[AppView], lambda s, r: s.overview())
 APPS.json(POST, "/show", viewer("app"), AppRequest, AppView, lambda s, r: s.view(r.app))
 APPS.json(POST, "/stop", runner("app"), AppRequest, AppView, lambda s, r: apps.after(s, s.lifecycle.stop(r.app)))
@@ -130,8 +138,17 @@ APPS.json(POST, "/add-key", admin("app"), AppRequest, apps.NewAppKey, apps.add_k
 APPS.json(POST, "/remove-key", admin("app"), AppRequest, NoneType, apps.remove_key)
 APPS.fallback(POST, "/{path}", None)
 
-PRUNE = Routes[Retention]("/wingbeat/prune", command_errors({ControlError: 409}))
+PRUNE = Routes[Retention]("/wingbeat/prune", command_errors(_REFUSALS))
 PRUNE.json(POST, "", admin(), PruneRequest, Pruned, lambda s, r: s.prune(r.policy, r.runs, dry_run=r.dry_run))
+
+USAGE = Routes[UsageReport]("/wingbeat/usage", command_errors(_REFUSALS))
+USAGE.json(POST, "", filtered(), UsageRequest, list[ProjectUsage], UsageReport.of)
+
+BACKFILLS = Routes[Backfills]("/wingbeat/backfills", command_errors({Missing: 404, **_REFUSALS}))
+BACKFILLS.json(POST, "/list", viewer("project"), BackfillRequest, list[Backfill], Backfills.all)
+BACKFILLS.json(POST, "/show", viewer("project"), BackfillRequest, Backfill, Backfills.get)
+BACKFILLS.json(POST, "/create", runner("project"), BackfillRequest, Backfill, Backfills.create)
+BACKFILLS.json(POST, "/cancel", runner("project"), BackfillRequest, Backfill, Backfills.cancel)
 
 SIGNALS = Routes[Callbacks](CALLBACK_PATH, signals.errors)  # The signed URL is the credential.
 SIGNALS.raw(GET, "/{token}", PUBLIC, signals.show)

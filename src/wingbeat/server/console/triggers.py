@@ -3,20 +3,29 @@
 from __future__ import annotations
 
 import datetime as dt
+from collections.abc import Mapping
 from typing import Any, TypedDict
 
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec
+from flyteidl2.trigger.trigger_definition_pb2 import TriggerSpec
 
+from wingbeat.control.deployments.backfill_plan import resolve_trigger
+from wingbeat.control.deployments.overlap import overlap_policy
 from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, SecondsField, schedule_of
+from wingbeat.control.deployments.ticks import Tick, irregular_ticks
 from wingbeat.control.rpc.clock import now
 from wingbeat.database import Database
 from wingbeat.database.times import from_micros, optional_time
-from wingbeat.server.console.query import TriggersQuery
+from wingbeat.server.console.query import TicksQuery, TriggersQuery
 
 UPCOMING = 3
 _SELECT = (
-    "SELECT task_name, name, active, automation, updated_at, triggered_at, trouble FROM triggers "
+    "SELECT task_name, name, active, automation, updated_at, triggered_at, trouble, spec FROM triggers "
     "WHERE org = ? AND project = ? AND domain = ? AND deleted = 0 ORDER BY task_name, name"
+)
+_IRREGULAR = (
+    "SELECT task_name, name, outcome, SUM(ticks) FROM trigger_ticks WHERE org = ? AND project = ? AND domain = ? "
+    "GROUP BY task_name, name, outcome"
 )
 
 
@@ -29,14 +38,25 @@ class Trigger(TypedDict):
     next: list[dt.datetime]
     last: dt.datetime | None
     error: str
+    overlap: str
+    irregular: dict[str, int]
 
 
-async def triggers(db: Database, query: TriggersQuery) -> list[Trigger]:
-    found = await db.read(lambda c: c.query(_SELECT, query.scope))
-    return [_trigger(*row) for row in found if query.task in ("", row[0])]
+async def triggers(db: Database, query: TriggersQuery, overlap_by_queue: Mapping[str, str]) -> list[Trigger]:
+    rows, counts = await db.read(lambda c: (c.query(_SELECT, query.scope), c.query(_IRREGULAR, query.scope)))
+    found = {row[:2]: _trigger(row, overlap_by_queue) for row in rows if query.task in ("", row[0])}
+    for task, name, outcome, count in counts:
+        if (task, name) in found:
+            found[task, name]["irregular"][outcome] = int(count)
+    return list(found.values())
 
 
-def _trigger(task: str, name: str, active: int, spec: bytes, updated: int, fired: int, error: str) -> Trigger:
+async def ticks(db: Database, query: TicksQuery) -> list[Tick]:
+    return await db.read(lambda c: irregular_ticks(c, resolve_trigger(c, query.scope, query.trigger), query.limit))
+
+
+def _trigger(row: tuple[Any, ...], overlap_by_queue: Mapping[str, str]) -> Trigger:
+    task, name, active, spec, updated, fired, error, trigger_spec = row
     automation, schedule = TriggerAutomationSpec.FromString(bytes(spec)), None
     if automation.HasField("schedule"):
         try:
@@ -54,6 +74,8 @@ def _trigger(task: str, name: str, active: int, spec: bytes, updated: int, fired
         "next": _upcoming(schedule) if schedule and active else [],
         "last": optional_time(fired),
         "error": error,
+        "overlap": overlap_policy(TriggerSpec.FromString(bytes(trigger_spec)).run_spec, overlap_by_queue),
+        "irregular": {},
     }
 
 

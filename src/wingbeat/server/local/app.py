@@ -33,8 +33,9 @@ from wingbeat.plugins.loading import Services, load_plugins
 from wingbeat.plugins.process import OnePlace, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.reusable import ReusablePlugin
 from wingbeat.resources import DEFAULT_ORG, ActionId
-from wingbeat.scheduling.budget import Queue
+from wingbeat.scheduling.budget import Amount, Queue
 from wingbeat.server.assembly import Assembly
+from wingbeat.server.config.limits import parse_quotas
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.local.apps import app_serving, ingress, resolves
@@ -98,6 +99,7 @@ class Server(Assembly):
                 startups=settings.startups or 0,
                 queues={name: Queue(*given) for name, given in settings.limits_by_queue.items()},
                 devices=devices,
+                quotas={project: Amount(**quota._asdict()) for project, quota in parse_quotas(settings.quotas).items()},
             ),
             mode=settings.mode,
             preload=list(settings.preload),

@@ -10,6 +10,7 @@ isolation     `sandbox` if that is the default under --auth
 caches/       downloads that the sandboxes of a project share
 flyte.yaml    the clients' configuration
 auth/         with --auth: the owner's token, the TLS certificate and the local CA
+reserve       disk space that is released for pruning and revocation when the disk is full
 example/      a first workflow to run; yours to change
 server.log    what a server in the background writes
 stop.json     how the one who stops the server wants it done

@@ -14,6 +14,7 @@ from connectrpc.code import Code
 from connectrpc.errors import ConnectError
 
 from wingbeat.auth import UNRESTRICTED, Principal, acting_as
+from wingbeat.control.rpc.limits import LARGE, current_limit, request_limit, too_large
 from wingbeat.server.web.asgi import (
     TEXT,
     ASGIApp,
@@ -22,6 +23,7 @@ from wingbeat.server.web.asgi import (
     Scope,
     Send,
     buffered,
+    content_type_of,
     discard_body,
     refuse,
     respond,
@@ -33,7 +35,7 @@ Dispatch = Callable[[Principal, Scope, Receive, Send], Awaitable[None]]
 Admit = Callable[[Scope, Receive, Send, Dispatch], Awaitable[None]]
 """Resolves the caller of a request and dispatches it, or answers with a refusal."""
 
-MAX_BODY_BYTES = 64 * 1024 * 1024
+MAX_BODY_BYTES = LARGE
 """Of a request to a service, before and (apart) after decompression. Inline inputs are at most 10 MB."""
 
 
@@ -91,7 +93,9 @@ class Application:
         path: str = scope["path"]
         with acting_as(principal):
             if (service := self._services.get(path.rpartition("/")[0])) is not None:
-                return await self._serve(service, scope, receive, send)
+                limit = min(request_limit(path, content_type_of(scope), principal), self._max_body)
+                current_limit.set(limit)
+                return await self._serve(service, scope, receive, send, limit)
             if path.startswith("/flyteidl2."):
                 message = f"this server does not implement {path[1:].partition('/')[0][:200]}"
                 return await refuse(scope, receive, send, 501, Code.UNIMPLEMENTED, message)
@@ -99,10 +103,10 @@ class Application:
                 if scope.get("http_version") == "2":
                     # A handler may respond without reading the body; see `refuse`.
                     _, receive = await buffered(receive)
-                return await self._serve(endpoint, scope, receive, send)
+                return await self._serve(endpoint, scope, receive, send, self._max_body)
         return await refuse(scope, receive, send, 404, Code.NOT_FOUND, f"path not found: {path[:200]}")
 
-    async def _serve(self, app: Any, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _serve(self, app: Any, scope: Scope, receive: Receive, send: Send, limit: int) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._requests[task] = False
@@ -110,24 +114,17 @@ class Application:
         received = 0
         length = next((int(v) for n, v in scope["headers"] if n == b"content-length" and v.isdigit()), 0)
 
-        def too_large() -> ConnectError:
-            return ConnectError(
-                Code.RESOURCE_EXHAUSTED,
-                f"the request {scope['path'][:200]} is larger than {self._max_body} bytes; pass large values as files "
-                "(flyte.io.File): flyte run ... --NAME FILE",
-            )
-
         async def limited_receive() -> Message:
             nonlocal gone, received
-            if length > self._max_body:
-                raise too_large()
+            if length > limit:
+                raise too_large(f"the request {scope['path'][:200]}", limit)
             message = await receive()
             if message["type"] == "http.request":
                 received += len(message.get("body", b""))
-                if received > self._max_body:
+                if received > limit:
                     if message.get("more_body", False):
                         await discard_body(receive)
-                    raise too_large()
+                    raise too_large(f"the request {scope['path'][:200]}", limit)
             elif message["type"] == "http.disconnect" and not gone:
                 gone = True
                 # The generated applications look at this only before their next message.

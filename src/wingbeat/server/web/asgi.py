@@ -39,7 +39,7 @@ async def respond(send: Send, status: int, body: bytes, content_type: str, *head
     await send({"type": "http.response.body", "body": body})
 
 
-def _content_type(scope: Scope) -> bytes:
+def content_type_of(scope: Scope) -> bytes:
     for name, value in scope["headers"]:
         if name == b"content-type":
             return bytes(value)
@@ -48,7 +48,7 @@ def _content_type(scope: Scope) -> bytes:
 
 async def respond_error(scope: Scope, send: Send, status: int, code: Code, message: str) -> None:
     """An error before any handler: in the form a Connect client reads, in gRPC's, or as text for a browser."""
-    content_type = _content_type(scope)
+    content_type = content_type_of(scope)
     if content_type.startswith(b"application/grpc"):
         number = GRPC_NUMBERS[code]
         text = "".join(c if " " <= c <= "~" and c != "%" else "".join(f"%{b:02X}" for b in c.encode()) for c in message)

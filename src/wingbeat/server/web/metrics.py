@@ -8,11 +8,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 
+from prometheus_client import Gauge
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import CollectorRegistry
 
 from wingbeat.engine import Controller
 from wingbeat.server.web.application import Application
+
+DISK_FREE = Gauge("wingbeat_disk_free_bytes", "Free space on the disk of the data folder.")
 
 
 class Figures:

@@ -1,0 +1,28 @@
+import { useResource } from "../api/queries";
+import { dateTime } from "../lib/format";
+import { pagePath, useScope } from "../lib/location";
+import { DataTable } from "../ui/DataTable";
+import { Section } from "../ui/layout";
+import { Link } from "../ui/links";
+
+/** The ticks of a trigger that did not start their run on time. Nothing if there are none. */
+export function IrregularTicks({ trigger }: { trigger: string }) {
+  const scope = useScope();
+  const { data: ticks } = useResource("ticks", { trigger });
+  if (!ticks?.length) return null;
+  return (
+    <Section title="Late, skipped, missed and failed ticks">
+      <DataTable
+        rows={ticks}
+        rowKey={({ due }) => due}
+        maxHeight={300}
+        columns={[
+          ["Due (local time)", ({ first, due }) => (first === due ? "" : `${dateTime(first)} to `) + dateTime(due)],
+          ["Outcome", ({ outcome }) => outcome, 90],
+          ["Run", ({ run }) => run && <Link href={pagePath(scope, "runs", run)}>{run}</Link>],
+          ["Detail", ({ detail }) => detail],
+        ]}
+      />
+    </Section>
+  );
+}

@@ -1,0 +1,146 @@
+"""`wingbeat backfill`: fire a trigger for a range of past times."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+import rich_click as click
+
+from wingbeat.cli.apps import Json, Server, Unreachable, chosen_server, domain_option, server_options
+from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError
+from wingbeat.cli.options import output_option
+from wingbeat.cli.tables import printable, table, utc_time
+
+POLL_SECONDS = 1.0
+RECONNECT_SECONDS = 300.0
+_STATES = ("succeeded", "failed", "skipped", "cancelled", "pruned", "running", "pending")
+_EXAMPLE = "wingbeat backfill nightly --from 2026-01-01 --to 2026-01-31 --dry-run"
+
+
+@click.command()
+@click.argument("trigger", required=False, metavar="[[TASK/]TRIGGER]")
+@click.option(
+    "--from",
+    "start",
+    metavar="TIME",
+    help="First time, e.g. 2026-01-01 or 2026-01-01T06:00. In the trigger's time zone, unless it has an offset.",
+)
+@click.option("--to", "end", metavar="TIME", help="Last time. A date includes that whole day. Default: now.")
+@click.option("--concurrency", type=click.IntRange(1, 1000), default=1, help="Runs at a time. Default: 1.")
+@click.option("--skip-succeeded", is_flag=True, help="Skip the times for which a run has already succeeded.")
+@click.option("--dry-run", is_flag=True, help="Only list the times.")
+@click.option("--detach", "-d", is_flag=True, help="Return at once, instead of showing progress until the end.")
+@click.option("--watch", metavar="ID", help="Show the progress of a backfill until it ends.")
+@click.option("--cancel", metavar="ID", help="Cancel a backfill, and abort its unfinished runs.")
+@server_options
+@domain_option
+@output_option
+def backfill(
+    trigger: str | None,
+    start: str | None,
+    end: str | None,
+    concurrency: int,
+    skip_succeeded: bool,
+    dry_run: bool,
+    detach: bool,
+    watch: str | None,
+    cancel: str | None,
+    domain: str,
+    output: str,
+    **values: Any,
+) -> None:
+    """Start a run for each time of a trigger's schedule in a range. Without arguments, list backfills.
+
+    The server starts the runs, so a backfill continues after Ctrl-C and after a restart. Exit code 1: a run failed,
+    or the backfill did not finish.
+    """
+    if sum(each is not None for each in (trigger, watch, cancel)) > 1:
+        raise CliError("give only one of TRIGGER, --watch and --cancel", _EXAMPLE, EXIT_USAGE)
+    if (trigger is not None or start or end or skip_succeeded or dry_run) and not (trigger and start):
+        raise CliError("a backfill needs a trigger and --from", _EXAMPLE, EXIT_USAGE)
+    server = chosen_server(values)
+    scope = {"project": server.project, "domain": domain or server.domain}
+
+    def ask(verb: str, **fields: Any) -> Json:
+        return server.post(f"/wingbeat/backfills/{verb}", scope | fields)
+
+    if trigger:
+        options = {"concurrency": concurrency, "skip_succeeded": skip_succeeded, "dry_run": dry_run}
+        found = ask("create", trigger=trigger, start=start, end=end or "", **options)
+    elif watch is not None or cancel is not None:
+        found = ask("show", id=watch) if cancel is None else ask("cancel", id=cancel)
+    else:
+        everything = ask("list")
+        click.echo(json.dumps(everything, indent=2) if output == "json" else _listing(everything))
+        return
+    say: Callable[[str], None] = click.echo if output == "text" else lambda text: None
+    say(_plan(found) if dry_run else _heading(found))
+    if not dry_run and not detach:
+        found = _follow(found, lambda: ask("show", id=found["id"]), say)
+        say(_result(found, server))
+    if output == "json":
+        click.echo(json.dumps(found, indent=2))
+    if not (dry_run or detach or cancel) and (found["state"] != "finished" or found["counts"].get("failed")):
+        sys.exit(EXIT_FAILED)
+
+
+def _follow(found: Json, refresh: Callable[[], Json], say: Callable[[str], None]) -> Json:
+    shown, deadline = "", 0.0
+    try:
+        while found["state"] in ("running", "cancelling"):
+            if _progress(found) != shown:
+                say(shown := _progress(found))
+            time.sleep(POLL_SECONDS)
+            try:
+                found, deadline = refresh(), 0.0
+            except Unreachable:
+                if not deadline:
+                    click.echo("The server does not respond; waiting for it.", err=True)
+                    deadline = time.monotonic() + RECONNECT_SECONDS
+                if time.monotonic() > deadline:
+                    raise
+    except KeyboardInterrupt:
+        click.echo(f"\nThe backfill continues. Use --watch {found['id']} or --cancel {found['id']}.", err=True)
+        sys.exit(130)
+    return found
+
+
+def _progress(found: Json) -> str:
+    return ", ".join(f"{found['counts'][state]} {state}" for state in _STATES if found["counts"].get(state))
+
+
+def _heading(found: Json) -> str:
+    count = sum(found["counts"].values())
+    return printable(
+        f"Backfill {found['id']} of {found['task']}/{found['trigger']}: {count} time{'s' * (count > 1)} from "
+        f"{utc_time(found['first'])} to {utc_time(found['last'])}, {found['concurrency']} at a time."
+    )
+
+
+def _plan(found: Json) -> str:
+    words = {"pending": "run", "skipped": "skip: already succeeded"}
+    rows = [(utc_time(each["due"]), words[each["state"]]) for each in found["times"]]
+    count = found["counts"].get("pending", 0)
+    return f"{table(('TIME', 'ACTION'), rows)}\nWould start {count} run{'s' * (count != 1)}. Nothing was started."
+
+
+def _result(found: Json, server: Server) -> str:
+    lines = [f"{found['state'].capitalize()}: {_progress(found)}.", printable(found["error"])]
+    lines += [f"  {utc_time(each['due'])} failed in run {each['run']}" for each in found["times"]]
+    if found["times"] or found["error"]:
+        lines.append("To retry the times that have not succeeded, repeat the backfill with --skip-succeeded.")
+    return "\n".join(filter(None, lines))
+
+
+def _listing(backfills: list[Json]) -> str:
+    if not backfills:
+        return f"No backfills yet. Plan one:\n  {_EXAMPLE}"
+    rows = [
+        (x["id"], f"{x['task']}/{x['trigger']}", utc_time(x["first"]), utc_time(x["last"]), x["state"], _progress(x))
+        for x in backfills
+    ]
+    return table(("ID", "TRIGGER", "FROM", "TO", "STATE", "TIMES"), rows)

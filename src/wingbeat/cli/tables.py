@@ -1,0 +1,25 @@
+"""Tables and times in the output of commands."""
+
+from __future__ import annotations
+
+import datetime as dt
+from collections.abc import Sequence
+
+import rich_click as click
+
+
+def printable(text: str) -> str:
+    """Other users chose the names, so they must not control the terminal."""
+    return "".join(each if each.isprintable() else "?" for each in text)
+
+
+def table(head: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
+    cells = [[printable(str(cell)) for cell in row] for row in (head, *rows)]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    first, *rest = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
+    return "\n".join([click.style(first, bold=True), *rest])
+
+
+def utc_time(text: str | None) -> str:
+    """An ISO 8601 time of the API."""
+    return f"{dt.datetime.fromisoformat(text).astimezone(dt.UTC):%Y-%m-%d %H:%M:%S}Z" if text else "-"

@@ -1,0 +1,61 @@
+"""`wingbeat triggers`: what `flyte get trigger` cannot show."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from urllib.parse import quote
+
+import rich_click as click
+
+from wingbeat.cli.apps import Json, chosen_server, domain_option, server_options
+from wingbeat.cli.options import output_option
+from wingbeat.cli.tables import table, utc_time
+
+
+@click.command()
+@click.argument("trigger", required=False, metavar="[[TASK/]TRIGGER]")
+@click.option("--limit", type=click.IntRange(1, 1000), default=50, help="Ticks to show. Default: 50.")
+@server_options
+@domain_option
+@output_option
+def triggers(trigger: str | None, limit: int, domain: str, output: str, **values: Any) -> None:
+    """List triggers, or the ticks of one that were late, skipped, missed or failed."""
+    server = chosen_server(values)
+    base = f"/wingbeat/v1/{quote(server.project, safe='')}/{quote(domain or server.domain, safe='')}"
+    if trigger:
+        found = server.get(f"{base}/ticks?trigger={quote(trigger, safe='')}&limit={limit}")
+    else:
+        found = server.get(f"{base}/triggers")
+    click.echo(json.dumps(found, indent=2) if output == "json" else _ticks(found) if trigger else _triggers(found))
+
+
+def _triggers(found: list[Json]) -> str:
+    if not found:
+        return "No triggers found. Add triggers= to a task and deploy it:\n  flyte deploy FILE.py ENV"
+    rows = [
+        (
+            f"{each['task']}/{each['name']}",
+            each["when"],
+            each["overlap"],
+            utc_time(next(iter(each["next"]), None)) if each["active"] else "inactive",
+            ", ".join(f"{count} {outcome}" for outcome, count in sorted(each["irregular"].items())) or "-",
+        )
+        for each in found
+    ]
+    return table(("TRIGGER", "FIRES", "OVERLAP", "NEXT", "IRREGULAR TICKS"), rows)
+
+
+def _ticks(found: list[Json]) -> str:
+    if not found:
+        return "No tick of this trigger was late, skipped, missed or failed."
+    rows = [
+        (
+            utc_time(each["first"]) + (f" to {utc_time(each['due'])}" if each["count"] > 1 else ""),
+            each["outcome"],
+            each["run"] or "-",
+            each["detail"],
+        )
+        for each in found
+    ]
+    return table(("DUE", "OUTCOME", "RUN", "DETAIL"), rows)

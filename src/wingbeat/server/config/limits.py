@@ -1,0 +1,67 @@
+"""The values of --run-limits and --quotas."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from wingbeat.server.config.quantities import parse_size
+
+_RUN_LIMIT = re.compile(r"([^=]+?) *= *([0-9]{1,9})(?:: *(allow|skip|queue|replace))?", re.IGNORECASE)
+_PROJECT = re.compile(r"\*|[A-Za-z0-9][-_.A-Za-z0-9]*")
+_RESOURCES = {"cpu": "cpus", "cpus": "cpus", "memory": "memory", "gpu": "gpus", "gpus": "gpus"}
+_QUOTA_FORM = "write `PROJECT=cpus:4 memory:8GiB gpus:1`, with any of the three"
+
+
+class RunLimit(NamedTuple):
+    runs: int
+    """0 is unlimited."""
+    overlap: str
+
+
+class Quota(NamedTuple):
+    cpus: float = float("inf")
+    memory: int = sys.maxsize
+    gpus: int = sys.maxsize
+
+
+def parse_run_limits(items: Iterable[str]) -> dict[str, RunLimit]:
+    """By queue. Raises ValueError."""
+    found = {}
+    for item in items:
+        if (match := _RUN_LIMIT.fullmatch(item)) is None:
+            raise ValueError(
+                f"{item!r} is not QUEUE=RUNS[:POLICY], as in `nightly=1:skip`; POLICY is allow, skip, queue or replace"
+            )
+        found[match[1]] = RunLimit(int(match[2]), (match[3] or "allow").lower())
+    return found
+
+
+def parse_quotas(items: Iterable[str]) -> dict[str, Quota]:
+    """By project, or `*`. A project gets from `*` the amounts that it leaves out. Raises ValueError."""
+    given: dict[str, dict[str, float]] = {}
+    for item in items:
+        project, _, amounts = (part.strip() for part in item.partition("="))
+        if not _PROJECT.fullmatch(project) or not amounts:
+            raise ValueError(f"{item!r} is not a quota; {_QUOTA_FORM}")
+        for part in re.sub(r": +", ":", amounts).split():
+            name, _, amount = part.partition(":")
+            if (resource := _RESOURCES.get(name.lower())) is None:
+                raise ValueError(f"the quota of {project!r} has the unknown resource {name!r}; {_QUOTA_FORM}")
+            given.setdefault(project, {})[resource] = _amount(project, resource, amount)
+    return {project: Quota()._replace(**given.get("*", {}) | own) for project, own in given.items()}  # type: ignore[arg-type]
+
+
+def _amount(project: str, resource: str, text: str) -> float:
+    if resource == "memory":
+        if (size := int(parse_size(text))) >= 10**6:
+            return size
+    elif resource == "gpus":
+        if re.fullmatch(r"[0-9]{1,6}", text):
+            return int(text)
+    elif re.fullmatch(r"[0-9]{0,6}\.?[0-9]{1,6}", text) and float(text):
+        return float(text)
+    expected = {"cpus": "a number above 0", "memory": "a size with a unit, such as 8GiB", "gpus": "a whole number"}
+    raise ValueError(f"the quota of {project!r} has {resource} {text!r}; expected {expected[resource]}")

@@ -1,0 +1,60 @@
+"""The reserve file of a data folder, which keeps room for start-up, pruning and revocation on a full disk."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from pathlib import Path
+
+from wingbeat.server.config.quantities import format_size
+
+NAME = "reserve"
+SIZE = 32 << 20
+"""Bytes, or an eighth of a small disk."""
+ROOM = 4 << 20
+"""Free bytes after `make_room`. Tasks need more to start, so they cannot use up the reserve."""
+LOW = 2 << 30
+"""Free bytes below which the server warns, or a tenth of a small disk."""
+
+
+class DiskLow(Exception):
+    pass
+
+
+class Reserve:
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._file = folder, folder / NAME
+
+    def free_bytes(self) -> int:
+        return shutil.disk_usage(self._folder).free
+
+    def make_room(self) -> None:
+        """On a full disk, release enough of the reserve for a few database commits."""
+        with contextlib.suppress(OSError):
+            if (lacking := ROOM - self.free_bytes()) > 0:
+                os.truncate(self._file, max(self._file.stat().st_size - lacking, 0))
+
+    def check(self) -> None:
+        """Refill the reserve if there is room. Raises DiskLow."""
+        disk = shutil.disk_usage(self._folder)
+        size = min(SIZE, disk.total // 8)
+        if disk.free > 2 * size:
+            with contextlib.suppress(OSError), self._file.open("ab") as file:
+                if (lacking := size - file.tell()) > 0 and hasattr(os, "posix_fallocate"):
+                    os.posix_fallocate(file.fileno(), 0, size)
+                elif lacking > 0:
+                    file.write(os.urandom(lacking))  # Zeros might be compressed.
+        if problem := disk_problem(self._folder):
+            raise DiskLow(problem)
+
+
+def disk_problem(folder: Path) -> str:
+    """Empty unless the disk of `folder` is full or nearly so."""
+    disk = shutil.disk_usage(folder)
+    if disk.free >= min(LOW, disk.total // 10):
+        return ""
+    return (
+        f"the disk of the data folder is {'full' if disk.free < 2 * ROOM else 'nearly full'} "
+        f"({format_size(disk.free)} free); see `wingbeat usage`, and free space with `wingbeat prune`"
+    )

@@ -1,0 +1,57 @@
+"""Backfills, run limits, quotas and usage, through the commands that the docs show."""
+
+import json
+
+from tests.support.waiting import until
+
+
+def test_a_backfill_reports_its_failures_and_repeats_only_those(start_server, tmp_path):
+    server = start_server()
+    server.flyte("deploy", "pipelines.py", "env", FOLDER=str(tmp_path))
+    days = ("backfill", "daily", "--from", "2025-03-29", "--to", "2025-03-31")  # across a change of the clocks
+    plan = server.wingbeat(*days, "--dry-run").text
+    assert "2025-03-29 05:00:00Z" in plan and "2025-03-31 04:00:00Z" in plan and "Would start 3 runs" in plan
+    assert "No backfills" in server.wingbeat("backfill").text
+
+    (tmp_path / "fail-30").touch()
+    first = server.wingbeat(*days, "--concurrency", "2", check=False)
+    assert first.code == 1 and "2 succeeded, 1 failed" in first.text and "2025-03-30 04:00:00Z failed" in first.text
+    (tmp_path / "fail-30").unlink()
+    assert "Finished: 1 succeeded, 2 skipped" in server.wingbeat(*days, "--skip-succeeded").text
+    results = [server.finish(run) for run in set(server.triggered("pipelines.load"))]
+    assert sorted(each["outputs"][0][:13] for each in results if each["phase"] == "SUCCEEDED") == [
+        "2025-03-29T05",
+        "2025-03-30T04",
+        "2025-03-31T04",
+    ]
+    assert "pipelines.load/daily" in server.wingbeat("triggers").text
+    assert "No tick" in server.wingbeat("triggers", "daily").text
+
+    (project,) = json.loads(server.wingbeat("usage", "-o", "json").stdout)
+    (task,) = project["tasks"]
+    assert (project["runs"], task["task"], task["attempts"]) == (4, "pipelines.load", 4)
+    assert task["cpu_seconds"] > 0 and task["peak_memory"] > 2**20 and project["upload_bytes"] > 0
+    assert task["disk_bytes"] == project["data_bytes"] + project["log_bytes"] > 0
+    assert "pipelines.load" in server.wingbeat("usage").text
+
+
+def test_runs_of_a_queue_with_a_run_limit_do_not_interleave_even_across_a_restart(start_server, tmp_path):
+    server = start_server("--run-limits", "nightly=1")
+    gate, options = tmp_path / "gate", ("--queue", "nightly")
+    first = server.start("pipelines", "parent", "--gate", str(gate), options=options)
+    second = server.start("pipelines", "parent", "--gate", str(tmp_path), options=options)
+    server.until(first, lambda actions: len(actions) == 2)
+    server.stop("--keep-tasks")
+    server.up()
+    until(lambda: "reached its run limit (1)" in server.wingbeat("why", second).flat, 30, server.log_tail)
+    assert len(server.actions(second)) == 1
+    gate.touch()
+    assert server.finish(second)["phase"] == server.finish(first)["phase"] == "SUCCEEDED"
+
+
+def test_a_task_that_waits_for_another_run_gives_up_its_cpus_within_a_quota(start_server):
+    server = start_server("--cpus", "4", "--quotas", "default=cpus:2 memory:1GiB")
+    run = server.start("pipelines", "start_and_wait", "--n", "21", options=("--name", "with-hyphens-2"))
+    assert server.finish(run, 60)["outputs"] == [42]
+    (project,) = json.loads(server.wingbeat("usage", "-o", "json").stdout)
+    assert {task["requested_memory"] for task in project["tasks"]} == {400 * 2**20}
