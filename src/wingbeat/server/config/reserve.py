@@ -11,8 +11,8 @@ from wingbeat.server.config.quantities import format_size
 
 NAME = "reserve"
 SIZE = 32 << 20
-"""Bytes, or an eighth of a small disk."""
-ROOM = 4 << 20
+"""Bytes, or a quarter of a small disk."""
+ROOM = 2 << 20
 """Free bytes after `make_room`. Tasks need more to start, so they cannot use up the reserve."""
 LOW = 2 << 30
 """Free bytes below which the server warns, or a tenth of a small disk."""
@@ -38,7 +38,7 @@ class Reserve:
     def check(self) -> None:
         """Refill the reserve if there is room. Raises DiskLow."""
         disk = shutil.disk_usage(self._folder)
-        size = min(SIZE, disk.total // 8)
+        size = min(SIZE, disk.total // 4)
         if disk.free > 2 * size:
             with contextlib.suppress(OSError), self._file.open("ab") as file:
                 if (lacking := size - file.tell()) > 0 and hasattr(os, "posix_fallocate"):
@@ -55,6 +55,6 @@ def disk_problem(folder: Path) -> str:
     if disk.free >= min(LOW, disk.total // 10):
         return ""
     return (
-        f"the disk of the data folder is {'full' if disk.free < 2 * ROOM else 'nearly full'} "
+        f"the disk of the data folder is {'full' if disk.free < 4 * ROOM else 'nearly full'} "
         f"({format_size(disk.free)} free); see `wingbeat usage`, and free space with `wingbeat prune`"
     )
