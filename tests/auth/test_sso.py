@@ -106,7 +106,10 @@ def test_sessions_are_listed_and_revoked(sso):
 
 def test_a_user_without_a_mapped_group_is_refused_with_the_reason(sso):
     http = httpx.Client(verify=sso.tls, base_url=sso.url)
-    assert "one of its groups (&lt;b&gt;)" in user_agent.log_in(http, "/login/sso", "user4.<b>.client:ci").text
+    assert (
+        "one of its groups (&lt;b&gt;, sso:user4@example.com)"
+        in user_agent.log_in(http, "/login/sso", "user4.<b>.client:ci").text
+    )
     assert http.get("/").status_code == 401
 
 
