@@ -66,6 +66,11 @@ class Rig:
         return await self.backfills.get(BackfillRequest("default", "development", backfill.id))
 
 
+@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
+def database_at(request, tmp_path):
+    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+
+
 @pytest.fixture
 async def rig(plane, make):
     await plane.control.scheduler.close()

@@ -87,7 +87,7 @@ async def test_a_body_of_100_megabytes_gets_an_answer_and_no_memory(started, pat
     assert peak() - before < (20_000 if declared else 160_000)
     if path in (UNARY, STREAM):
         assert b"resource_exhausted" in answer.content
-        assert b"larger than 67108864 bytes" in answer.content
+        assert b"larger than 1048576 bytes" in answer.content
 
 
 async def test_a_small_body_that_inflates_to_gigabytes_is_refused_early(started):

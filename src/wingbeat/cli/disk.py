@@ -11,7 +11,6 @@ from wingbeat.cli.errors import CliError, command, existing, other_folder
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.reserve import ROOM, Reserve
 from wingbeat.server.config.settings import Settings
-from wingbeat.server.local.folder import DataFolder
 
 NETWORK = frozenset(
     ["nfs", "nfs4", "cifs", "smb3", "smbfs", "afs", "9p", "fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"]
@@ -59,7 +58,7 @@ def check_disk(settings: Settings) -> None:
     Reserve(folder).make_room()
     free = free_space(folder)
     # A server that has data must start, so that it can be pruned.
-    if free < (ROOM // 2 if DataFolder(folder).is_ours() else LEAST_FREE):
+    if free < (ROOM // 2 if os.access(folder / "layout", os.F_OK) else LEAST_FREE):
         raise CliError(
             f"the disk of the data folder {folder} is full: {format_size(free)} left, at least "
             f"{format_size(LEAST_FREE)} are needed",

@@ -194,7 +194,7 @@ def _check_python(settings: Settings) -> TaskPython:
 
 def _warn_of_private_storage(settings: Settings) -> None:
     folder = settings.storage_folder
-    if (settings.auth or settings.allow_remote or settings.allow_other_users) and folder:
+    if (settings.allow_remote or settings.allow_other_users) and folder and not settings.auth:
         click.echo(
             f"Warning: other users or machines may connect, but data is stored in the folder {folder}. "
             "To open Files, Dirs and DataFrames, clients without access to it need the client plugin, "

@@ -52,7 +52,7 @@ class Reserve:
 def disk_problem(folder: Path) -> str:
     """Empty unless the disk of `folder` is full or nearly so."""
     disk = shutil.disk_usage(folder)
-    if disk.free >= min(LOW, disk.total // 10):
+    if not disk.total or disk.free >= min(LOW, disk.total // 10):
         return ""
     return (
         f"the disk of the data folder is {'full' if disk.free < 4 * ROOM else 'nearly full'} "

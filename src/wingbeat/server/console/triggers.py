@@ -42,9 +42,11 @@ class Trigger(TypedDict):
     irregular: dict[str, int]
 
 
-async def triggers(db: Database, query: TriggersQuery, overlap_by_queue: Mapping[str, str]) -> list[Trigger]:
+async def triggers(
+    db: Database, query: TriggersQuery, overlap_by_queue: Mapping[str, str] | None = None
+) -> list[Trigger]:
     rows, counts = await db.read(lambda c: (c.query(_SELECT, query.scope), c.query(_IRREGULAR, query.scope)))
-    found = {row[:2]: _trigger(row, overlap_by_queue) for row in rows if query.task in ("", row[0])}
+    found = {row[:2]: _trigger(row, overlap_by_queue or {}) for row in rows if query.task in ("", row[0])}
     for task, name, outcome, count in counts:
         if (task, name) in found:
             found[task, name]["irregular"][outcome] = int(count)
