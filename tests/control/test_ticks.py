@@ -200,6 +200,18 @@ async def test_a_fixed_rate_is_backfilled_before_its_deployment(rig):
     assert (await rig.backfill("2025-01-01", "2025-01-02", dry_run=True)).counts == {"pending": 8}
 
 
+@pytest.mark.parametrize("minutes", [-170, 1, 170])
+async def test_a_rates_succeeded_times_are_skipped_after_its_phase_has_moved(rig, minutes):
+    await rig.deploy(rate=6)
+    await rig.sql("UPDATE triggers SET updated_at = ?", 3 * 3600 * 10**6)
+    await rig.settle(await rig.backfill("2025-01-01", "2025-01-01", concurrency=4))
+    for run, _ in (await rig.runs())[:3]:
+        await rig.plane.succeeds(run)
+    await rig.sql("UPDATE triggers SET updated_at = updated_at + ?", minutes * 60 * 10**6)
+    plan = await rig.backfill("2025-01-01", "2025-01-01", skip_succeeded=True, dry_run=True)
+    assert [time.state for time in plan.times] == ["skipped", "skipped", "skipped", "pending"]
+
+
 @pytest.mark.parametrize(
     ("fields", "message"),
     [

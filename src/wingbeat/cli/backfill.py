@@ -60,6 +60,8 @@ def backfill(
     """
     if sum(each is not None for each in (trigger, watch, cancel)) > 1:
         raise CliError("give only one of TRIGGER, --watch and --cancel", _EXAMPLE, EXIT_USAGE)
+    if (watch or cancel) and (start or end or skip_succeeded or dry_run):
+        raise CliError("--watch and --cancel take no range and no --dry-run", "wingbeat backfill", EXIT_USAGE)
     if (trigger is not None or start or end or skip_succeeded or dry_run) and not (trigger and start):
         raise CliError("a backfill needs a trigger and --from", _EXAMPLE, EXIT_USAGE)
     server = chosen_server(values)

@@ -67,7 +67,18 @@ def times_in_range(c: Connection, key: Key, start: str, end: str, now: dt.dateti
     return times
 
 
-def succeeded_times(c: Connection, key: Key, since: dt.datetime) -> set[dt.datetime]:
+def succeeded_times(c: Connection, key: Key, first: dt.datetime) -> set[dt.datetime]:
+    """The times of the schedule from `first` on that have succeeded. A rate's phase moves when its trigger is switched
+    on or off, so each of its runs counts for the nearest time."""
+    schedule = _schedule(c, key)
+    if not isinstance(schedule, Every):
+        return _succeeded_runs(c, key, first)
+    interval = dt.timedelta(seconds=schedule.seconds)
+    since = first - min(interval / 2, first - from_micros(0))
+    return {first + (each - since) // interval * interval for each in _succeeded_runs(c, key, since)}
+
+
+def _succeeded_runs(c: Connection, key: Key, since: dt.datetime) -> set[dt.datetime]:
     """The times for which a run of the trigger, or a rerun of one, has succeeded and is still stored."""
     sql = (
         "SELECT created_at, run, trigger_name, phase, run_spec FROM actions WHERE org = ? AND project = ? AND "
