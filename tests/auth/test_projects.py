@@ -248,3 +248,8 @@ def test_backfills_and_usage_keep_to_the_callers_projects(team):
     assert post(outsider, "backfills/list", project="other", domain="development").status_code == 403
     assert [each["project"] for each in post(outsider, "usage").json()] == ["default"]
     assert post(outsider, "usage", project="other").status_code == 409
+
+
+def test_free_disk_space_is_a_metric(team):
+    metrics = team.http.get("/metrics", headers={"authorization": f"Bearer {team.owner}"}).text
+    assert float(metrics.partition('wingbeat_disk_free_bytes{folder="data"}')[2].split()[0]) > 0

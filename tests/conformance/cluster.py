@@ -48,6 +48,7 @@ NOT_ON_CLUSTERS = {
     "test_images": "images are built on one computer only",
     "test_immutable": "about the storage folder",
     "test_masked_errors": "errors are not masked in pods",
+    "test_team_limits": "about files and quotas of one computer",
     "test_plugins": "about plugins of one computer",
     "test_refused_and_plain": "about one computer",
     "test_suite": "about the suite",

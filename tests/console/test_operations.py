@@ -1,4 +1,5 @@
 import re
+import sqlite3
 import sys
 
 import httpx
@@ -97,6 +98,26 @@ def test_toggle_a_trigger_and_rerun_its_run_for_another_time(page, shop):
     confirm(page, "Run now")
     returns(page, re.compile("audited 20(?!2[04])"))
     expect(page.get_by_role("link", name="leap-day")).to_be_visible()
+
+
+def test_a_triggers_page_shows_its_irregular_ticks(page, shop):
+    tick = (
+        "local",
+        SCOPE["project"],
+        SCOPE["domain"],
+        "shop.audit",
+        "leap-day",
+        10**15,
+        10**14,
+        3,
+        "missed",
+        "<b>",
+        "",
+    )
+    with sqlite3.connect(shop.data / "wingbeat.db") as database:
+        database.execute(f"INSERT INTO trigger_ticks VALUES ({', '.join('?' * len(tick))})", tick)
+    page.goto(f"{PROJECT}/triggers/shop.audit/leap-day")
+    expect(page.get_by_role("row").filter(has_text="missed")).to_contain_text(re.compile("1973.* to .*2001.*<b>"))
 
 
 def test_a_viewer_is_offered_no_operation(page):

@@ -204,8 +204,7 @@ class Assembly(ABC):
         if self.has_control_plane:
             data.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._reserve.make_room()
-            DISK_FREE.set_function(self._reserve.free_bytes)
-            self.watch_dependency("disk", partial(asyncio.to_thread, self._reserve.check))
+            self.watch_dependency("disk", partial(asyncio.to_thread, self._check_disk))
             self.database = await open_database(settings.database_location, url_file=settings.database_file)
             self._stack.push_async_callback(self.database.close)
             self.checks["database"] = lambda: self.database.read(lambda connection: connection.query("SELECT 1"))
@@ -225,6 +224,10 @@ class Assembly(ABC):
             self.data_server = DataServer(data / "transfer", settings.storage_uri, **options)
             await self.data_server.start()
             self._stack.push_async_callback(self.data_server.stop)
+
+    def _check_disk(self) -> None:
+        DISK_FREE.labels("data").set(self._reserve.free_bytes())
+        self._reserve.check()
 
     async def _check_storage(self) -> None:
         if isinstance(self.storage, FolderStorage):

@@ -15,7 +15,7 @@ from prometheus_client.registry import CollectorRegistry
 from wingbeat.engine import Controller
 from wingbeat.server.web.application import Application
 
-DISK_FREE = Gauge("wingbeat_disk_free_bytes", "Free space on the disk of the data folder.")
+DISK_FREE = Gauge("wingbeat_disk_free_bytes", "Free space on the disk of a folder.", ["folder"])
 
 
 class Figures:
