@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.support.waiting import until
 
 from wingbeat import __version__
 from wingbeat.cli.running import readiness
@@ -293,12 +294,18 @@ def test_reset_without_a_folder_is_fine(cli: Cli) -> None:
     assert cli("reset", "--yes") == Result(0, f"The data folder {cli.data} does not exist: nothing to remove.\n", "")
 
 
-def test_a_large_log_is_rotated_at_the_next_start(cli: Cli) -> None:
+def test_a_large_log_is_rotated_at_the_next_start_and_while_the_server_runs(cli: Cli) -> None:
     DataFolder(cli.data).prepare()
     (cli.data / "server.log").write_bytes(old := b"old line\n" * (2 << 20))
     assert cli("up", "--detach").code == 0
     assert (cli.data / "server.log.1").read_bytes() == old
     assert "old line" not in (cli.data / "server.log").read_text()
+    with (cli.data / "server.log").open("ab") as log:
+        log.write(new := b"new line\n" * (2 << 20))
+    until(lambda: (cli.data / "server.log").stat().st_size < len(new), 30, "the log is rotated")
+    assert new in (cli.data / "server.log.1").read_bytes()
+    assert cli("stop").code == 0
+    assert (cli.data / "server.log").read_text().startswith("{"), "the server writes on from the start of the file"
 
 
 DYING_SERVER = """

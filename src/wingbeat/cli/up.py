@@ -32,10 +32,9 @@ from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 from wingbeat.server.local.isolation import choose_isolation
+from wingbeat.server.local.log_rotation import keep_rotating, rotate
 
 READY_SECONDS = 60.0
-_LOG_SIZE = 10 << 20
-"""Bytes of server.log from which on a new one is begun; the one before is kept."""
 _LOG_VARIABLE = "_WINGBEAT_LOG"
 """How a server in the background learns where its output goes."""
 _TAIL = 15
@@ -115,6 +114,8 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         folder.announce(info)
         try:
             threading.Thread(target=_greet, args=(settings, folder, info), daemon=True).start()
+            if info.log:
+                threading.Thread(target=keep_rotating, args=(folder.log_file,), daemon=True).start()
             # Only now: this import takes a while, and the checks above need none of it.
             from wingbeat.server.local.app import run_server
 
@@ -302,8 +303,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     for warning in settings.warnings():
         click.echo(f"Warning: {warning}", err=True)
     log = folder.log_file
-    if log.exists() and log.stat().st_size > _LOG_SIZE:
-        log.rename(log.with_suffix(".log.1"))
+    rotate(log)
     arguments, passwords = _without_passwords(arguments)
     with log.open("ab") as output:
         os.fchmod(output.fileno(), 0o600)
