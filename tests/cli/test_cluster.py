@@ -184,6 +184,17 @@ def test_passwords_in_a_flyte_file_stay_out_of_the_manifests(cli):
         ("settings: {keep_runs: 6M}", "keep_runs (from `settings`): '6M' could mean"),
         ("settings: {keep_run: 6d}", "did you mean keep_runs"),
         ("storage: my-bucket", "`storage` must be a URI"),
+        ("databaseSecret: POSTGRES", "databaseSecret is 'POSTGRES', but must be a Kubernetes name, of lower-case"),
+        ("ingress: {host: 'a b'}", "ingress.host is 'a b', but must be a Kubernetes name"),
+        ("podAnnotations: {a: b, team: }", "podAnnotations['team'] is empty, but must be text"),
+        ("service: {annotations: {1: b}}", "a key of service.annotations is 1, but must be text"),
+        ("connectors: ['http://a', b]", "connectors[1] is 'b', but must be an http:// or https:// URL"),
+        ("replicas: -1", "replicas is -1, but must be a whole number from 0"),
+        ("webhookPort: 80", "from 1024 to 65535"),
+        ("appsGateway: 'no'", "appsGateway is 'no', but must be true or false"),
+        ("mode: server", "must be one of serve, controller"),
+        ("ingress: true", "ingress is True, but must be a mapping"),
+        ("ingress: {enable: true}", "ingress.enable is not a known value; did you mean ingress.enabled?"),
     ],
 )
 def test_values_that_the_server_would_reject_are_rejected_before_it_is_deployed(cli, values, words):

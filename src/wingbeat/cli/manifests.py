@@ -58,6 +58,7 @@ def manifests(
     """Print the Kubernetes manifests of the controller, or of the whole back end, for `kubectl apply -f -`."""
     from wingbeat.apps.settings import Addresses
     from wingbeat.server.kubernetes import manifests as made
+    from wingbeat.server.kubernetes.chart.parsing import parse_values
     from wingbeat.server.kubernetes.chart.values import Values
 
     given = _read_values(values) if values else {"mode": "controller"}
@@ -74,7 +75,7 @@ def manifests(
     keys = {field.name: field.encode_name for field in msgspec.structs.fields(Values)}
     given |= {keys[name]: each for name, each in options.items() if each not in (None, "", ())}
     try:
-        chosen = msgspec.convert(given, Values)
+        chosen = parse_values(given)
         objects = made.installation(_with_pods(chosen, pods) if pods else chosen, namespace)
         if values:
             _check_settings(chosen)
