@@ -101,4 +101,20 @@ spec:
             namespace: {{ toJson .Release.Namespace }}
           annotations:
             summary: "Pod logs could not be archived."
+        - alert: "WingbeatCertificateExpiring"
+          expr: {{ toJson (printf "wingbeat_certificate_expiry_seconds{%s} < 21 * 86400" $job) }}
+          for: "1h"
+          labels:
+            severity: "warning"
+            namespace: {{ toJson .Release.Namespace }}
+          annotations:
+            summary: "The TLS certificate expires within three weeks."
+        - alert: "WingbeatTicksLost"
+          expr: {{ toJson (printf "increase(wingbeat_trigger_ticks_total{%s,outcome=~\"missed|failed\"}[30m]) > 0" $job) }}
+          for: "0m"
+          labels:
+            severity: "warning"
+            namespace: {{ toJson .Release.Namespace }}
+          annotations:
+            summary: "A trigger did not start its run; see wingbeat triggers."
 {{- end }}

@@ -48,6 +48,20 @@ ALERTS = (
         'increase(wingbeat_log_archive_total{%s,outcome="failed"}[30m]) > 0',
         "Pod logs could not be archived.",
     ),
+    (
+        "CertificateExpiring",
+        "warning",
+        "1h",
+        "wingbeat_certificate_expiry_seconds{%s} < 21 * 86400",
+        "The TLS certificate expires within three weeks.",
+    ),
+    (
+        "TicksLost",
+        "warning",
+        "0m",
+        'increase(wingbeat_trigger_ticks_total{%s,outcome=~"missed|failed"}[30m]) > 0',
+        "A trigger did not start its run; see wingbeat triggers.",
+    ),
 )
 
 
