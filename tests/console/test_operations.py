@@ -120,6 +120,27 @@ def test_a_triggers_page_shows_its_irregular_ticks(page, shop):
     expect(page.get_by_role("row").filter(has_text="missed")).to_contain_text(re.compile("1973.* to .*2001.*<b>"))
 
 
+def test_backfill_a_trigger_and_stop_a_backfill(page, shop):
+    shop.flyte("deploy", "--domain", "staging", "nightly.py", "env", cwd=PROGRAMS)
+    page.goto(f"{PROJECT.replace(SCOPE['domain'], 'staging')}/triggers/nightly.load/daily")
+    newest = region(page, "Backfills").locator("tbody tr").first
+    confirm(page, "Start backfill", {"First day": "2020-12-29", "Last day": "2020-12-30"})
+    expect(newest).to_contain_text(re.compile("finished.*2 succeeded"))
+    button(page, "Start backfill").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Skip the times").check()
+    for label, value in {"First day": "2021-01-05", "Last day": "2021-01-04", "Runs at a time": "2"}.items():
+        dialog.get_by_label(label).fill(value)
+    button(dialog, "Start backfill").click()
+    expect(dialog).to_contain_text("after its end")
+    dialog.get_by_label("First day").fill("2020-12-30")
+    button(dialog, "Start backfill").click()
+    for progress in ("1 skipped", "1 succeeded", "2 running", "2 pending"):
+        expect(newest).to_contain_text(progress)
+    confirm(page, "Stop backfill")
+    expect(newest).to_contain_text("4 cancelled")
+
+
 def test_a_viewer_is_offered_no_operation(page):
     """test_session.py has real roles, on a server without tasks and apps."""
     page.route("**/v1/session", lambda route: route.fulfill(json={"user": "guest", "roles": {"default": "viewer"}}))

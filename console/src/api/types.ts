@@ -94,6 +94,26 @@ export interface AttemptUsage {
   memory: number;
 }
 
+export interface Backfill {
+  id: string;
+  task: string;
+  trigger: string;
+  first: string;
+  last: string;
+  concurrency: number;
+  state: "cancelled" | "cancelling" | "failed" | "finished" | "planned" | "running";
+  error: string;
+  created_by: string;
+  counts: Record<string, number>;
+  times: BackfillTime[];
+}
+
+export interface BackfillTime {
+  due: string;
+  state: "cancelled" | "failed" | "pending" | "pruned" | "running" | "skipped" | "succeeded";
+  run: string;
+}
+
 export interface BudgetUse {
   total: Amount;
   used: Amount;

@@ -3,6 +3,7 @@ import { usePathParams } from "../lib/location";
 import { RunList } from "../runs/RunList";
 import { Page, Section } from "../ui/layout";
 import { Empty, Loaded } from "../ui/states";
+import { Backfills } from "./Backfills";
 import { IrregularTicks } from "./IrregularTicks";
 import { TriggerTable } from "./TriggerTable";
 
@@ -10,11 +11,13 @@ import { TriggerTable } from "./TriggerTable";
 export default function TriggersPage() {
   const { task, name } = usePathParams();
   const query = useResource("triggers", { task });
+  const shown = query.data?.find((each) => each.name === name);
   return (
     <Page title={name ?? "Triggers"}>
       <Loaded query={query}>
         {(triggers) => <TriggerTable triggers={triggers.filter((each) => !name || each.name === name)} />}
       </Loaded>
+      {shown && !shown.on_artifact && <Backfills {...shown} />}
       {name && <IrregularTicks trigger={`${task}/${name}`} />}
       {name && (
         <Section title="Runs">

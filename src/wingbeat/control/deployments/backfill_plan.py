@@ -9,15 +9,7 @@ from itertools import islice
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec
 from flyteidl2.task.run_pb2 import RunSpec
 
-from wingbeat.control.deployments.schedules import (
-    BadSchedule,
-    Cron,
-    Every,
-    Schedule,
-    SecondsField,
-    schedule_of,
-    times_between,
-)
+from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, stored_schedule, times_between
 from wingbeat.control.deployments.triggers import KEY, Key, missing_trigger
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import InvalidRequest
@@ -52,7 +44,7 @@ def times_in_range(c: Connection, key: Key, start: str, end: str, now: dt.dateti
     first = _parse("--from", start, zone, dt.time.min)
     last = _parse("--to", end, zone, dt.time.max) if end else now
     if first > last:
-        raise InvalidRequest(f"the range starts at {start}, after its end ({end or 'now'}); correct --from or --to")
+        raise InvalidRequest(f"the range starts at {start}, after its end ({end or 'now'}); correct one of them")
     if isinstance(schedule, Every) and first < schedule.start:  # A rate also has times before it was deployed.
         interval = dt.timedelta(seconds=schedule.seconds)
         schedule = Every(schedule.seconds, first + (schedule.start - first) % interval)
@@ -103,9 +95,7 @@ def _schedule(c: Connection, key: Key) -> Schedule:
     if not automation.HasField("schedule"):
         raise InvalidRequest(f"trigger {key[4]!r} has no schedule; only Cron and FixedRate triggers can be backfilled")
     try:
-        return schedule_of(automation, from_micros(updated_at))
-    except SecondsField as old:
-        return old.schedule
+        return stored_schedule(automation, from_micros(updated_at))
     except BadSchedule as error:
         raise InvalidRequest(f"the schedule of trigger {key[4]!r} cannot be used: {error}") from None
 

@@ -32,7 +32,7 @@ _SCOPE = "org = ? AND project = ? AND domain = ?"
 
 
 class BackfillRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """For `wingbeat backfill` only: it changes with the command."""
+    """For `wingbeat backfill` and the console only: it changes with them."""
 
     project: Name
     domain: Name

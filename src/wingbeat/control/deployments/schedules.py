@@ -98,6 +98,14 @@ def _within_calendar() -> Iterator[None]:
         ) from None
 
 
+def stored_schedule(automation: Any, since: dt.datetime) -> Schedule:
+    """`schedule_of` for a deployed trigger, which an earlier release may have accepted with six fields."""
+    try:
+        return schedule_of(automation, since)
+    except SecondsField as old:
+        return old.schedule
+
+
 def schedule_of(automation: Any, since: dt.datetime) -> Schedule:
     """The schedule of a TriggerAutomationSpec. A rate without a start time counts from `since`, when the trigger was
     switched on. Raises BadSchedule."""

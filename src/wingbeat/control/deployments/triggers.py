@@ -190,10 +190,8 @@ def _status(row: tuple[Any, ...]) -> Any:
 
 
 def missing_trigger(key: Key) -> Missing:
-    return Missing(
-        f"trigger {key[4]!r} of task {key[3] or '(any)'} not found in {key[1]}/{key[2]}; list triggers with: flyte "
-        "get trigger"
-    )
+    task = f" of task {key[3]}" if key[3] else ""
+    return Missing(f"trigger {key[4]!r}{task} not found in {key[1]}/{key[2]}; list triggers with: flyte get trigger")
 
 
 def trigger_key(name: Any) -> Key:

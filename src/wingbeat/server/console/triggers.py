@@ -11,7 +11,7 @@ from flyteidl2.trigger.trigger_definition_pb2 import TriggerSpec
 
 from wingbeat.control.deployments.backfill_plan import resolve_trigger
 from wingbeat.control.deployments.overlap import overlap_policy
-from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, SecondsField, schedule_of
+from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, stored_schedule
 from wingbeat.control.deployments.ticks import Tick, irregular_ticks
 from wingbeat.control.rpc.clock import now
 from wingbeat.database import Database
@@ -62,9 +62,7 @@ def _trigger(row: tuple[Any, ...], overlap_by_queue: Mapping[str, str]) -> Trigg
     automation, schedule = TriggerAutomationSpec.FromString(bytes(spec)), None
     if automation.HasField("schedule"):
         try:
-            schedule = schedule_of(automation, from_micros(updated))
-        except SecondsField as old:
-            schedule = old.schedule
+            schedule = stored_schedule(automation, from_micros(updated))
         except BadSchedule as bad:
             error = str(bad)
     return {
