@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-import subprocess
 
 import pytest
 from faults_support import check_nothing_left, overlaps, pause, stamps, until
@@ -11,26 +10,6 @@ from faults_support import check_nothing_left, overlaps, pause, stamps, until
 pytestmark = [pytest.mark.faults, pytest.mark.slow, pytest.mark.timeout(400)]
 
 N = 60
-
-
-@pytest.fixture
-def disk(tmp_path):
-    """A small disk of its own."""
-    place = tmp_path / "disk"
-    place.mkdir()
-    done = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", place], capture_output=True, text=True)
-    if done.returncode != 0:
-        pytest.skip(f"a small disk can only be made by one who may mount: {done.stderr.strip()}")
-    yield place
-    subprocess.run(["umount", "--lazy", place], check=True)
-
-
-@pytest.fixture
-def crowded(disk, make_server):
-    """A server on the small disk; stopped before the disk goes."""
-    server = make_server(disk / "data")
-    yield server
-    server.stop(check=False)
 
 
 def fill(disk):

@@ -5,7 +5,7 @@ import sqlite3
 import pytest
 from faults_support import until
 from flyteidl2.task.run_pb2 import RunSpec
-from test_disk_full import crowded, disk, fill  # noqa: F401
+from test_disk_full import fill
 
 pytestmark = [pytest.mark.faults, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -31,7 +31,7 @@ def test_a_backfill_of_a_year_starts_one_run_per_day_through_three_crashes(serve
     assert len(start_times()) == len(set(start_times())) == 365
 
 
-def test_on_a_full_disk_the_server_starts_reports_revokes_and_prunes(crowded, disk, folder):  # noqa: F811
+def test_on_a_full_disk_the_server_starts_reports_revokes_and_prunes(crowded, disk, folder):
     server, options = crowded, ("--auth", "--isolation", "host")
     server.up(*options)
     server.wingbeat("users", "add", "ann", cwd=server.home)
