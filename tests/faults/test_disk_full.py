@@ -95,7 +95,9 @@ def test_an_abort_ends_its_processes_on_a_full_disk(crowded, disk, folder):
     check_database(server)
 
 
-def test_a_server_that_is_killed_on_a_full_disk_opens_when_there_is_room_again(crowded, disk, folder, flock):
+def test_a_server_that_is_killed_on_a_full_disk_starts_and_goes_on_when_there_is_room_again(
+    crowded, disk, folder, flock
+):
     server = crowded
     server.up("--cpus", "4")
     run = server.start("flock", "main", "--folder", str(folder), "--n", str(N), "--seconds", "0.3")
@@ -103,10 +105,9 @@ def test_a_server_that_is_killed_on_a_full_disk_opens_when_there_is_room_again(c
     fill(disk)
     pause(2)
     server.kill()
-    refused = server.wingbeat("up", "--detach", check=False)
-    assert refused.returncode != 0 and "is full" in words(refused)
-    make_room(disk)
     server.up("--cpus", "4")
+    assert "is full" in words(server.wingbeat("status"))
+    make_room(disk)
     seen = server.summary(run)
     assert (seen["phase"], seen["outputs"]) == ("SUCCEEDED", [flock.expected(N)]), server.ask("failure", run=run)
     assert not [pair for each in stamps(folder).values() for pair in overlaps(each)]
