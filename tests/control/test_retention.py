@@ -124,6 +124,37 @@ async def test_a_file_of_an_old_run_that_a_later_one_was_given_keeps_the_old_run
     assert await runs(plane) == {"maker", "user"} and await files(plane, "/maker/a0/1/file")
 
 
+async def test_a_run_that_starts_during_a_long_sweep_keeps_the_old_run_whose_file_it_was_given(plane, make):
+    for name in [*(f"old{number}" for number in range(20)), "young"]:
+        await run(plane, name, raw=b"data")
+    uri = plane.storage.join("raw", "default", "development", "young", "a0", "1", "file")
+    deleting, most, at = set(), 0, dt.datetime.now(dt.UTC)
+
+    class Slow:
+        def __getattr__(self, name):
+            return getattr(plane.storage, name)
+
+        async def delete_prefix(self, prefix):
+            nonlocal most, at
+            deleting.add(prefix)
+            most = max(most, len(deleting))
+            if prefix.endswith("raw/default/development/old0"):
+                spec = make.task_spec(takes=make.variables(path=3))
+                await plane.create("user", task_spec=spec, inputs=make.inputs(path=uri))
+                created.set()
+            elif "/old0" not in prefix:
+                await created.wait()
+                at += dt.timedelta(minutes=1)
+            await plane.storage.delete_prefix(prefix)
+            deleting.remove(prefix)
+
+    created = asyncio.Event()
+    pruning = Retention(plane.db, plane.store, Slow(), RunLogs(), clock=lambda: at)
+    assert (await pruning.prune(RetentionPolicy(runs=0))).kept_runs == 1
+    assert await runs(plane) == {"young", "user"} and await files(plane, "/young/a0/1/file")
+    assert most > 1, "runs are removed concurrently"
+
+
 async def test_the_run_that_made_an_artifact_stays_until_the_artifact_is_deleted(plane):
     await run(plane, "maker", raw=b"data")
     artifact = CreateArtifactRequest()

@@ -12,7 +12,7 @@ import contextlib
 import datetime as dt
 import re
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -44,6 +44,10 @@ BEING_SENT = 3600.0
 EVERY = 6 * 3600.0
 SHORTEST_INTERVAL = 15.0
 READ_AT_ONCE = 64
+CONCURRENT_REMOVALS = 4
+"""Of runs. One at a time falls behind a busy server; more would occupy every thread that the engine reads files with."""
+COMMIT_DELAY = dt.timedelta(seconds=10)
+"""How long after its creation time a run is assumed to be visible in the database."""
 FINALIZER_BACKOFF = (0, 0.05, 0.2, 0.5, 1, 3, 5)
 
 _INPUTS = re.compile(r"(.*/offloaded-inputs/[0-9a-f]{64})/")
@@ -124,8 +128,11 @@ class _Plan(msgspec.Struct, kw_only=True):
     tops: dict[Owner, list[str]]
     """The topmost folders of each, in the order in which they go."""
     result: Pruned
-    read: dict[str, set[Owner]] = {}
-    """What the inputs of runs refer to that have begun since."""
+    checked_until: dt.datetime
+    newly_used: set[Owner] = set()
+    """What the runs refer to that were created after the plan, up to `checked_until` at least."""
+    read: set[str] = set()
+    """The inputs of those runs."""
 
 
 class Retention:
@@ -186,7 +193,8 @@ class Retention:
     # - what goes -
 
     async def _plan(self, policy: Policy, runs: Collection[RunId]) -> _Plan:
-        at = self._clock().timestamp()
+        began = self._clock()
+        at = began.timestamp()
         ends = await self._db.read(run_ends)
         if runs:
             ends = {run: _end_of(run, ends) for run in runs}
@@ -230,6 +238,7 @@ class Retention:
             # Outputs before the files that they name: without its outputs nobody takes an action for a usable one.
             tops={owner: sorted(theirs, key=lambda top: (top in last, top)) for owner, theirs in tops.items()},
             result=Pruned(kept_runs=len(emptied & stay), kept_uploads=len(aged - (old - stay))),
+            checked_until=began,
         )
 
     async def _still_used(
@@ -283,15 +292,10 @@ class Retention:
         if policy.cache is not None:
             until = int((began.timestamp() - policy.cache) * 1e6)
             await self._db.write(lambda c: c.execute("DELETE FROM cached_outputs WHERE updated_at < ?", (until,)))
-        for run in sorted(plan.emptied):
-            whole = run in plan.forgotten
-            size = plan.sizes[run] + (await self._logs.size(run) if whole else 0)
-            if run in await self._newly_used(plan, began) or not await self._remove_run(run, plan, whole=whole):
-                result.kept_runs += 1
-                continue
-            (result.runs if whole else result.data).add(size)
-            GONE.labels("runs" if whole else "data").inc()
-            FREED.inc(size)
+        runs = iter(sorted(plan.emptied))
+        removals = [self._remove_runs(runs, plan) for _ in range(CONCURRENT_REMOVALS)]
+        for error in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
+            raise error
         for run in sorted(plan.silenced):
             if size := await self._logs.size(run):
                 await self._logs.remove(run)
@@ -299,7 +303,7 @@ class Retention:
                 GONE.labels("logs").inc()
                 FREED.inc(size)
         for upload in sorted(plan.uploads):
-            if upload in await self._newly_used(plan, began):
+            if upload in await self._newly_used(plan):
                 result.kept_uploads += 1
                 continue
             await self._storage.delete_prefix(upload)
@@ -310,14 +314,28 @@ class Retention:
             await self._db.write(remove_unused_blobs)
         return result
 
-    async def _newly_used(self, plan: _Plan, began: dt.datetime) -> set[Owner]:
-        """What runs refer to that have begun since the plan was made."""
-        since = int(began.timestamp() * 1e6)
+    async def _remove_runs(self, runs: Iterator[RunId], plan: _Plan) -> None:
+        for run in runs:
+            whole = run in plan.forgotten
+            size = plan.sizes[run] + (await self._logs.size(run) if whole else 0)
+            if run in await self._newly_used(plan) or not await self._remove_run(run, plan, whole=whole):
+                plan.result.kept_runs += 1
+                continue
+            (plan.result.runs if whole else plan.result.data).add(size)
+            GONE.labels("runs" if whole else "data").inc()
+            FREED.inc(size)
+
+    async def _newly_used(self, plan: _Plan) -> set[Owner]:
+        """What the runs refer to that were created after the plan. Each call reads only the newest of them."""
+        since, until = int(plan.checked_until.timestamp() * 1e6), self._clock() - COMMIT_DELAY
         found = await self._db.read(lambda c: named(c, plan.folders, runs_since=since))
+        plan.newly_used.update(*found.values())
         for uri in await self._db.read(lambda c: inputs_since(c, since)):
             if uri not in plan.read:
-                plan.read[uri] = await self._named_in(uri, plan.folders)
-        return set().union(*found.values(), *plan.read.values())
+                plan.newly_used.update(await self._named_in(uri, plan.folders))
+                plan.read.add(uri)
+        plan.checked_until = max(plan.checked_until, until)
+        return plan.newly_used
 
     async def _remove_run(self, run: RunId, plan: _Plan, *, whole: bool) -> bool:
         """False when it has to stay: it goes on after all."""
