@@ -23,6 +23,8 @@ PROGRAMS = (
     "more_libraries",
     "reusable",
     "bulk",
+    "fairness",
+    "soak",
     "folder",
     "console",
     "images",

@@ -25,6 +25,8 @@ from wingbeat.storage import Signer
 
 FILES = 4
 PIECE = 1 << 20
+WARM_UP = 100
+"""Calls that are not measured, while the server finishes starting."""
 
 
 def enqueue(server: Server, run: str, child: str) -> float:
@@ -138,10 +140,10 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
                 run = f"bulk{round}"
                 server.create_run(run, command_spec("sleep", "600"))
                 times = []
-                for i in range(100):
+                for i in range(WARM_UP + 300):
                     times.append(enqueue(server, run, f"quiet{i}"))
                     time.sleep(0.01)
-                quiet.append(percentile(times, 0.99))
+                quiet.append(percentile(times[WARM_UP:], 0.99))
                 places = locations(server, digest, round)
                 calls: list[tuple[Any, ...]] = [(put, place.signed_url, size, piece, digest) for place in places]
                 seconds, times = while_going(side_by_side(calls), server, run, "up")
@@ -173,8 +175,8 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     return [
         Row(f"{label} up", "MiB/s", up, disk, "digest, write and fsync, no network"),
         Row(f"{label} down", "MiB/s", down),
-        Row("Enqueue p99 while up", "ms", busy_up, quiet, "with no transfers", "< 100"),
-        Row("Enqueue p99 while down", "ms", busy_down, quiet, "with no transfers", "< 100"),
+        Row("Enqueue p99 while up", "ms", busy_up, quiet, "with no transfers", "ratio < 10"),
+        Row("Enqueue p99 while down", "ms", busy_down, quiet, "with no transfers", "ratio < 10"),
         Row("peak memory, server", "MiB", memory, [], "", "< 200"),
         Row("peak memory, bulk data process", "MiB", other, [], "", "< 200"),
     ], []
