@@ -45,7 +45,7 @@ EVERY = 6 * 3600.0
 SHORTEST_INTERVAL = 15.0
 READ_AT_ONCE = 64
 CONCURRENT_REMOVALS = 4
-"""Of runs. One at a time falls behind a busy server; more would occupy every thread that the engine reads files with."""
+"""Of runs. One at a time falls behind a busy server; more would take all threads that the engine reads files with."""
 COMMIT_DELAY = dt.timedelta(seconds=10)
 """How long after its creation time a run is assumed to be visible in the database."""
 FINALIZER_BACKOFF = (0, 0.05, 0.2, 0.5, 1, 3, 5)
