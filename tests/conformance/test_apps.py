@@ -28,7 +28,10 @@ class Apps:
 
     def get(self, name: str, path: str = "", **parameters: str | int) -> httpx.Response:
         """The answer of an app to a request, which waits until the app is there."""
-        answer = httpx.get(f"{self.endpoint(name)}{path}", params=parameters, timeout=100, follow_redirects=True)
+        try:
+            answer = httpx.get(f"{self.endpoint(name)}{path}", params=parameters, timeout=100, follow_redirects=True)
+        except httpx.TimeoutException:
+            pytest.fail(f"no response within 100 s\n{self.diagnose(name)}")
         assert answer.status_code == 200, f"{answer.text}\n{self.diagnose(name)}"
         return answer
 

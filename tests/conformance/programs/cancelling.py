@@ -6,6 +6,8 @@ import flyte
 import flyte.errors
 
 env = flyte.TaskEnvironment(name="cancelling", resources=flyte.Resources(cpu="10m"))
+FOREVER = 86400.0
+"""These runs are submitted long before their tests abort them."""
 
 
 @env.task
@@ -21,7 +23,7 @@ async def quick(x: int) -> int:
 
 @env.task
 async def main() -> list[str]:
-    slow = asyncio.create_task(sleeper(600.0))
+    slow = asyncio.create_task(sleeper(FOREVER))
     first = await quick(1)
     slow.cancel()
     seen = []
@@ -43,13 +45,13 @@ async def again() -> list[str]:
 
 @env.task
 async def sleeping_tree(n: int = 2) -> list[str]:
-    return list(await asyncio.gather(*(sleeper(600.0 + i) for i in range(n))))
+    return list(await asyncio.gather(*(sleeper(FOREVER + i) for i in range(n))))
 
 
 @env.task
 async def resigned() -> str:
     """Goes on without its child."""
     try:
-        return await sleeper(600.0)
+        return await sleeper(FOREVER)
     except flyte.errors.ActionAbortedError:
         return "without it"

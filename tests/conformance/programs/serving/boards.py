@@ -20,7 +20,8 @@ def serve():
 
 birds = AppEnvironment(
     name="birds",
-    args="streamlit run boards/birds.py --server.port 8080 --server.headless true --browser.gatherUsageStats false",
+    args="streamlit run boards/birds.py --server.port 8080 --server.headless true --browser.gatherUsageStats false"
+    " --browser.serverAddress localhost",  # Without it, Streamlit asks an outside service for its address.
     include=["boards/birds.py"],
     image=image,
     requires_auth=False,

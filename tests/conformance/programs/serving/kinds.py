@@ -129,7 +129,8 @@ def listen():
 
 page = AppEnvironment(
     name="page",
-    args="streamlit run parts/page.py --server.port 8080 --server.headless true --browser.gatherUsageStats false",
+    args="streamlit run parts/page.py --server.port 8080 --server.headless true --browser.gatherUsageStats false"
+    " --browser.serverAddress localhost",  # Without it, Streamlit asks an outside service for its address.
     include=["parts/page.py"],
     requires_auth=False,
 )
