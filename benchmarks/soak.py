@@ -1,4 +1,4 @@
-"""200,000 actions in small runs at a fixed rate, with retention on: memory and disk must level off."""
+"""200,000 actions in small runs, with retention on: memory and disk must level off."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from benchmarks.table import Row
 
 RUN_SIZE = 25
 ACTIONS_PER_SECOND = 110
+"""At most. What retention keeps is proportional to the rate."""
 IN_FLIGHT = 4
 SAMPLE_SECONDS = 7  # no divisor of the sweep intervals
 RETENTION = ("--keep-runs", "40s", "--gc-ttl", "0")
