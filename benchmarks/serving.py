@@ -96,7 +96,7 @@ class Server:
                 answer = connection.getresponse()
                 answer.read()
                 if answer.status == 200:
-                    self._connection = connection
+                    connection.close()
                     return time.monotonic()
             time.sleep(0.004)
         raise RuntimeError("not ready within 120 s")
