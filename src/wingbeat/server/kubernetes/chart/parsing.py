@@ -10,7 +10,7 @@ import msgspec
 from wingbeat.server.kubernetes.chart.values import Json, Name, Url, Values
 
 _RULES: dict[Any, str] = {
-    get_args(Name)[1]: "a Kubernetes name, of lower-case letters, digits, '-' and '.'",
+    get_args(Name)[1]: "the name of a Kubernetes object or a host, of lower-case letters, digits, '-' and '.'",
     get_args(Url)[1]: "an http:// or https:// URL",
     str: 'text; put numbers, true, false and empty values in quotes, as in ""',
     int: "a whole number",
@@ -50,9 +50,10 @@ def _problem(value: Any, kind: Any, path: str) -> str:
         parts += [(each, get_args(bare)[1], f"{path}[{key!r}]") for key, each in value.items()]
     elif isinstance(value, list) and get_origin(bare) is list:
         parts = [(each, get_args(bare)[0], f"{path}[{at}]") for at, each in enumerate(value)]
-    shown = "empty" if value is None else f"{value!r:.60}"
+    # A URL or a mapping in the wrong place may hold a password.
+    shown = "empty" if value is None else "invalid" if ":" in str(value) else f"{value!r:.60}"
     inner = next(filter(None, (_problem(*part) for part in parts)), "")
-    return inner or f"{path} is {shown}, but must be {_rule(bare, constraints)}"
+    return inner or f"{path} is {shown}; it must be {_rule(bare, constraints)}"
 
 
 def _unwrap(kind: Any) -> tuple[Any, list[msgspec.Meta]]:
