@@ -290,6 +290,10 @@ def test_reset_removes_nothing_of_a_folder_that_is_not_ours(cli: Cli) -> None:
     assert (cli.data / "thesis.tex").exists()
 
 
+def test_status_does_not_pass_for_that_of_the_team_server(cli: Cli) -> None:
+    assert "only a local server, not https://team.test" in cli("status", WINGBEAT_ENDPOINT="https://team.test").out
+
+
 def test_reset_without_a_folder_is_fine(cli: Cli) -> None:
     assert cli("reset", "--yes") == Result(0, f"The data folder {cli.data} does not exist: nothing to remove.\n", "")
 

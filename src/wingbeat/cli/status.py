@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from typing import Any
@@ -31,6 +32,8 @@ def status(output: str, **values: Any) -> None:
         text = f"Wingbeat is {'starting' if starting else 'not running'} (data folder {folder.path})." + (
             "" if starting else f"\nStart it:\n  {command('wingbeat', 'up', '--detach', *here)}"
         )
+        if remote := os.environ.get("WINGBEAT_ENDPOINT"):
+            text = f"This command shows only a local server, not {remote}. To check that: flyte get project\n{text}"
         code = EXIT_FAILED if starting else EXIT_NOT_RUNNING
     else:
         facts = {

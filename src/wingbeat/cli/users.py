@@ -21,6 +21,13 @@ from wingbeat.cli.options import output_option
 from wingbeat.cli.user_config import write_user_config
 from wingbeat.server.config.quantities import parse_seconds
 
+STOP_COMMANDS = """\
+These continue, and this list is not shown again. To stop one:
+  flyte update trigger NAME TASK --deactivate
+  wingbeat apps stop NAME
+  wingbeat backfill --cancel ID
+  flyte abort run NAME"""
+
 
 def _ask(server: Server, verb: str, **request: Any) -> Any:
     try:
@@ -200,6 +207,8 @@ def remove(server: Server, name: str) -> None:
     for title, field in (("Revoked the app keys that they created", "app_keys"), ("Still active", "continuing")):
         if result.get(field):
             click.echo("\n  ".join([f"\n{title}:", *result[field]]))
+    if result.get("continuing"):
+        click.echo(f"\n{STOP_COMMANDS}")
 
 
 @users.command()
