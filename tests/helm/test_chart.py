@@ -198,6 +198,8 @@ def test_every_alert_fires_on_its_metric_and_none_when_healthy(tmp_path):
         def samples(name):
             if name in ("up", "wingbeat_leader", "wingbeat_dependency_up"):
                 return f"{int(healthy)}x30"
+            if name == "wingbeat_certificate_expiry_seconds":
+                return f"{(22 if healthy else 20) * 86400}x30"
             return "0x30" if healthy else "1x30" if "foreign" in name else "2000+100x30"
 
         labels = '{job="ml/wingbeat",code="internal",outcome="failed"}'

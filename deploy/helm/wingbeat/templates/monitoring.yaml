@@ -103,7 +103,7 @@ spec:
             summary: "Pod logs could not be archived."
         - alert: "WingbeatCertificateExpiring"
           expr: {{ toJson (printf "wingbeat_certificate_expiry_seconds{%s} < 21 * 86400" $job) }}
-          for: "1h"
+          for: "10m"
           labels:
             severity: "warning"
             namespace: {{ toJson .Release.Namespace }}

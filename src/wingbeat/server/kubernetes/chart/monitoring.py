@@ -51,7 +51,7 @@ ALERTS = (
     (
         "CertificateExpiring",
         "warning",
-        "1h",
+        "10m",
         "wingbeat_certificate_expiry_seconds{%s} < 21 * 86400",
         "The TLS certificate expires within three weeks.",
     ),
