@@ -30,6 +30,7 @@ def _loaders(program: str) -> tuple[str, ...]:
     return tuple(f"{module}:{name}" for name in names)
 
 
+_CONTROLLER = "flyte._internal.controllers.remote._core:Controller"
 FEATURES = {
     "storage folder": Feature(
         (
@@ -97,6 +98,30 @@ FEATURES = {
             "flyte.remote._client.auth._session:get_async_session",
         ),
         "tasks start more slowly",
+    ),
+    "service clients on first use": Feature(
+        ("flyte.remote._client.controlplane:ClientSet(session_cfg)!",), "tasks start more slowly"
+    ),
+    "controller thread on first use": Feature(
+        (
+            f"{_CONTROLLER}(client_coro)",
+            f"{_CONTROLLER}._start(self)!",
+            f"{_CONTROLLER}._run_coroutine_in_controller_thread(self,coro)!",
+            f"{_CONTROLLER}.watch_for_errors(self)!",
+            f"{_CONTROLLER}._finalize_parent_action",
+            f"{_CONTROLLER}.stop",
+            "flyte._internal.runtime.entrypoints:load_and_run_task",  # Otherwise that thread signals the start.
+        ),
+        "tasks start more slowly",
+    ),
+    "type plugins on first use": Feature(
+        (
+            "flyte.types:_load_custom_type_transformers()!",
+            "flyte.types:entry_points",
+            *(f"flyte.types:TypeEngine.{name}" for name in ("_REGISTRY", "lazy_import_lock", "guess_python_type")),
+            "flyte.io.extend:DataFrameTransformerEngine.DECODERS",
+        ),
+        "every task imports the libraries of all installed type plugins",
     ),
     "configuration without git": Feature(
         ("flyte.config._reader:_config_path_from_git_root()!",), "tasks start more slowly"

@@ -33,6 +33,7 @@ PRELOAD = (
     "opentelemetry.propagate",
     "opentelemetry.trace",
     "pyqwest._glue",
+    "sniffio",
 )
 """A fork needs the first six. The others only save time, and are skipped if missing."""
 APP_PRELOAD = (

@@ -11,7 +11,7 @@ import sys
 import tarfile
 from typing import Any
 
-from . import internals
+from . import internals, lazy_clients
 
 SMALL_ARCHIVE = 1024 * 1024
 
@@ -22,6 +22,8 @@ def install() -> set[str]:
     warn_of_nothing_usual()
     patches = {
         "plain HTTP without TLS set-up": skip_unused_tls,
+        "service clients on first use": lazy_clients.defer_service_clients,
+        "controller thread on first use": lazy_clients.defer_controller,
         "configuration without git": skip_git,
         "unpacking without tar": unpack_here,
     }
@@ -69,6 +71,8 @@ def compile_expressions() -> None:
     with contextlib.suppress(Exception):
         parser.parse("Do it.\n\nArgs:\n    x (int): what.\n\nReturns:\n    int: it.\n")  # type: ignore[union-attr]
         parser.parse("")  # type: ignore[union-attr]
+    with contextlib.suppress(Exception):
+        sys.modules["flyte._environment"].is_snake_or_kebab_with_numbers("name")
 
 
 def note_only_places() -> None:
