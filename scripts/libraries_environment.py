@@ -1,4 +1,4 @@
-"""Installs every library that may be preloaded into a cached virtual environment, and prints its interpreter.
+"""Installs the libraries of the preloading tests into a cached virtual environment, and prints its interpreter.
 
 Arguments are further packages. Polars is not among the defaults: XGBoost and statsmodels import it if it is installed,
 and are then not preloaded.
@@ -12,15 +12,16 @@ from pathlib import Path
 
 from tool_cache import NOT_RUN, CannotBuild, virtual_environment
 
-from wingbeat.machine.forkserver.libraries import FORK_SAFE
-
-DISTRIBUTIONS = {"sklearn": "scikit-learn", "PIL": "pillow"}
+PACKAGES = (
+    *("numpy", "scipy", "pandas", "pyarrow", "scikit-learn", "joblib", "torch", "xgboost", "lightgbm", "statsmodels"),
+    *("matplotlib", "seaborn", "pillow", "networkx", "sympy", "xarray", "transformers", "sentence-transformers"),
+    *("datasets", "onnxruntime", "duckdb", "boto3", "mlflow", "langchain", "faker"),
+)
 
 
 def interpreter(*more: str) -> Path:
     """Raises CannotBuild."""
-    packages = [f"flyte=={version('flyte')}", *sorted(DISTRIBUTIONS.get(name, name) for name in FORK_SAFE)]
-    return virtual_environment("libraries", [*packages, *more]) / "bin/python"
+    return virtual_environment("libraries", [f"flyte=={version('flyte')}", *PACKAGES, *more]) / "bin/python"
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ VERSION_INDEPENDENT = {
     "tests/apps/": "local",
     "tests/cli/test_": "everyday life project_settings",
     "tests/golden/test_": "apps images life",
-    "tests/machine/test_": "a0 library_parity preloading",
+    "tests/machine/test_": "a0 library_parity preloading untested_libraries",
     "tests/conformance/test_": "app_commands artifacts assembly commands conditions deploy immutable masked_errors "
     "plugins projects python_api recovery replay tracked why",
 }

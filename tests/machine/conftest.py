@@ -13,6 +13,7 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parent))
 
 from machine_support import Folders
+from preloading_lab import Lab
 
 from wingbeat.machine.system.processes import send
 
@@ -27,3 +28,8 @@ def folders(tmp_path: Path) -> Iterator[Folders]:
         send(process, signal.SIGKILL)
     shutil.rmtree(short, ignore_errors=True)
     assert not left, "processes were left behind"
+
+
+@pytest.fixture
+def lab(folders, tmp_path):
+    return Lab(folders, tmp_path)

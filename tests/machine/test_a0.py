@@ -9,6 +9,7 @@ import pytest
 from machine_support import Folders, a0, ended, pack, reached, until
 
 from wingbeat.machine import LocalMachine, ProcessState
+from wingbeat.storage import COPYING_SCRIPT
 
 TASKS = """
 import asyncio, os, sys, time
@@ -144,3 +145,40 @@ async def test_a_forked_task_is_ready_when_its_runtime_is_and_frees_its_turn_to_
         await machine.launch(a0(folders, bundle, "t2", "hello"))
         assert (await ended(machine, "t2")).exit_code == 0
         assert (await reached(machine, "t1", ProcessState.RUNNING)).pid > 0
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "module", "expression", "fresh"),
+    [
+        (
+            "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION",
+            "python",
+            "google.protobuf.internal.api_implementation",
+            "Type()",
+            True,
+        ),
+        ("MSGPACK_PUREPYTHON", "msgpack.fallback", "msgpack", "Packer.__module__", True),
+        ("_F_TE_MAX_COROS", "3", "flyte.types._type_engine", "_TYPE_ENGINE_COROS_BATCH_SIZE", True),
+        ("_WINGBEAT_SECRET_SOURCES", "[]", "os", "environ['_WINGBEAT_SECRET_SOURCES']", False),
+        ("LOG_LEVEL", "40", "logging", "getLogger('flyte').level", False),
+    ],
+)
+async def test_a_variable_that_the_sdk_reads_at_import_takes_effect(
+    folders, tmp_path, variable, value, module, expression, fresh
+):
+    bundle = pack(tmp_path, {"tiny_tasks.py": f"{TASKS}\nimport {module} as m\nprint(m.{expression})"})
+    async with folders.running(mode="zygote", adapter=str(COPYING_SCRIPT)) as machine:
+        await machine.launch(a0(folders, bundle, "t1", "hello", **{variable: value}))
+        assert (await ended(machine, "t1", 60)).exit_code == 0
+    assert value in folders.output("t1")
+    assert any("fresh interpreter" in text for _, text in folders.log("t1")) is fresh
+
+
+async def test_a_task_that_calls_no_other_starts_no_controller_thread(folders, tmp_path):
+    bundle = pack(tmp_path, {"tiny_tasks.py": f"{TASKS}\nimport threading\nprint(threading.enumerate())"})
+    for mode, expected in (("zygote", False), ("spawn", True)):
+        async with folders.running(mode=mode) as machine:
+            await machine.launch(a0(folders, bundle, mode, "hello"))
+            await ended(machine, mode, 60)
+        assert outputs(bundle, mode) == ["outputs.pb"]
+        assert any("ControllerThread" in line for line in folders.output(mode)) is expected

@@ -8,14 +8,16 @@ import sys
 
 import msgspec
 from machine_support import a0, ended, pack
-from tests.machine.programs.libraries import CASES, UNSEEDED
+from tests.machine.programs.libraries import CASES, UNSEEDED, UNTESTED
 
 from wingbeat.machine.forkserver.libraries import FORK_SAFE
 from wingbeat.machine.pool.preloading import PER_ATTEMPT
 from wingbeat.storage import COPYING_SCRIPT
 
 PYTHON = os.environ.get("LIBRARIES_PYTHON", sys.executable)
-NAMES = list(CASES) if "LIBRARIES_PYTHON" in os.environ else list(CASES)[:7]
+EVERY = "LIBRARIES_PYTHON" in os.environ
+NAMES = list(CASES) if EVERY else list(CASES)[:7]
+KNOWN = CASES | UNTESTED
 PROGRAM = """
 import json, os, random, warnings
 warnings.simplefilter("ignore")
@@ -39,16 +41,18 @@ def test_every_listed_library_has_a_case():
 
 async def attempts(folders, root, mode, count, names, top="", **fields):
     program = PROGRAM.format(
-        top="\n".join([top, *(CASES[name][0] for name in names)]),
+        top="\n".join([top, *(KNOWN[name][0] for name in names)]),
         per_attempt=sorted(PER_ATTEMPT),
         unseeded=["random.random()", *(UNSEEDED[name] for name in names if name in UNSEEDED)],
-        cases={name: CASES[name][1] for name in names},
+        cases={name: KNOWN[name][1] for name in names},
     )
     bundle, results = pack(root, {"tiny_tasks.py": program}), []
-    async with folders.running(mode=mode, adapter=str(COPYING_SCRIPT)) as machine:
+    async with folders.running(mode=mode, adapter=str(COPYING_SCRIPT), preload_untested=True) as machine:
         for token in (f"{mode}{n}" for n in range(count)):
             await machine.launch(
-                msgspec.structs.replace(a0(folders, bundle, token, "work"), interpreter=PYTHON, **fields)
+                msgspec.structs.replace(
+                    a0(folders, bundle, token, "work", DO_NOT_TRACK="true"), interpreter=PYTHON, **fields
+                )
             )
             status = await ended(machine, token, 300)
             lines = [line[7:] for line in folders.output(token) if line.startswith("RESULT ")]
@@ -60,12 +64,28 @@ async def attempts(folders, root, mode, count, names, top="", **fields):
 async def test_results_are_equal_and_unseeded_numbers_differ(folders, tmp_path):
     forked, note = await attempts(folders, tmp_path, "zygote", 3, NAMES, threads=2)
     [(_, fresh)], _ = await attempts(folders, tmp_path, "spawn", 1, NAMES, threads=2)
-    assert note == f"preloaded {', '.join(sorted(NAMES))}"
+    assert set(note.partition(";")[0].removeprefix("preloaded ").split(", ")) >= set(NAMES), note
     for _, same in forked:
         assert same == fresh
     assert fresh["numpy"].endswith(f"{{{min(2, len(os.sched_getaffinity(0)))}}})")
     for values in zip(*(unseeded for unseeded, _ in forked), strict=True):
         assert len(set(values)) == 3, values
+
+
+if EVERY:
+
+    async def test_a_database_that_is_left_open_is_checkpointed(folders, tmp_path):
+        top = "import duckdb\nkept = duckdb.connect('left.db')\nkept.sql('create table t as select 1')"
+        _, note = await attempts(folders, tmp_path, "zygote", 2, ["duckdb"], top)
+        assert note.startswith("preloaded duckdb")
+        assert [path.name for path in folders.state.glob("zygote*/work/left.*")] == ["left.db"] * 2
+
+    async def test_untested_libraries_are_decided_by_the_trial(folders, tmp_path):
+        forked, note = await attempts(folders, tmp_path, "zygote", 4, list(UNTESTED))
+        [(_, fresh)], _ = await attempts(folders, tmp_path, "spawn", 1, list(UNTESTED))
+        assert note.startswith("preloaded sqlalchemy; imported by each attempt: faker (importing faker draws random")
+        assert all(same == fresh for _, same in forked)
+        assert len({unseeded[-1] for unseeded, _ in forked}) == 4
 
 
 async def test_a_thread_count_set_above_the_import_wins(folders, tmp_path):

@@ -3,78 +3,15 @@
 Most cases use a stand-in for a listed library, in a small environment of their own. It records the process and the
 variables that it was imported with."""
 
-import itertools
-import json
 import os
 import signal
-import sysconfig
-import venv
 
-import msgspec
 import pytest
-from machine_support import GIB, a0, ended, pack, until
+from machine_support import GIB, ended, until
+from preloading_lab import LIBRARY
 
 from wingbeat.machine import BudgetSettings, ProcessState
 from wingbeat.machine.pool import warm_pool
-from wingbeat.machine.system.processes import NO_TOKEN
-
-LIBRARY = "import os\nPID, MODE, state = os.getpid(), os.environ.get('MODE'), []\nos.environ.setdefault('LIB', 'on')\n"
-PROGRAM = """
-import json, os, sys, time
-{top}
-import flyte
-env = flyte.TaskEnvironment(name="e")
-
-@env.task
-def show() -> None:
-    networkx.state.append(1)
-    assert networkx.state == [1] and os.environ["LIB"] == "on"
-    print(json.dumps([networkx.MODE, "cold" if networkx.PID == os.getpid() else "warm"]))
-
-@env.task
-def wait() -> None:
-    print(os.getppid())
-    time.sleep(600)
-"""
-
-
-class Lab:
-    def __init__(self, folders, root):
-        venv.create(root / "venv", symlinks=True)
-        (self.site,) = root.glob("venv/lib/*/site-packages")
-        (self.site / "ours.pth").write_text(f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})")
-        self.install("networkx", LIBRARY)
-        self.folders, self.root, self.tokens = folders, root, (f"t{n}" for n in itertools.count())
-
-    def install(self, name, text):
-        (self.site / name).mkdir(exist_ok=True)
-        (self.site / name / "__init__.py").write_text(text)
-
-    def spec(self, top="import networkx", *, task="show", files=(), env=(), project="p", **fields):
-        bundle = pack(self.root, {"tiny_tasks.py": PROGRAM.format(top=top), **dict(files)})
-        spec = a0(self.folders, bundle, next(self.tokens), task, **dict(env))
-        action = msgspec.structs.replace(spec.action, project=project)
-        return msgspec.structs.replace(spec, interpreter=str(self.root / "venv/bin/python"), action=action, **fields)
-
-    async def run(self, machine, times, *arguments, **options):
-        """Per attempt: the library's MODE, and whether it was preloaded."""
-        seen = []
-        for _ in range(times):
-            spec = self.spec(*arguments, **options)
-            await machine.launch(spec)
-            self.note = (await ended(machine, spec.token, 60)).imports
-            lines = [line for line in self.folders.output(spec.token) if line.endswith(('"cold"]', '"warm"]'))]
-            assert len(lines) == 1, self.folders.log(spec.token)
-            seen.append("{} {}".format(*json.loads(lines[0])))
-        return seen
-
-    def zygotes(self):
-        return sum(each.token.startswith(NO_TOKEN) for each in self.folders.processes())
-
-
-@pytest.fixture
-def lab(folders, tmp_path):
-    return Lab(folders, tmp_path)
 
 
 @pytest.fixture
@@ -145,16 +82,10 @@ async def test_a_file_that_departs_from_its_recording_restarts(lab, machine):
 
 
 async def test_what_cannot_be_replayed_takes_the_plain_path_with_a_reason(lab, machine):
-    lab.install("sympy", "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()")
-    lab.install("xarray", "device = open('/dev/null')")
-    lab.install("torch", "class cuda:\n    is_initialized = lambda: True")
     reasons = {
         "os.environ['ID'] = str(os.getpid())": "sets ID differently between attempts",
         "sys.modules['blocked'] = None": "blocks a module",
         "import warnings; warnings.simplefilter('error', UserWarning)": "warnings into errors",
-        "import sympy": "2 threads are running",
-        "import xarray": "device open",
-        "import torch": "initialized CUDA",
     }
     for top, reason in reasons.items():
         assert await lab.run(machine, 3, f"{top}\nimport networkx") == ["None cold"] * 3
@@ -162,19 +93,29 @@ async def test_what_cannot_be_replayed_takes_the_plain_path_with_a_reason(lab, m
     await until(lambda: lab.zygotes() == 1)
 
 
+async def test_a_tested_library_that_cannot_be_forked_here_is_imported_by_each_attempt(lab, machine):
+    lab.install("sympy", "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()")
+    lab.install("xarray", "device = open('/dev/null')")
+    lab.install("torch", "class cuda:\n    is_initialized = lambda: True")
+    assert await lab.run(machine, 3, "import sympy, xarray, torch, networkx") == ["None cold", "None cold", "None warm"]
+    for reason in ("sympy starts a thread", "xarray leaves a file, socket or device open", "torch initializes CUDA"):
+        assert reason in lab.note
+    await until(lambda: lab.zygotes() == 2)
+
+
 async def test_an_unknown_package_is_imported_per_attempt_and_its_known_dependency_is_not(lab, machine):
     lab.install("exotic", "import networkx, os\nPID = os.getpid()")
     top = "import exotic, networkx\nassert exotic.PID == os.getpid()"
     assert await lab.run(machine, 2, top) == ["None cold", "None warm"]
-    assert lab.note == "preloaded networkx; imported by each attempt: exotic (not known to be fork-safe)"
+    assert lab.note == "preloaded networkx; imported by each attempt: exotic (not tested; see --preload-libraries)"
 
 
 async def test_variables_set_by_a_library_that_is_not_preloaded_leave_the_earlier_ones_preloaded(lab, machine):
-    lab.install("duckdb", "import os\nos.environ['ALLOCATOR'] = 'tuned'")
-    lab.install("xgboost", "import duckdb")
+    lab.install("polars", "import os\nos.environ['ALLOCATOR'] = 'tuned'")
+    lab.install("xgboost", "import polars")
     top = "import networkx, xgboost\nassert os.environ['ALLOCATOR'] == 'tuned'"
-    assert await lab.run(machine, 2, top) == ["None cold", "None warm"]
-    assert lab.note.startswith("preloaded networkx; imported by each attempt: xgboost (it imports duckdb")
+    assert await lab.run(machine, 3, top) == ["None cold", "None cold", "None warm"]
+    assert lab.note == "preloaded networkx; imported by each attempt: xgboost (polars is not fork-safe)"
 
 
 async def test_a_module_of_the_task_shadows_a_library_or_its_dependency(lab, machine):
@@ -255,7 +196,9 @@ async def test_a_warm_task_survives_a_server_restart_and_a_killed_zygote_is_repl
 
 async def test_a_task_can_be_aborted_while_its_zygote_hangs_in_an_import(lab, machine):
     hang = lab.root / "hang"
-    lab.install("networkx", LIBRARY + f"if os.path.exists('{hang}'): os.remove('{hang}'); import time; time.sleep(600)")
+    lab.install(
+        "networkx", LIBRARY + f"if os.path.exists('{hang}'): os.system('rm -f {hang}'); import time; time.sleep(600)"
+    )
     await lab.run(machine, 1)
     hang.touch()
     await machine.launch(spec := lab.spec())
@@ -271,10 +214,36 @@ async def test_entry_points_in_the_code_bundle_are_found(lab, machine):
     assert await lab.run(machine, 2, top, files=files) == ["1 cold", "1 warm"]
 
 
-async def test_a_warm_task_reads_no_metadata_to_find_installed_entry_points(lab, machine):
+async def test_a_forked_task_reads_no_metadata_to_find_installed_entry_points(lab, machine):
     top = """import networkx, sys, importlib.machinery, importlib.metadata as m
 sys.meta_path.append(importlib.machinery.FrozenImporter)
 opened = []
 sys.addaudithook(lambda event, args: event == "open" and opened.append(args))
 networkx.MODE = (len(m.entry_points(group="console_scripts", name="flyte")), bool(opened))"""
-    assert await lab.run(machine, 2, top) == ["[1, True] cold", "[1, False] warm"]
+    assert await lab.run(machine, 2, top) == ["[1, False] cold", "[1, False] warm"]
+
+
+@pytest.mark.parametrize(
+    ("above", "library", "below", "expected"),
+    [
+        ("logging.config.dictConfig({'version': 1})", "", "log.disabled", "False cold"),
+        ("logging.getLogger('networkx').setLevel(40)", "log.setLevel(30)", "log.level", "30 cold"),
+        ("logging.getLogger('networkx').setLevel(40); logging.basicConfig()", "", "log.level", "40 warm"),
+        ("os.cpu_count = lambda: 99", "CPUS = os.cpu_count()", "CPUS", "99 cold"),
+        ("import random; random.seed(1)", "import random; random.random()", "random.randrange(1000)", "867 cold"),
+    ],
+)
+async def test_code_above_an_import_has_the_same_effect_in_every_attempt(lab, machine, above, library, below, expected):
+    lab.install("networkx", f"{LIBRARY}import logging\nlog = logging.getLogger(__name__)\n{library}")
+    top = f"import logging.config\n{above}\nimport networkx\nnetworkx.MODE = networkx.{below}"
+    assert await lab.run(machine, 2, top) == [expected.replace("warm", "cold"), expected]
+
+
+async def test_a_library_keeps_its_seeded_generators_and_namespace_handles(lab, machine):
+    kept = "seeded, unseeded, handle = random.Random(1), random.Random(), os.open('/proc/self/ns/uts', os.O_RDONLY)"
+    lab.install("networkx", f"{LIBRARY}import random\n{kept}")
+    top = """import networkx
+assert networkx.seeded.randrange(1000) == 137 and os.readlink(f'/proc/self/fd/{networkx.handle}').startswith('uts')
+networkx.MODE = networkx.unseeded.random()"""
+    _, second, third = await lab.run(machine, 3, top)
+    assert second != third and second.endswith("warm") and third.endswith("warm")

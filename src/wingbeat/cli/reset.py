@@ -15,7 +15,7 @@ from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.storage.readonly import set_tree_writable
 
-KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation"})
+KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation", "preloading"})
 """Settings, and what clients know the server by."""
 
 

@@ -68,6 +68,7 @@ class LocalMachine:
         auto_preload: bool = True,
         logger: Any = None,
         sandboxes: Sandboxes | None = None,
+        preload_untested: bool = False,
     ) -> None:
         """`state_dir` holds a folder for each launch. `runtime_dir` holds the sockets, so its path must be short.
         `marker` is the id of the data folder: processes carry it, so that two folders never touch each other's.
@@ -114,7 +115,13 @@ class LocalMachine:
             sandboxes=sandboxes,
         )
         self._warm = WarmPool(self._zygotes, self.budget, self._scratch, self._admitter.ready, self._log)
-        self._preloading = Preloading(self._warm, zygote_idle, enabled=auto_preload and mode != "spawn" and host.LINUX)
+        self._preloading = Preloading(
+            self._warm,
+            zygote_idle,
+            enabled=auto_preload and mode != "spawn" and host.LINUX,
+            untested=preload_untested,
+            file=state_dir / "+imports.json",
+        )
         self._spawner = Spawner(
             self._zygotes,
             self._preloading,
@@ -183,6 +190,7 @@ class LocalMachine:
             kills = [self._executor.background(self.kill(each.spec.token, why="shutdown")) for each in live]
             await asyncio.wait(kills, timeout=STOP_SECONDS)
         await cancel(*self._executor.tasks)
+        self._preloading.save()
         await self._warm.close()
         await self._zygotes.close(end=not keep)
         await self._executor.killer.close()

@@ -1,4 +1,4 @@
-"""Work that every task would repeat, done once in a warm zygote."""
+"""Work that every task would repeat, done once in a zygote."""
 
 from __future__ import annotations
 

@@ -18,14 +18,16 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, NoReturn, Protocol
 
 from ...sdk import ports
+from ...sdk.masking import SOURCES_VARIABLE
 from ...sdk.modules import PROGRAMS
 from ..system import host, seen
 from ..system import redirect as redirecting
 from . import libraries
+from .import_timer import ImportTimer
 from .loading import LoadWatcher
 from .monitor import Child
 from .recording import Recorder
@@ -43,9 +45,14 @@ TOKEN_ROOM = 160
 """Bytes that the server reserves in our own environment for the token of each forked child."""
 SDK_PROGRAMS = {**PROGRAMS, SCRIPT: ""}
 """What runs in a fork of the preloaded SDK: tasks and apps."""
-# Read once, when the interpreter, the allocator or the SDK starts: a fork cannot follow a change of these.
-START_VARIABLES = ("LD_", "PYTHON", "MALLOC_", "GLIBC_TUNABLES", "FLYTE_IO_", "_F_TE_MAX_COROS", "OTEL_")
-FOLLOWED_VARIABLES = ("PYTHONUNBUFFERED", "PYTHONPATH", "PYTHONIOENCODING", "PYTHONDONTWRITEBYTECODE")
+# Read once, by native code, when the interpreter or the allocator starts: a fork cannot follow a change of these.
+START_VARIABLES = ("LD_", "PYTHON", "MALLOC_", "GLIBC_TUNABLES")
+FOLLOWED_VARIABLES = (
+    *("PYTHONUNBUFFERED", "PYTHONPATH", "PYTHONIOENCODING", "PYTHONDONTWRITEBYTECODE", "HOME", "PATH", "TMPDIR", "TZ"),
+    *("FSSPEC_CONFIG_DIR", "LOG_LEVEL", "USER_LOG_LEVEL", "LOG_FORMAT", "LC_ALL", "LC_CTYPE", "LANG"),
+    SOURCES_VARIABLE,
+)
+"""A fork applies these again, in `run_sdk` or when the SDK initializes."""
 LOCALE_VARIABLES = ("LC_ALL", "LC_CTYPE", "LANG")
 
 
@@ -104,11 +111,11 @@ class Parent(Supervising, Loaded, Protocol):
     files: tuple[int, int]
 
 
-def needs_fresh_interpreter(env: dict[str, str]) -> str:
+def needs_fresh_interpreter(env: dict[str, str], read_at_import: Collection[str] = ()) -> str:
     """The first variable that only a new interpreter would follow, or an empty string."""
     for name in sorted(env):
         if (
-            name.startswith(START_VARIABLES)
+            (name.startswith(START_VARIABLES) or name in read_at_import)
             and name not in FOLLOWED_VARIABLES
             and env.get(name) != os.environ.get(name)
         ):
@@ -178,7 +185,8 @@ def run_child(
     """Never returns."""
 
     def run() -> int:
-        detach(zygote, request, output, {ready, redirect.fileno()} if redirect else {ready})
+        keep = {ready, *(zygote.preloaded.descriptors if zygote.preloaded else ())}
+        detach(zygote, request, output, {*keep, redirect.fileno()} if redirect else keep)
         resource.setrlimit(resource.RLIMIT_NOFILE, zygote.files)
         host.prefer_for_oom_kill()
         for path in request["cgroups"]:
@@ -226,7 +234,7 @@ def reset_signals() -> None:
     for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    host.block_signals(())
 
 
 def close_descriptors(keep: set[int]) -> None:
@@ -258,7 +266,10 @@ def run_program(zygote: Loaded, request: dict[str, Any], forked: bool, ready: in
     if not forked or zygote.sdk is None:
         return run_fresh(zygote, request)
     watcher, require = watcher_for(zygote, request, ready), getattr(zygote.adapter, "require", None)
+    timer = ImportTimer(ready) if os.path.basename(request["argv"][0]) == "a0" else None
     code = run_sdk(zygote.sdk, list(request["argv"]), request["env"], ready, watcher, require)
+    if timer is not None:
+        timer.report()
     zygote.shutdown.run(code)
     return code
 
@@ -290,8 +301,10 @@ def watcher_for(zygote: Loaded, request: dict[str, Any], ready: int) -> LoadWatc
 
     imports = request.get("imports") or {}
     if zygote.preloaded is not None:
-        return Verifier(ready, zygote.preloaded, imports.get("later", []), restart)
-    return Recorder(ready, request["env"].get("TMPDIR", "")) if imports.get("record") else None
+        return Verifier(ready, zygote.preloaded, imports.get("later", []), restart, imports.get("filters"))
+    if not imports.get("record"):
+        return None
+    return Recorder(ready, request["env"].get("TMPDIR", ""), imports.get("excluded"), imports.get("untested", False))
 
 
 def signal_ready(pipe: int) -> None:

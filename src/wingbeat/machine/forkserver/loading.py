@@ -6,7 +6,7 @@ import contextlib
 import importlib
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any, NamedTuple
 
 from ...sdk import internals
@@ -72,6 +72,7 @@ class LoadWatcher:
 
     def _load(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         self.loading = True
+        self.starting()
         try:
             result = original(*args, **kwargs)
         except BaseException:
@@ -90,6 +91,9 @@ class LoadWatcher:
             if report is not None:
                 pipe.write(json.dumps(report).encode() + b"\n")
 
+    def starting(self) -> None:
+        """The task's file is about to run."""
+
     def wrote(self, name: str, value: str | None) -> None:
         raise NotImplementedError
 
@@ -104,3 +108,15 @@ def transparent(function: Callable[..., Any]) -> Callable[..., Any]:
     """Have tracebacks and the stack levels of warnings skip this function, as they skip the import machinery."""
     function.__code__ = function.__code__.replace(co_filename="<frozen importlib._bootstrap>")
     return function
+
+
+def filter_name(entry: Any) -> str:
+    """Identifies a warning filter between processes."""
+    return f"{entry[0]}:{entry[2].__name__}"
+
+
+def enclosing(module: str, names: Container[str]) -> str:
+    """The module, or the package around it, that is in `names`; empty if there is none."""
+    while module and module not in names:
+        module = module.rpartition(".")[0]
+    return module

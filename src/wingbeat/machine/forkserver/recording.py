@@ -5,24 +5,32 @@ from __future__ import annotations
 import os
 import sys
 import threading
+import time
 import traceback
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from importlib.machinery import PathFinder
 from typing import Any
 
 from . import libraries
-from .loading import LoadWatcher, Step, transparent
-from .stamps import module_file, site_folders, stamps_of
-
-_OF_THE_SDK = ("wingbeat", "cloudpickle")
+from .interference import Interference
+from .loading import LoadWatcher, Step, enclosing, filter_name, transparent
+from .stamps import is_lazy, module_file, site_folders, stamps_of
+from .state import attributes
 
 
 class Recorder(LoadWatcher):
-    """Its report is a `Profile` of machine/pool/preloading.py."""
+    """Its report is a `Profile` of machine/pool/profiles.py."""
 
-    def __init__(self, pipe: int, tmp: str) -> None:
+    def __init__(self, pipe: int, tmp: str, excluded: Mapping[str, str] | None = None, untested: bool = False) -> None:
+        """`excluded` has the modules that must not be preloaded, with reasons. `untested` allows any other library."""
         super().__init__(pipe)
+        self._excluded, self._untested = excluded or {}, untested
+        self._newly_excluded: dict[str, str] = {}
+        self._seconds = 0.0
+        self._filters: set[str] = set()
+        self._interference: Interference | None = None
+        self._inspecting = threading.RLock()
         self._sites = tuple(f"{each}/" for each in site_folders())
         self._installed = (*self._sites, f"{os.path.dirname(os.__file__)}/")
         self._private = tuple(f"{each}/" for each in (os.getcwd(), tmp) if each)
@@ -33,13 +41,12 @@ class Recorder(LoadWatcher):
         """Threads that are importing a library, with what it has written to the environment."""
         self._stopped = ""
         self._importing = ""
-        self._state = _import_state()
 
     def start(self, program: str) -> None:
         # Both the import statement and importlib call this for every module that is not loaded yet.
         self.patch(sys.modules["_frozen_importlib"], "_find_and_load", self._import)
         for name in libraries.FORK_SAFE & self._before:
-            if type(sys.modules[name]).__name__ == "_LazyModule":  # the SDK's stand-ins for pandas and pyarrow
+            if is_lazy(sys.modules[name]):  # the SDK's stand-ins for pandas and pyarrow
                 self._before.remove(name)
                 self.patch(object.__getattribute__(sys.modules[name], "__spec__").loader, "exec_module", self._lazy)
         super().start(program)
@@ -48,52 +55,87 @@ class Recorder(LoadWatcher):
     def _lazy(self, original: Callable[..., Any], module: Any) -> Any:
         return self._import(transparent(lambda _: original(module)), object.__getattribute__(module, "__name__"))
 
+    def starting(self) -> None:
+        self._interference = Interference(self.patches)
+        self.patches.callback(setattr, self, "_interference", None)  # Its snapshots keep objects alive.
+
     @transparent
     def _import(self, original: Callable[..., Any], name: str, *args: Any, **kwargs: Any) -> Any:
         package, thread = name.partition(".")[0], threading.get_ident()
-        if thread in self._inside:
+        if thread in self._inside or (name in sys.modules and args):  # `_lazy` passes no arguments
             return original(name, *args, **kwargs)
-        if package not in libraries.FORK_SAFE:
-            return self._import_other(original, name, *args, **kwargs)
-        self._stopped = self._stopped or next(
-            (why for why, now in _import_state().items() if now != self._state[why]), ""
-        )
-        before = set(sys.modules)
-        self._inside[thread] = []
+        writes = self._inside.setdefault(thread, [])
         try:
-            module = original(name, *args, **kwargs)
+            library = self._is_library(name)
+            reason = self._refusal(name) if library else ""
+            if library and not reason:
+                before, start = set(sys.modules), time.thread_time()
+                module = original(name, *args, **kwargs)
+                self._seconds += time.thread_time() - start
+                if self._accept(package, sys.modules.keys() - before):
+                    writes[:] = [Step(self._origin(_importer()), name)]
+                return module
         finally:
-            writes = self._inside.pop(thread)
-        self._state = _import_state()
-        self._stopped = self._stopped or self._obstacle({package, *(sys.modules.keys() - before)})
-        if self._stopped:
-            self._skipped[package] = self._stopped
-            self._steps += writes  # Each attempt imports this library, so its writes are the task's.
-        else:
-            self._steps.append(Step(self._origin(_importer()), name))
-        return module
-
-    @transparent
-    def _import_other(self, original: Callable[..., Any], name: str, *args: Any, **kwargs: Any) -> Any:
+            self._steps += self._inside.pop(thread)  # Unless it is preloaded, a library's writes are the task's.
         known, outer, self._importing = set(self._skipped), self._importing, name
         try:
             module = original(name, *args, **kwargs)
         finally:
             self._importing = outer
-        if "." not in name and name not in self._before and module_file(module).startswith(self._sites):
+        if reason and (self.loading or package in libraries.NEVER):
             for dependency in self._skipped.keys() - known - libraries.FORK_SAFE:
                 del self._skipped[dependency]
-            if self.loading and name not in _OF_THE_SDK:
-                self._skipped[name] = "not known to be fork-safe"
+            self._skipped[package] = reason
         return module
+
+    def _is_library(self, name: str) -> bool:
+        """Whether it is installed, and belongs to no package that the base zygote has imported."""
+        parts = name.split(".")
+        if parts[0] in libraries.TESTED:
+            return True
+        parents = (".".join(parts[:end]) for end in range(1, len(parts)))
+        if any(each in self._before and module_file(sys.modules.get(each)) for each in parents):
+            return False
+        if libraries.is_sdk(name) or parts[0] in sys.stdlib_module_names or parts[0] == "cloudpickle":
+            return False
+        spec = (attributes(sys.modules.get(parts[0])) or {}).get("__spec__") or PathFinder.find_spec(parts[0])
+        places = (spec.submodule_search_locations or [spec.origin]) if spec else [None]
+        return all(str(place).startswith(self._sites) for place in places)
+
+    def _refusal(self, name: str) -> str:
+        """Why each attempt has to import this library; empty if it may become a step."""
+        package = name.partition(".")[0]
+        tested, seen = package in libraries.TESTED, self._interference
+        if reason := libraries.obstacle({package}) or self._excluded.get(enclosing(name, self._excluded)):
+            return reason
+        if not tested and not self._untested:
+            return "not tested; see --preload-libraries"
+        if seen and not self._stopped and (tested or not seen.with_untested):
+            with self._inspecting:
+                seen.before_import()
+            self._stopped = seen.with_any
+        return self._stopped or (seen.with_untested if seen and not tested else "")
+
+    def _accept(self, package: str, new: set[str]) -> bool:
+        """Whether an import that has loaded the modules `new` becomes a step."""
+        self._filters.update(map(filter_name, warnings.filters))
+        if self._interference:
+            others = {name for name in new if not libraries.is_sdk(name)}
+            known = libraries.TESTED | sys.stdlib_module_names
+            untested = set() if package in known else {each for each in others if each.partition(".")[0] not in known}
+            with self._inspecting:
+                self._interference.after_import(others - untested, untested)
+            self._stopped = self._interference.with_any
+        if own := self._own({package, *new}):
+            self._stopped = f"{min(own)} is the task's own module or an editable install"
+        if self._stopped:
+            self._skipped[package] = self._stopped
+            if package not in libraries.TESTED:  # Its dependencies, and the imports below it, may still qualify.
+                self._newly_excluded[package] = self._stopped
+        return not self._stopped
 
     def _origin(self, name: str) -> str:
         return name if module_file(sys.modules.get(name)).startswith(self._installed) else ""
-
-    def _obstacle(self, new: set[str]) -> str:
-        if own := self._own(new):
-            return f"{min(own)} is the task's own module or an editable install"
-        return libraries.obstacle({name.partition(".")[0] for name in new})
 
     def _own(self, names: set[str]) -> dict[str, str]:
         """The files of those modules that come neither from site-packages nor from the standard library."""
@@ -119,6 +161,9 @@ class Recorder(LoadWatcher):
                 "steps": self._steps[:end],
                 "later": [step.variable for step in self._steps[end:]],
                 "skipped": self._skipped,
+                "seconds": self._seconds if end else 0,
+                "excluded": self._newly_excluded,
+                "filters": sorted(self._filters),
                 "own": sorted({name.partition(".")[0] for name in own}),
                 "stamps": stamps_of(
                     path
@@ -133,15 +178,3 @@ def _importer() -> str:
     """The module whose code started the current import."""
     names = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(sys._getframe()))
     return next((name for name in names if not name.startswith(("importlib", "_frozen_", "_wingbeat."))), "")
-
-
-def _import_state() -> dict[str, object]:
-    """What changes the outcome of an import and cannot be replayed, by the reason to give when the task changes it."""
-    finders: list[Any] = list(sys.meta_path)
-    return {
-        "the task installs an import hook": finders[: finders.index(PathFinder)] if PathFinder in finders else None,
-        "the task blocks a module": [name for name, module in sys.modules.copy().items() if module is None],
-        "the task uses gevent or eventlet": "gevent" in sys.modules or "eventlet" in sys.modules,
-        "the task turns warnings into errors": [each for each in warnings.filters if each[0] == "error"],
-        "the task sets its CPU affinity": os.sched_getaffinity(0),
-    }

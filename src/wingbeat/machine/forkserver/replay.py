@@ -9,11 +9,11 @@ import sys
 import warnings
 from typing import Any, NamedTuple
 
-from ..system import host
-from . import libraries
+from . import libraries, state
 from .loading import Step
 from .sdk import Sdk, Unforkable
-from .stamps import module_file, site_folders, stamps_of
+from .stamps import is_lazy, module_file, site_folders, stamps_of
+from .trial import Trial
 
 
 class Effect(NamedTuple):
@@ -25,41 +25,62 @@ class Effect(NamedTuple):
     last_filters: list[Any]
     """Warning filters that it put before and after the existing ones."""
     packages: set[str]
-    """The listed libraries that it loaded."""
+    """The packages that it loaded."""
 
 
 class Preloaded:
-    """Imports the libraries. Raises Unforkable, or what an import raises; the zygote is then of no use."""
+    """Imports the libraries. The zygote is of no use if any are `excluded`, or if this raises: Unforkable, or what an
+    import raises."""
 
     def __init__(self, steps: list[list[Any]]) -> None:
         self.tmp = os.environ.get("TMPDIR", "")
-        modules, descriptors, initial = set(sys.modules), len(host.open_descriptors()), dict(os.environ)
+        self.packages: set[str] = set()
+        self.untested: set[str] = set()
+        parsed = [Step(*step) for step in steps]
+        self.watched = libraries.TESTED | {step.package for step in parsed if step.module}
+        """A task must import these packages in the recorded order."""
+        trial, failure = Trial(parsed, _run), None
+        # Untested code must not run here before it has passed. Tested code need not wait.
+        if concurrently := self.watched <= libraries.TESTED:
+            try:
+                self._load(parsed)
+            except Exception as error:
+                failure = error
+        self.excluded, self.files = trial.result()
+        if failure and not self.excluded:
+            raise failure
+        if not concurrently and not self.excluded:
+            self._load(parsed)
+
+    def _load(self, steps: list[Step]) -> None:
+        modules, (descriptors, handles), initial = set(sys.modules), state.descriptors(), dict(os.environ)
         filters = list(warnings.filters)
-        self.effects = [_run(Step(*step)) for step in steps]
+        with libraries.tracking_generators():
+            self.effects = [_run(step) for step in steps]
         for name, loaded in libraries.ON_FIRST_USE.items():
             if sys.modules.keys() >= set(loaded):
                 with contextlib.suppress(ImportError):  # another version
                     importlib.import_module(name)
+        others = (each.packages for each in self.effects if each.step.package not in libraries.TESTED)
+        self.untested = set().union(*others) - libraries.TESTED - sys.stdlib_module_names
         self.origins = {each.step.origin for each in self.effects} & sys.modules.keys()
         """Their steps are not repeated by a task, because these modules are loaded already."""
         set_filters(filters)
         os.environ.clear()
         os.environ.update(initial)
-        if len(host.open_descriptors()) > descriptors:
-            # This is also how an initialized CUDA driver shows: it keeps /dev/nvidia* open.
+        self.descriptors = state.descriptors()[1] - handles
+        """They stay open in forks."""
+        if state.descriptors()[0] - descriptors:
             raise Unforkable("the import left a file, socket or device open")
-        if "torch" in sys.modules and sys.modules["torch"].cuda.is_initialized():
-            raise Unforkable("the import initialized CUDA")
-        if (pid := os.fork()) == 0:  # OpenBLAS stops its threads at a fork, and restarts them on demand
-            os._exit(0)
-        os.waitpid(pid, 0)
+        libraries.stop_thread_pools()
         Sdk.threads()
         self.packages = {name.partition(".")[0] for name in sys.modules.keys() - modules}
 
     def describe(self) -> dict[str, Any]:
         sites = tuple(site_folders())
         files = (module_file(each) for name, each in sys.modules.items() if name.partition(".")[0] in self.packages)
-        return {"packages": sorted(self.packages), "stamps": stamps_of(f for f in files if f.startswith(sites))}
+        stamps = stamps_of(file for file in files if file.startswith(sites))
+        return {"packages": sorted(self.packages), "stamps": stamps, "excluded": self.excluded}
 
 
 def _run(step: Step) -> Effect:
@@ -76,9 +97,7 @@ def _run(step: Step) -> Effect:
 
 
 def _loaded() -> set[str]:
-    return {
-        name for name in libraries.FORK_SAFE & sys.modules.keys() if type(sys.modules[name]).__name__ != "_LazyModule"
-    }
+    return {name for name, each in sys.modules.copy().items() if "." not in name and not is_lazy(each)}
 
 
 def set_filters(filters: list[Any]) -> None:

@@ -9,15 +9,20 @@ import os
 import platform
 import subprocess
 import sys
+import traceback
+from collections.abc import Collection
 from typing import Any, NamedTuple
 
+from ...sdk import type_plugins
 from ..system import host
 from .caches import cache_entry_points, cache_parsers, cache_protocol_members
 from .child import SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr
+from .loading import enclosing
 from .replay import Preloaded
 from .sdk import Sdk, Unforkable, adapt, load
 from .shutdown import Shutdown
 from .stamps import site_folders, stamps_of
+from .variables import watch_reads
 
 
 class Start(NamedTuple):
@@ -38,10 +43,13 @@ class Runtime:
         self.sdk: Sdk | None = None
         self.why = configuration.get("why", "")
         self.adapter: Any = load("_wingbeat_adapter", configuration["adapter"]) if configuration["adapter"] else None
+        self._read_at_import: set[str] = set()
         if configuration["mode"] == "fork":
+            stop_watching = watch_reads(self._note_read)
             try:
                 self.sdk = Sdk(configuration["preload"])
                 adapt(configuration["adapter"])
+                stop_watching()
             except Unforkable as error:
                 # A failed preload may leave threads behind. A fresh start of this file has none.
                 again = dict(configuration, mode="spawn", why=str(error))
@@ -51,10 +59,21 @@ class Runtime:
             if self.sdk is not None
             else versions(configuration["interpreter"])
         )
-        self.shutdown = Shutdown()
+        if self.sdk is not None:
+            cache_entry_points()
+            type_plugins.defer()
+            cache_protocol_members()
+            cache_parsers(self.sdk.main)
+        self._freeze()
         self.preloaded: Preloaded | None = None
         self.stamps = stamps_of(site_folders())
         self.environment = Environment()
+
+    def _note_read(self, variable: str) -> None:
+        """Modules of --preload do not count: one that reads OMP_NUM_THREADS would stop every task from forking."""
+        readers = {str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(sys._getframe())}
+        if not any(enclosing(module, readers) for module in self.configuration.get("forced", ())):
+            self._read_at_import.add(variable)
 
     def describe(self) -> dict[str, Any]:
         return {
@@ -71,16 +90,18 @@ class Runtime:
         if self.sdk is None:
             raise Unforkable(self.why)
         self.preloaded = Preloaded(request["steps"])
-        cache_entry_points()
-        cache_protocol_members()
-        cache_parsers(self.sdk.main)
-        self.shutdown = Shutdown()
+        cache_entry_points()  # An import may have added a source of them.
+        self._freeze(self.preloaded.untested)
+        return self.preloaded.describe()
+
+    def _freeze(self, untested: Collection[str] = ()) -> None:
+        """Make forks of what is loaded now as cheap as possible."""
+        self.shutdown = Shutdown(untested)
         gc.collect()
         gc.freeze()
         # In a child, evicting an entry of the type cache would copy the page that holds its name.
         (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
         host.collapse_heap()
-        return self.preloaded.describe()
 
     def fork_problem(self) -> str:
         """Why a fork made now could not use the loaded SDK; empty if it could."""
@@ -95,7 +116,7 @@ class Runtime:
         program = os.path.basename(argv[0])
         if program not in SDK_PROGRAMS or self.sdk is None:
             return Start(program in SDK_PROGRAMS, False, "", program == "a0")
-        variable = needs_fresh_interpreter(env)
+        variable = needs_fresh_interpreter(env, self._read_at_import)
         if why := f"the environment sets {variable}" if variable else fork_problem:
             return Start(True, False, f"started with a fresh interpreter, because {why}", program == "a0")
         return Start(True, True, "", program == "a0" and not self.sdk.reports_ready)

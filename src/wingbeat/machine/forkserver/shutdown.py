@@ -9,11 +9,14 @@ from __future__ import annotations
 import atexit
 import contextlib
 import ctypes
+import fcntl
 import gc
 import io
 import os
+import stat
 import sys
 import threading
+from collections.abc import Collection
 from itertools import takewhile
 from typing import Any
 
@@ -26,10 +29,29 @@ _RELEASE_ONLY = frozenset(
 """Their finalizers only warn, or release what the kernel releases anyway."""
 
 
+def _need_finalization(packages: Collection[str]) -> bool:
+    files = (module_file(each) for name, each in sys.modules.items() if name.partition(".")[0] in packages)
+    return any(file.endswith(".so") for file in files) or any(
+        str(kind.__module__).partition(".")[0] in packages and hasattr(kind, "__del__")
+        for kind in set(map(type, gc.get_objects()))
+    )
+
+
+def _is_writing() -> bool:
+    """Whether a file is open for writing. Preloaded native code, such as DuckDB, may complete it when finalized."""
+    for descriptor in host.open_descriptors():
+        with contextlib.suppress(OSError):
+            if stat.S_ISREG(os.fstat(descriptor).st_mode) and fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE:
+                return True
+    return False
+
+
 class Shutdown:
     """Created in the zygote, once everything is preloaded."""
 
-    def __init__(self) -> None:
+    def __init__(self, untested: Collection[str] = ()) -> None:
+        """The preloaded packages in `untested` are finalized as if the task had imported them."""
+        self._always = bool(untested) and _need_finalization(untested)
         self._last_module = next(reversed(sys.modules))
         self._packages = {*sys.modules, *sys.stdlib_module_names}
         self._libraries = {name for path in host.mapped_files() for name in (path, os.path.basename(path))}
@@ -42,7 +64,7 @@ class Shutdown:
             with contextlib.suppress(BaseException):
                 step()
         with contextlib.suppress(Exception):  # a daemon thread changed what was being inspected
-            if not self._objects_need_finalization() and not self._loaded_native_code():
+            if not (self._objects_need_finalization() or self._always or self._loaded_native_code() or _is_writing()):
                 self._flush_c_streams(None)
                 return
         self._finalize(code)

@@ -23,6 +23,11 @@ def module_file(module: object) -> str:
         return ""
 
 
+def is_lazy(module: object) -> bool:
+    """Whether it is a stand-in that is imported on first use, such as the SDK's for pandas."""
+    return type(module).__name__ == "_LazyModule" and type(module).__module__ == "importlib.util"
+
+
 def stamp(path: str) -> int:
     """Changes when a file is written or a package is installed. For other folders, which may also receive data files,
     it changes when an importable name comes or goes."""
@@ -42,3 +47,14 @@ def stamps_of(paths: Iterable[str]) -> dict[str, int]:
 
 def changed(stamps: Mapping[str, int]) -> bool:
     return any(stamp(path) != before for path, before in stamps.items())
+
+
+def content_stamp(path: str) -> int:
+    """Like `stamp`, but equal for a copy. A folder counts by its existence, or with a trailing slash by its names."""
+    try:
+        if path.endswith("/"):
+            return zlib.crc32(os.fsencode(" ".join(sorted(os.listdir(path))))) + 1
+        found = os.stat(path)
+        return found.st_mtime_ns + found.st_size if stat.S_ISREG(found.st_mode) else 1
+    except (OSError, ValueError):
+        return 0

@@ -192,7 +192,7 @@ class Supervisor(ChildMonitor):
         sys.stdout.flush()
         sys.stderr.flush()
         # A signal to the newborn must not run the zygote's handlers in it: it is held until it has its own.
-        held = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        held = host.block_signals(host.ALL_SIGNALS)
         try:
             pid = os.fork()
         except OSError:
@@ -202,7 +202,7 @@ class Supervisor(ChildMonitor):
             raise
         finally:
             if os.getpid() == self.pid:
-                signal.pthread_sigmask(signal.SIG_SETMASK, held)
+                host.block_signals(held)
         if pid == 0:
             main(output_write, ready_write)
         os.close(output_write)

@@ -11,9 +11,9 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from .libraries import FORK_SAFE
-from .loading import LoadWatcher, Step, transparent
+from .loading import LoadWatcher, Step, filter_name, transparent
 from .replay import Effect, Preloaded, apply, set_filters
+from .stamps import content_stamp
 
 
 def top_level_modules(folders: Iterable[str]) -> set[str]:
@@ -21,18 +21,32 @@ def top_level_modules(folders: Iterable[str]) -> set[str]:
     return {found.name for found in pkgutil.iter_modules([os.path.abspath(each) for each in folders])} - {"__main__"}
 
 
+def _absolute(name: str, package: str | None, level: int) -> str:
+    return f"{str(package).rsplit('.', level - 1)[0]}.{name}".rstrip(".") if level > 0 else name
+
+
 class Verifier(LoadWatcher):
     """A library cannot be imported twice in one process. So if the task's file departs from the recording, the process
     restarts as a fresh interpreter. Only the top of the file has run by then."""
 
-    def __init__(self, pipe: int, preloaded: Preloaded, later: list[str], restart: Callable[[], None]) -> None:
-        """`later` names the variables that the file sets after its last library import, to any value."""
+    def __init__(
+        self,
+        pipe: int,
+        preloaded: Preloaded,
+        later: list[str],
+        restart: Callable[[], None],
+        filters: list[str] | None = None,
+    ) -> None:
+        """`later` names the variables that the file sets after its last library import, to any value.
+        `filters` names the recorded warning filters: a library may add fewer when it sees those of the file."""
         super().__init__(pipe)
         self._preloaded = preloaded
         self._pending = deque(preloaded.effects)
         self._later = deque(later)
         self._restart = restart
+        self._filters = filters
         self._imported: set[str] = set()
+        self._unchecked: list[Step] = []
         self._applying = False
 
     def start(self, program: str) -> None:
@@ -54,18 +68,18 @@ class Verifier(LoadWatcher):
         level: int = 0,
     ) -> Any:
         # The SDK imports pandas because it finds it loaded; that says nothing about the file.
-        if not level and not str((globals or {}).get("__name__")).startswith("flyte."):
-            self._imports(name, fromlist or ())
+        importer = globals or {}
+        if not str(importer.get("__name__")).startswith("flyte."):
+            self._imports(_absolute(name, importer.get("__package__"), level), fromlist or ())
         return original(name, globals, locals, fromlist, level)
 
     @transparent
     def _import_module(self, original: Callable[..., Any], name: str, package: Any = None, level: int = 0) -> Any:
-        if not level:
-            self._imports(name, ())
+        self._imports(_absolute(name, package, level), ())
         return original(name, package, level)
 
     def _imports(self, name: str, members: Iterable[str]) -> None:
-        if (package := name.partition(".")[0]) in FORK_SAFE:
+        if (package := name.partition(".")[0]) in self._preloaded.watched:
             self._imported.add(package)
             names = [f"{name}.{member}." for member in ("", *members)]
             self._advance(lambda step: any(each.startswith(f"{step.module}.") for each in names))
@@ -76,6 +90,9 @@ class Verifier(LoadWatcher):
             self._redo(self._pending.popleft())
 
     def _redo(self, effect: Effect) -> None:
+        self._unchecked.append(effect.step)
+        if self.loading:
+            self._check_files()
         self._applying, tmp = True, self._preloaded.tmp
         apply(
             {
@@ -84,9 +101,25 @@ class Verifier(LoadWatcher):
             }
         )
         self._applying = False
-        self._imported |= effect.packages
-        if effect.first_filters or effect.last_filters:
-            set_filters(list(dict.fromkeys([*effect.first_filters, *warnings.filters, *effect.last_filters])))
+        self._imported |= effect.packages & self._preloaded.watched
+        first, last = (
+            [each for each in added if self._filters is None or filter_name(each) in self._filters]
+            for added in (effect.first_filters, effect.last_filters)
+        )
+        if first or last:
+            set_filters(list(dict.fromkeys([*first, *warnings.filters, *last])))
+
+    def _check_files(self) -> None:
+        """Not before the code bundle is unpacked. Only this process has the task's view of the file system."""
+        while self._unchecked:
+            step = self._unchecked.pop()
+            for path, before in self._preloaded.files.get(step.module, {}).items():
+                if content_stamp(path) != before:
+                    reason = f"importing {step.package} reads {path}"
+                    self._give_up(reason, excluded={step.package: reason}, outdated=os.path.isabs(path))
+
+    def starting(self) -> None:
+        self._check_files()
 
     def _catch_up(self) -> None:
         """The file must have imported the same libraries as in the recording up to here."""
@@ -122,6 +155,6 @@ class Verifier(LoadWatcher):
     def failed(self) -> None:
         self._give_up("the task's file failed to import")
 
-    def _give_up(self, reason: str) -> None:
-        self.finish({"cold": reason, "restarted": True})
+    def _give_up(self, reason: str, **more: object) -> None:
+        self.finish({"cold": reason, "restarted": True, **more})
         self._restart()

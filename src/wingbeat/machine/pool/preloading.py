@@ -1,12 +1,12 @@
 """Automatic preloading: which launches record their imports, and which fork from a warm zygote.
 
 A *profile* is what one version of one file imported. It holds for launches with the same interpreter, project, domain
-and environment variables, secrets included, because any variable may be read at import. Profiles hold values of
-variables, so they are kept in memory only.
+and environment variables, secrets included, because any variable may be read at import.
 """
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import time
 from collections.abc import Hashable
@@ -15,85 +15,36 @@ from typing import Any, Protocol
 
 import msgspec
 
-from wingbeat.machine.forkserver.libraries import FORK_SAFE
-from wingbeat.machine.forkserver.loading import Step
+from wingbeat import __version__
+from wingbeat.machine.forkserver.loading import enclosing
 from wingbeat.machine.forkserver.stamps import changed
+from wingbeat.machine.forkserver.variables import PER_ATTEMPT as PER_ATTEMPT
+from wingbeat.machine.pool.learned import Learned
+from wingbeat.machine.pool.profiles import MAX_RESTARTS as MAX_RESTARTS
+from wingbeat.machine.pool.profiles import Profile as Profile
 from wingbeat.machine.pool.warm_pool import NotWarm, Recipe, WarmPool
 from wingbeat.machine.pool.zygotes import APART, Zygote
 from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec, Scope
 
 MAX_PROFILES = 1000
-MAX_RESTARTS = 2
+MAX_SAVED_PROFILES = 100
 APP_IDLE_FACTOR = 6
 """An app's zygote is kept this many times longer than a task's: it is needed exactly after a pause."""
-PER_ATTEMPT = frozenset(
-    (
-        "ACTION_NAME",
-        "RUN_NAME",
-        "FLYTE_ATTEMPT_NUMBER",
-        "FLYTE_INTERNAL_EXECUTION_ID",
-        "_U_RUN_BASE",
-        "TMPDIR",
-        "WINGBEAT_TOKEN",
-    )
-)
 
 
-class Profile(msgspec.Struct, kw_only=True):
-    """See `Recorder` in forkserver/recording.py."""
+class _Timing(msgspec.Struct):
+    """See `ImportTimer` in forkserver/import_timer.py."""
 
-    steps: tuple[Step, ...] = ()
-    later: tuple[str, ...] = ()
-    skipped: dict[str, str] = {}
-    """Packages that each attempt imports, with the reason."""
-    own: frozenset[str] = frozenset()
-    stamps: dict[str, int] = {}
-    """Of code outside the bundle: site-packages folders and editable installs."""
-    cold: str = ""
-    """Why nothing is preloaded."""
-    restarted: bool = False
-    restarts: int = 0
-    confirmed: bool = False
-    expires: float = 0.0
-
-    def follow(self, earlier: Profile | None) -> None:
-        """Decide whether to rely on this report, given the one before it."""
-        self.restarts = earlier.restarts if earlier else 0
-        if self.restarted:
-            # Once may be a changed configuration file or a passing failure: record again. Concurrent ones count once.
-            self.restarts += not (earlier and earlier.restarted)
-            self.confirmed = self.restarts >= MAX_RESTARTS
-        elif earlier and earlier.cold and earlier.confirmed:
-            self.cold, self.confirmed = earlier.cold, True
-        elif earlier is None or earlier.restarted:
-            # Values that the file computes may differ each time: see them twice.
-            self.confirmed = not any(step.variable for step in self.steps)
-        else:
-            self.confirmed = True
-            if names := {step.variable for step in set(self.steps) ^ set(earlier.steps) if step.variable}:
-                self.cold = (
-                    f"the task's file sets {min(names)} differently between attempts; "
-                    "give it a fixed value or set it below the imports"
-                )
-
-    def describe(self, warm: frozenset[str] = frozenset()) -> str:
-        """`warm` has the packages of the zygote that the launch forks from."""
-        names = ", ".join(sorted({step.package for step in self.steps if step.module} | (warm & FORK_SAFE)))
-        parts = []
-        if self.cold:
-            parts.append(f"libraries not preloaded: {self.cold}")
-        elif names:
-            parts.append(f"preloaded {names}" if warm else f"imported {names}; later attempts can have them preloaded")
-        for reason in dict.fromkeys(self.skipped.values()):
-            skipped = ", ".join(name for name, why in self.skipped.items() if why == reason)
-            parts.append(f"imported by each attempt: {skipped} ({reason})")
-        return "; ".join(parts)
+    dominant: tuple[str, float, float] | None = None
 
 
 class Key(msgspec.Struct, frozen=True):
     code: Hashable
     recipe: Recipe
     """Without steps."""
+    environment: str = ""
+    name: str = ""
+    """Digests for `Learned`, of the recipe and of the whole key. Secrets are left out."""
 
     def with_steps(self, profile: Profile) -> Recipe:
         return msgspec.structs.replace(self.recipe, steps=profile.steps)
@@ -109,7 +60,19 @@ class Importer(Protocol):
 
 
 class Preloading:
-    def __init__(self, pool: WarmPool, idle_seconds: float, *, enabled: bool = True) -> None:
+    def __init__(
+        self,
+        pool: WarmPool,
+        idle_seconds: float,
+        *,
+        enabled: bool = True,
+        untested: bool = False,
+        file: Path | None = None,
+    ) -> None:
+        """With `untested`, any installed library is preloaded that passes a trial import."""
+        self._untested = untested
+        self._learned = Learned(file, f"{__version__} {untested}")
+        self._unsaved = False
         self._enabled = enabled
         self._pool = pool
         self._idle_seconds = idle_seconds
@@ -127,18 +90,24 @@ class Preloading:
             return None, None
         token = launch.spec.token
         self._keys[token] = key
+        if key not in self._profiles and (saved := self._learned.take_profile(key.name)):
+            self._profiles[key] = saved
         profile = self._profiles.get(key)
         if profile is not None and profile.steps and changed(profile.stamps):
             del self._profiles[key]
             profile = None
         if profile is None or not profile.confirmed:
-            return None, {"record": True}
-        if profile.steps and not profile.cold:
+            return None, self._recording(key)
+        if profile.preloads:
             try:
                 warm = await self._pool.get(key.with_steps(profile), token, self._idle(token))
                 if shadowed := profile.own & warm.packages:
                     raise NotWarm(f"{min(shadowed)} is the task's own module or an editable install")
             except NotWarm as error:
+                if error.excluded:
+                    self._pool.release(token)
+                    self._exclude(key, profile, error)
+                    return None, self._recording(key)
                 if not error.lasting:
                     launch.imports = f"libraries not preloaded: {error}"
                     return None, None
@@ -147,27 +116,51 @@ class Preloading:
                 profile.expires = time.monotonic() + self._idle(token)
                 profile.skipped = {name: why for name, why in profile.skipped.items() if name not in warm.packages}
                 launch.imports = profile.describe(warm.packages)
-                return warm.zygote, {"later": profile.later}
+                return warm.zygote, {"later": profile.later, "filters": profile.filters}
             self._pool.release(token)
         launch.imports = profile.describe()
         return None, None
 
+    def _recording(self, key: Key) -> dict[str, Any]:
+        own = self._profiles[key].excluded if key in self._profiles else {}
+        return {"record": True, "untested": self._untested, "excluded": self._learned.excluded(key.environment) | own}
+
+    def _exclude(self, key: Key, tried: Profile, error: NotWarm) -> None:
+        if error.excluded:
+            self._learned.exclude(key.environment, error.excluded, tried.stamps)
+            self._unsaved = True
+            if (profile := self._profiles.get(key)) and profile.preloads and profile.steps == tried.steps:
+                profile.revise(str(error))
+
     def learn(self, launch: Importer, report: str) -> None:
-        """Take what a launch reports once its file is imported."""
+        """Take what a launch reports once its file is imported, or at its end."""
         token = launch.spec.token
         try:
+            if timing := msgspec.json.decode(report, type=_Timing).dominant:
+                text = "importing {} took {:.1f} s of the attempt's {:.1f} s".format(*timing)
+                launch.imports = "; ".join(filter(None, (launch.imports, text)))
+                return
             key, profile = self._keys[token], msgspec.json.decode(report, type=Profile)
         except (KeyError, msgspec.DecodeError):
             return
+        excluded = self._recording(key)["excluded"]
+        if any(enclosing(step.module, excluded) for step in profile.steps):
+            return  # It began to record before these were excluded.
         earlier = self._profiles.pop(key, None)
+        if profile.outdated:
+            self._pool.discard(token)
         profile.follow(earlier)
+        self._unsaved |= bool(profile.steps or profile.cold)
         profile.expires = time.monotonic() + self._idle(token)
         self._profiles[key] = profile
         if len(self._profiles) > MAX_PROFILES:
             del self._profiles[next(iter(self._profiles))]
         launch.imports = profile.describe() + ("; restarted in a fresh interpreter" * profile.restarted)
-        if token.startswith(APP_TOKEN) and profile.confirmed and profile.steps and not profile.cold:
-            self._pool.prepare(key.with_steps(profile), self._idle(token))  # no request should wait for it
+        if token.startswith(APP_TOKEN) and profile.preloads:
+            # No request should wait for it.
+            self._pool.prepare(
+                key.with_steps(profile), self._idle(token), lambda error: self._exclude(key, profile, error)
+            )
 
     def cancel_wait(self, token: str) -> None:
         """Make `choose` return without waiting for a warm zygote."""
@@ -189,6 +182,12 @@ class Preloading:
         for key, profile in list(self._profiles.items()):
             if profile.expires < now or (evicted and not profile.cold and key.with_steps(profile) in evicted):
                 del self._profiles[key]
+        self.save()
+
+    def save(self) -> None:
+        if self._unsaved:
+            self._unsaved = False
+            self._learned.save({key.name: profile for key, profile in self._profiles.items()}, MAX_SAVED_PROFILES)
 
     def _idle(self, token: str) -> float:
         return self._idle_seconds * (APP_IDLE_FACTOR if token.startswith(APP_TOKEN) else 1)
@@ -210,4 +209,12 @@ def _key(spec: LaunchSpec, env: dict[str, str], sandbox: Scope | None) -> Key | 
     shared = frozenset(item for item in env.items() if item[0] not in PER_ATTEMPT)
     scope = (spec.action.org, spec.action.project, spec.action.domain)
     recipe = Recipe(spec.interpreter, spec.preload, scope, shared, sandbox=sandbox)
-    return Key((code, frozenset(spec.secret_files.items())), recipe)
+    public = sorted(item for item in spec.env.items() if item[0] not in PER_ATTEMPT)
+    environment = _digest(
+        spec.interpreter, spec.preload, scope, sandbox, public, [*spec.secret_env, *spec.secret_files]
+    )
+    return Key((code, frozenset(spec.secret_files.items())), recipe, environment, _digest(environment, code))
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(repr(parts).encode()).hexdigest()[:32]

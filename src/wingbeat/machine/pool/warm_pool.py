@@ -60,9 +60,11 @@ class Warm(msgspec.Struct, kw_only=True):
 
 
 class NotWarm(Exception):
-    def __init__(self, reason: str, *, lasting: bool = True) -> None:
+    def __init__(self, reason: str, *, lasting: bool = True, excluded: dict[str, str] | None = None) -> None:
         super().__init__(reason)
         self.lasting = lasting
+        self.excluded = excluded or {}
+        """The modules that failed the trial import. A recording without them may succeed."""
 
 
 def _memory(pid: int) -> int:
@@ -108,7 +110,7 @@ class WarmPool:
             raise NotWarm("the launch was cancelled", lasting=False)
         return starting.result()
 
-    def prepare(self, recipe: Recipe, idle_seconds: float) -> str:
+    def prepare(self, recipe: Recipe, idle_seconds: float, failed: Callable[[NotWarm], None] = lambda _: None) -> str:
         """Start it in the background if needed. Returns why that is not possible now, if so."""
         if recipe in self._ready or recipe in self._starting:
             return ""
@@ -118,8 +120,18 @@ class WarmPool:
         if len(self._starting) >= MAX_STARTING:
             return f"{MAX_STARTING} other warm zygotes are starting"
         task = self._starting[recipe] = asyncio.create_task(self._start(recipe, idle_seconds), name="warm-zygote")
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())  # nobody may be waiting
+
+        def done(_: object) -> None:  # Nobody may be waiting.
+            if not task.cancelled() and isinstance(error := task.exception(), NotWarm):
+                failed(error)
+
+        task.add_done_callback(done)
         return ""
+
+    def discard(self, token: str) -> None:
+        """Evict the zygote that this launch was forked from."""
+        if self._users.get(token) in self._ready:
+            self._evict(self._users[token], "a file that its libraries read has changed")
 
     def touch(self, recipe: Recipe) -> None:
         if recipe in self._ready:
@@ -179,16 +191,18 @@ class WarmPool:
             zygote = await self._zygotes.start_private(recipe.interpreter, recipe.preload, env, recipe.sandbox)
             zygote.cleanup = lambda: self._scratch.remove(name)
             answer = await zygote.request("preload", timeout=START_SECONDS, steps=recipe.steps)
+            if excluded := answer["excluded"]:
+                raise NotWarm(min(excluded.values()), excluded=excluded)
             memory = _memory(zygote.hello["pid"])
             if memory <= self._limit:
                 self.make_room(memory)
             if not self._fits(memory):
                 raise ZygoteError(f"they need {size(memory)}, and warm zygotes may use {size(self._limit)} in all")
-        except (ZygoteError, OSError, asyncio.CancelledError) as error:
+        except (NotWarm, ZygoteError, OSError, asyncio.CancelledError) as error:
             if zygote is not None:
                 self._zygotes.kill(zygote)
             self._scratch.remove(name)
-            if isinstance(error, asyncio.CancelledError):
+            if isinstance(error, NotWarm | asyncio.CancelledError):
                 raise
             raise NotWarm(str(error).removeprefix("Unforkable: ")) from error
         finally:

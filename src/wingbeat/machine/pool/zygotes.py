@@ -228,6 +228,7 @@ class Zygotes:
             "marker": self._marker,
             "mode": "spawn" if self._mode == "spawn" else "fork",
             "preload": self._modules(preload),
+            "forced": self._preload,
             "adapter": self._adapter,
             "orphan_seconds": self._orphan_seconds,
         }

@@ -42,7 +42,7 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
         _mount(request, descriptors, nested)
         _set_host_name(request["hostname"], shim.receive()[0]["address"])
         # Until the task has reset its handlers, a signal would be lost or run ours.
-        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        host.block_signals(host.ALL_SIGNALS)
         if (main := os.fork()) == 0:
             shim.socket.close()
             exit_after(lambda: _run_main(runtime, request, start, ready))

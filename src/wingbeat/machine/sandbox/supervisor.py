@@ -94,7 +94,8 @@ class SandboxZygote(Supervisor):
         said = self._ask({"steps": request["steps"]})
         if "error" in said:
             raise Unforkable(str(said["error"]))
-        return {"packages": list(said["packages"]), "stamps": dict(said["stamps"])}
+        excluded = {name: str(reason) for name, reason in said["excluded"].items()}
+        return {"packages": list(said["packages"]), "stamps": dict(said["stamps"]), "excluded": excluded}
 
     def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
         request["address"] = self._router.allocate(set(self._addresses.values()))

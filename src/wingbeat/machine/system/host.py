@@ -11,6 +11,7 @@ import contextlib
 import ctypes
 import os
 import resource
+import signal
 import socket
 import struct
 import sys
@@ -27,6 +28,7 @@ def _proc(path: str) -> bytes:
         return b""
 
 
+ALL_SIGNALS = tuple(map(int, signal.valid_signals()))
 LINUX = sys.platform == "linux" and bool(_proc("self/stat"))
 if not LINUX:
     import psutil
@@ -185,6 +187,17 @@ def collapse_heap() -> None:
                     block = (ctypes.c_void_p(address), ctypes.c_size_t(huge))
                     if libc.mincore(*block, resident) == 0 and resident.raw.count(0) < len(resident) // 8:
                         libc.madvise(*block, madv_collapse)
+
+
+def block_signals(numbers: Iterable[int]) -> set[int]:
+    """Sets the signal mask and returns the old one. The `signal` module takes a millisecond to make enums of it."""
+    return set(sys.modules["_signal"].pthread_sigmask(signal.SIG_SETMASK, numbers))
+
+
+def die_with_parent() -> None:
+    """Linux only."""
+    pr_set_pdeathsig = 1
+    ctypes.CDLL(None).prctl(pr_set_pdeathsig, int(signal.SIGKILL), 0, 0, 0)
 
 
 def become_subreaper() -> None:

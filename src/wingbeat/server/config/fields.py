@@ -278,6 +278,11 @@ class MachineFields:
         description="Learn which libraries tasks and apps import, and fork later attempts from a process that has "
         "them loaded.",
     )
+    preload_libraries: Literal["auto", "all", "tested"] = Field(
+        "auto",
+        description="Which libraries `auto_preload` covers: `all` that pass a trial import, or only those `tested` "
+        "with Wingbeat. `auto` is `all`, except in a data folder created before this setting existed.",
+    )
     pass_env: Names = Field(
         (),
         description="Extra environment variables of the server to pass to tasks and apps. `NAME` or a pattern such "

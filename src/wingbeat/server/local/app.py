@@ -104,6 +104,8 @@ class Server(Assembly):
             mode=settings.mode,
             preload=list(settings.preload),
             auto_preload=settings.auto_preload,
+            preload_untested=settings.preload_libraries == "all"
+            or (settings.preload_libraries == "auto" and self.folder.preloads_all),
             pass_env=settings.pass_env,
             adapter=str(COPYING_SCRIPT),
             memory_limits=settings.memory_limits,

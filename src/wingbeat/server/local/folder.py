@@ -7,6 +7,7 @@ port          the port to take again, because live tasks and clients know it
 apps-port     the same for apps, and apps-internal-port for those who call them from this computer
 server.json   who holds the lock; stale when nobody does
 isolation     `sandbox` if that is the default under --auth
+preloading    `all` if that is the default of --preload-libraries
 caches/       downloads that the sandboxes of a project share
 flyte.yaml    the clients' configuration
 auth/         with --auth: the owner's token, the TLS certificate and the local CA
@@ -136,6 +137,7 @@ class DataFolder:
             if layout != str(LAYOUT):
                 self._write("layout", f"{LAYOUT}\n")
             if not self._read("id"):
+                self._write("preloading", "all\n")
                 self._write("id", f"{secrets.token_hex(8)}\n")
 
     def is_ours(self) -> bool:
@@ -245,6 +247,10 @@ class DataFolder:
     @property
     def defaults_to_sandbox(self) -> bool:
         return self._read("isolation") == "sandbox"
+
+    @property
+    def preloads_all(self) -> bool:
+        return self._read("preloading") == "all"
 
     def default_to_sandbox(self) -> None:
         self._write("isolation", "sandbox\n")

@@ -1,0 +1,94 @@
+"""A profile: what one version of one file imported, as its attempts report it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from wingbeat.machine.forkserver.libraries import FORK_SAFE, TESTED
+from wingbeat.machine.forkserver.loading import Step
+
+MAX_RESTARTS = 2
+MAX_REVISIONS = 8
+WORTHWHILE_SECONDS = 0.05
+"""Untested libraries get a warm zygote only if importing them takes this much CPU time."""
+
+
+class Profile(msgspec.Struct, kw_only=True):
+    """See `Recorder` in forkserver/recording.py."""
+
+    steps: tuple[Step, ...] = ()
+    later: tuple[str, ...] = ()
+    skipped: dict[str, str] = {}
+    """Packages that each attempt imports, with the reason."""
+    own: frozenset[str] = frozenset()
+    stamps: dict[str, int] = {}
+    """Of code outside the bundle: site-packages folders and editable installs."""
+    cold: str = ""
+    """Why nothing is preloaded."""
+    restarted: bool = False
+    restarts: int = 0
+    confirmed: bool = False
+    expires: float = 0.0
+    seconds: float = 0.0
+    """CPU time of the steps."""
+    filters: tuple[str, ...] = ()
+    """The warning filters that existed after a step."""
+    excluded: dict[str, str] = {}
+    """Modules that must not be preloaded for this file, with the reason."""
+    outdated: bool = False
+    """The attempt restarted because a file that the zygote had read has changed."""
+    revisions: int = 0
+    """How often new exclusions have made a recording obsolete."""
+
+    @property
+    def worthwhile(self) -> bool:
+        return self.seconds >= WORTHWHILE_SECONDS or any(step.package in TESTED for step in self.steps)
+
+    @property
+    def preloads(self) -> bool:
+        return self.confirmed and not self.cold and self.worthwhile
+
+    def revise(self, reason: str) -> None:
+        """Have the next attempt record again, around new exclusions."""
+        self.revisions += 1
+        self.cold, self.confirmed = reason, self.revisions > MAX_REVISIONS
+
+    def follow(self, earlier: Profile | None) -> None:
+        """Decide whether to rely on this report, given the one before it."""
+        before = earlier or Profile()
+        self.restarts, self.revisions = before.restarts, before.revisions
+        if self.outdated and (before.outdated or not before.restarts):
+            self.excluded = {}  # A new zygote reads the file again. Exclude its reader only if that does not help.
+        found, self.excluded = self.excluded, before.excluded | self.excluded
+        if found:
+            self.revisions -= found.keys() <= before.excluded.keys()  # Concurrent reports count once.
+            self.revise(min(found.values()))
+        elif self.restarted:
+            # Once may be a changed configuration file or a passing failure: record again. Concurrent ones count once.
+            self.restarts += not (earlier and earlier.restarted)
+            self.confirmed = self.restarts >= MAX_RESTARTS
+        elif earlier and earlier.cold and earlier.confirmed:
+            self.cold, self.confirmed = earlier.cold, True
+        elif earlier is None or earlier.cold:
+            # Values that the file computes may differ each time: see them twice.
+            self.confirmed = not any(step.variable for step in self.steps)
+        else:
+            self.confirmed = True
+            if names := {step.variable for step in set(self.steps) ^ set(earlier.steps) if step.variable}:
+                self.cold = (
+                    f"the task's file sets {min(names)} differently between attempts; "
+                    "give it a fixed value or set it below the imports"
+                )
+
+    def describe(self, warm: frozenset[str] = frozenset()) -> str:
+        """`warm` has the packages of the zygote that the launch forks from."""
+        names = ", ".join(sorted({step.package for step in self.steps if step.module} | (warm & FORK_SAFE)))
+        parts = []
+        if self.cold:
+            parts.append(f"libraries not preloaded: {self.cold}")
+        elif names and self.worthwhile:
+            parts.append(f"preloaded {names}" if warm else f"imported {names}; later attempts can have them preloaded")
+        for reason in dict.fromkeys(self.skipped.values()):
+            skipped = ", ".join(name for name, why in self.skipped.items() if why == reason)
+            parts.append(f"imported by each attempt: {skipped} ({reason})")
+        return "; ".join(parts)
