@@ -17,6 +17,9 @@ PROGRAMS = (
     "idle",
     "latency",
     "fanout",
+    "cost",
+    "steps",
+    "large_run",
     "auth",
     "sandbox",
     "libraries",
@@ -49,7 +52,7 @@ def main() -> int:
         begin = time.monotonic()
         print(f"\n## {name} (load {os.getloadavg()[0]:.1f} on {len(os.sched_getaffinity(0))} CPUs)", flush=True)
         rows, notes = importlib.import_module(f"benchmarks.{name}").measure(
-            quick="--quick" in options, **({"install": "--install" in options} if name == "peers" else {})
+            quick="--quick" in options, **({"install": "--install" in options} if name in ("peers", "steps") else {})
         )
         if rows:
             print(markdown(rows))

@@ -5,20 +5,17 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 
 from benchmarks.fanout import fan_out
-from benchmarks.serving import Server, folder
+from benchmarks.released import RELEASED, installation
+from benchmarks.serving import BIN, Server, folder
 from benchmarks.table import Row
 
-RELEASED = "722d37e"
-REPOSITORY = Path(__file__).parents[1]
 
-
-def one_round(checkout: Path, source: Path, mebibytes: int, files: int, tasks: int) -> list[float]:
+def one_round(programs: Path, source: Path, mebibytes: int, files: int, tasks: int) -> list[float]:
     with folder() as home:
-        with Server(home, programs=checkout / ".venv/bin") as server:
+        with Server(home, programs=programs) as server:
             fan_out(server, 4)
             rate = tasks / fan_out(server, tasks)["seconds"]
             path = home / "result.json"
@@ -34,10 +31,6 @@ def one_round(checkout: Path, source: Path, mebibytes: int, files: int, tasks: i
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     mebibytes, files, tasks, rounds = (64, 500, 20, 1) if quick else (1024, 5000, 200, 5)
     with folder() as source:
-        archive = subprocess.check_output(["git", "archive", RELEASED], cwd=REPOSITORY)
-        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-        # An installation of its own: in ours, its tasks would load our SDK plugin.
-        subprocess.run(["make", "-s", "setup", f"PYTHON={sys.executable}"], cwd=source, check=True)
         with (source / "large").open("wb") as large:
             for _ in range(mebibytes):
                 large.write(os.urandom(1 << 20))
@@ -47,8 +40,8 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         ours: list[list[float]] = []
         theirs: list[list[float]] = []
         for number in range(rounds):
-            for results, top in ((ours, REPOSITORY), (theirs, source))[:: -1 if number % 2 else 1]:
-                results.append(one_round(top, source, mebibytes, files, tasks))
+            for results, programs in ((ours, BIN), (theirs, installation()))[:: -1 if number % 2 else 1]:
+                results.append(one_round(programs, source, mebibytes, files, tasks))
     measures = [
         (f"store a file of {mebibytes} MiB", "MiB/s", ">= 0.8"),
         ("download it", "MiB/s", ">= 0.8"),

@@ -44,6 +44,8 @@ class Peer:
     rates: list[float] = field(default_factory=list)
     version: str = ""
     problem: str = ""
+    program: str = ""
+    """In `programs/`, unless it is `peer_<name>.py`."""
 
 
 def peers() -> list[Peer]:
@@ -57,18 +59,17 @@ def peers() -> list[Peer]:
     ]
 
 
-def make_environment(name: str) -> None:
-    """An environment with the newest version; none at all when that does not work."""
+def make_environment(name: str, *packages: str) -> None:
+    """An environment with the newest version; none at all when that does not work. `packages` replace the peer's
+    own and those of the fits."""
+    fits = (f"{each}=={version(each)}" for each in ("pandas", "scikit-learn", "pyarrow"))
     place = HOME / name
     uv = [sys.executable, "-m", "uv"]
     try:
         subprocess.run([*uv, "venv", "-q", "--python", sys.executable, str(place)], check=True)
         # Compiled now, or the first round would measure that.
         into = [*uv, "pip", "install", "-q", "--compile-bytecode", "--python", str(place)]
-        subprocess.run(
-            [*into, PACKAGES[name], *(f"{each}=={version(each)}" for each in ("pandas", "scikit-learn", "pyarrow"))],
-            check=True,
-        )
+        subprocess.run([*into, *(packages or (PACKAGES[name], *fits))], check=True)
     except BaseException:
         shutil.rmtree(place, ignore_errors=True)
         raise
@@ -91,7 +92,8 @@ def play(peer: Peer, count: int, home: Path, workload: Path) -> None:
     }
     (home / "dagster").mkdir(exist_ok=True)
     (home / "dagster" / "dagster.yaml").write_text("telemetry:\n  enabled: false\n")
-    command = [str(HOME / peer.name / "bin" / "python"), str(PROGRAMS / f"peer_{peer.name}.py"), peer.kind, str(count)]
+    program = PROGRAMS / (peer.program or f"peer_{peer.name}.py")
+    command = [str(HOME / peer.name / "bin" / "python"), str(program), peer.kind, str(count)]
     process = subprocess.Popen(
         [*ISOLATED, *command],
         env=env,

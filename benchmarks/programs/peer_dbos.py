@@ -1,6 +1,7 @@
 """A fan-out in DBOS with its records in SQLite; prints what it took. `peer_dbos.py steps|queue N`."""
 
 import json
+import sqlite3
 import sys
 import time
 from importlib.metadata import version
@@ -41,6 +42,10 @@ def wide(count: int) -> float:
 
 
 if __name__ == "__main__":
+    if KIND == "steps":  # DBOS sets no journal mode. This one stays with the file, and still syncs every commit.
+        database = sqlite3.connect("dbos.sqlite")
+        database.execute("PRAGMA journal_mode = WAL")
+        database.close()
     DBOS.launch()
     DBOS.register_queue("bench", polling_interval_sec=OFTEN)
     wide(2)
