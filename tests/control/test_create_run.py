@@ -34,6 +34,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_DEPTH,
     ANNOTATION_RAW_DATA_PREFIX,
     ANNOTATION_RUN_START_TIME,
+    ANNOTATION_SHARD_KEY,
     LABEL_ORG,
 )
 from wingbeat.storage import open_storage
@@ -58,6 +59,7 @@ async def test_a_run_is_stored_with_its_action_and_its_record(plane, make):
     assert action.metadata.labels[LABEL_ORG] == "local"
     assert action.metadata.annotations[ANNOTATION_DEPTH] == "0"
     assert ANNOTATION_RUN_START_TIME in action.metadata.annotations
+    assert action.metadata.annotations[ANNOTATION_SHARD_KEY] == action.id.object_name
     details = (await plane.runs.get_run_details(GetRunDetailsRequest(run_id=plane.run_id("hello")))).details
     assert details.action.task == make.task_spec()
     assert details.action.metadata.task.short_name == "main"

@@ -127,15 +127,16 @@ def _split_uri(base: str, root: str) -> tuple[str, str]:
 
 @lru_cache(maxsize=4096)
 def attempt_paths(
-    id: ActionId, *, base: str, namespace: str, attempt: int, raw_data_prefix: str, root: str = ""
+    id: ActionId, *, base: str, namespace: str, attempt: int, raw_data_prefix: str, root: str = "", shard_key: str = ""
 ) -> AttemptPaths:
-    """All URIs of attempt `attempt` (1-based). Raises BadOutputBase."""
+    """All URIs of attempt `attempt` (1-based). `shard_key` is hashed instead of the object name.
+    Raises BadOutputBase."""
 
     def prefix(number: int) -> str:
         return output_prefix(
             base,
             namespace=namespace,
-            object_name=id.object_name,
+            object_name=shard_key or id.object_name,
             action=id.action,
             attempt=number,
             root=root,

@@ -15,7 +15,7 @@ from wingbeat.control.rpc.errors import Missing
 from wingbeat.engine import EngineState, task_facts
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.resources import ActionId, TaskAction
-from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME
+from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME, ANNOTATION_SHARD_KEY
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE, folder_of
 from wingbeat.storage import access_variables
 
@@ -52,6 +52,7 @@ def context_builder(
             attempt=action.attempt,
             raw_data_prefix=notes.get(ANNOTATION_RAW_DATA_PREFIX) or raw_data_prefix,
             root=root,
+            shard_key=notes.get(ANNOTATION_SHARD_KEY, ""),
         )
         uri = action.spec.input_uri
         start = notes.get(ANNOTATION_RUN_START_TIME)

@@ -37,6 +37,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_RUN_START_TIME,
     ANNOTATION_SERIAL_TRIGGER,
     ANNOTATION_SERVICE_ACCOUNT,
+    ANNOTATION_SHARD_KEY,
     ANNOTATION_USER,
     FINALIZER,
     LABEL_ACTION,
@@ -81,8 +82,8 @@ def run_annotations(
 ) -> dict[str, str]:
     """What the run specification says that the custom resource has no field for."""
     annotations = dict(run_spec.annotations.values)
-    for name in (ANNOTATION_TASK_DEFAULTS, ANNOTATION_USER, ANNOTATION_SERIAL_TRIGGER):  # set only by the server
-        annotations.pop(name, None)
+    for name in (ANNOTATION_TASK_DEFAULTS, ANNOTATION_USER, ANNOTATION_SERIAL_TRIGGER, ANNOTATION_SHARD_KEY):
+        annotations.pop(name, None)  # set only by the server
     if user:
         annotations[ANNOTATION_USER] = user
     annotations[ANNOTATION_DEPTH] = "0"
@@ -130,6 +131,9 @@ def root_action(
     cache_key: str,
 ) -> TaskAction:
     labels = dict(run_spec.labels.values) | identity_labels(id, ACTION_TYPE_TASK, root=True)
+    if run_output_base.startswith("/"):
+        # Shards spread the load on a bucket. In a folder, each further one only repeats the run's parent folders.
+        annotations = {**annotations, ANNOTATION_SHARD_KEY: id.object_name}
     return TaskAction(
         metadata=ObjectMeta(name=id.object_name, labels=labels, annotations=annotations, finalizers=[FINALIZER]),
         spec=TaskActionSpec(
