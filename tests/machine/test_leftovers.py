@@ -30,3 +30,16 @@ def test_the_files_of_an_image_can_be_copied_again_after_a_crash(tmp_path):
     for _ in range(2):
         lay_files(work, ((str(image), "models"),))
     assert (work / "models/latest").read_text() == "weights"
+
+
+def test_a_tree_is_removed_whatever_its_modes_without_following_links(tmp_path):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/kept").touch()
+    for mode in (0o000, 0o400, 0o500):
+        folder = tmp_path / "tree" / str(mode)
+        (folder / "below").mkdir(parents=True)
+        (folder / "below/file").touch()
+        (folder / "link").symlink_to(tmp_path / "data")
+        folder.chmod(mode)
+    remove_tree(tmp_path / "tree")
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["data", "kept"]

@@ -178,6 +178,11 @@ class FolderStorage:
     def _is_there(self, uri: str) -> bool:
         try:
             os.lstat(_without_scheme(uri))  # One system call for a missing file, instead of one per parent folder.
+            if relative := self.relative(uri):  # A path without links needs no resolving.
+                *parents, name = relative.split("/")
+                with open_folder(self._real, parents) as folder:
+                    if stat.S_ISREG(os.lstat(name, dir_fd=folder).st_mode):
+                        return True
         except FileNotFoundError:
             return False
         except (OSError, ValueError):

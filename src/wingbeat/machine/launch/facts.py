@@ -1,6 +1,6 @@
 """What is on disk about each launch, and what follows from it.
 
-<state_dir>/<token>/request.json   the request, durable before anything is asked of a zygote; no secrets
+<state_dir>/<token>/request.json   the request, written before anything is asked of a zygote; no secrets
 <state_dir>/<token>/start.json     the one claim to run it, made by the child; pid 0 when it was called off
 <state_dir>/<token>/kill.json      that and why we end it, written before the first signal
 <state_dir>/<token>/exit.json      how it ended, by the zygote
@@ -148,18 +148,12 @@ class Facts:
             with contextlib.suppress(OSError):
                 remove_tree(doomed)
                 self.folder.rename(doomed)
-        # Most tasks leave nothing else, and to go through a folder takes three times as long.
-        with contextlib.suppress(OSError):
-            for name in ("start.json", "exit.json", "request.json"):
-                (doomed / name).unlink()
-            (doomed / "work").rmdir()
-            doomed.rmdir()
-            return
         remove_tree(doomed)
 
     def _read(self, name: str, kind: type[T]) -> T | None:
         try:
-            return msgspec.json.decode((self.folder / name).read_bytes(), type=kind)
+            with open(f"{self.folder}/{name}", "rb", buffering=0) as file:
+                return msgspec.json.decode(file.read(), type=kind)
         except (OSError, msgspec.DecodeError):
             return None
 

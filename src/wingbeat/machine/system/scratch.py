@@ -7,7 +7,6 @@ import errno
 import fcntl
 import hashlib
 import os
-import shutil
 import stat
 import tempfile
 from collections.abc import Iterable
@@ -96,16 +95,34 @@ def _check_owner(path: Path) -> None:
 def remove_tree(path: Path) -> None:
     """Also with read-only folders in it. Links are not followed."""
     with contextlib.suppress(OSError):
-        path.rmdir()
-        return
-    with contextlib.suppress(OSError):
-        if path.is_symlink():
-            path.unlink()
-            return
-        path.chmod(stat.S_IRWXU)
-        for parent, names, _ in os.walk(path):
-            for folder in (Path(parent, name) for name in names):
-                if not folder.is_symlink():
-                    with contextlib.suppress(OSError):
-                        folder.chmod(stat.S_IRWXU)
-        shutil.rmtree(path, ignore_errors=True)
+        try:
+            path.rmdir()
+        except NotADirectoryError:
+            if path.is_symlink():
+                path.unlink()
+        except OSError:
+            _remove_folder(None, str(path))
+
+
+def _remove_folder(parent: int | None, name: str) -> None:
+    """One pass, relative to descriptors. An entry that cannot be removed does not stop the others."""
+    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+    try:
+        folder = os.open(name, flags, dir_fd=parent)
+    except PermissionError:
+        os.chmod(name, stat.S_IRWXU, dir_fd=parent)
+        folder = os.open(name, flags, dir_fd=parent)
+    try:
+        if ~os.fstat(folder).st_mode & stat.S_IRWXU:
+            os.fchmod(folder, stat.S_IRWXU)
+        for entry in list(os.scandir(folder)):
+            try:
+                if entry.is_dir(follow_symlinks=False):
+                    _remove_folder(folder, entry.name)
+                else:
+                    os.unlink(entry.name, dir_fd=folder)
+            except OSError:
+                continue
+    finally:
+        os.close(folder)
+    os.rmdir(name, dir_fd=parent)
