@@ -100,3 +100,15 @@ def test_nothing_is_remembered_where_nothing_is_limited() -> None:
     world = World()
     assert world.slots.acquire(SlotRequest(token="free", action=action("free"))) == ""
     assert world.budget.reason("free") == "" and world.slots._actions == {}
+
+
+def test_a_reservation_requeues_its_action_only_if_it_had_to_wait() -> None:
+    world = World()
+    world.budget.adopt(Claim(token="worker", name="worker", run="r0", cpus=1, memory=0, shared=True))
+    world.budget.set_waiting("worker", True)
+    reservations = world.slots.reservations
+    assert reservations.request("first", action("first"), "", "worker") == ""
+    assert "CPU" in reservations.request("second", action("second"), "", "worker")
+    assert world.granted == []
+    reservations.release("first")
+    assert world.granted == ["second"]

@@ -191,6 +191,10 @@ class Budget:
         if token in self._allocations:
             self._allocations[token].blocked = waiting
 
+    def may_admit(self) -> bool:
+        """False if nothing is queued, or all of it waits for a start-up slot."""
+        return bool(self._bodiless or (self._queued and self._starting() < self.startups))
+
     def admit(self) -> list[Admission]:
         """Dequeue every claim that may start now, in fair share order.
 
@@ -203,7 +207,7 @@ class Budget:
         A project's quota applies these rules to its claims first. Those that it holds back delay no other project.
         """
         admitted = []
-        while admission := self._next():
+        while self.may_admit() and (admission := self._next()):
             claim, devices = admission.claim, self._least_used_devices(admission.claim.gpus)
             self._order.served(claim.token)
             self.remove(claim.token)
@@ -212,9 +216,7 @@ class Budget:
         return admitted
 
     def _next(self) -> Admission | None:
-        may_start = self._queued and self._starting() < self.startups
-        if not may_start and not self._bodiless:
-            return None
+        may_start = self._starting() < self.startups
         slots = self._slots_in_use()
         heads = [claim for claim in self._heads() if (may_start or claim.bodiless) and not self._limit(claim, slots)]
         if not heads:
@@ -283,6 +285,8 @@ class Budget:
 
     def _least_used_devices(self, count: int) -> tuple[str, ...]:
         """Free ones, unless a claim is admitted over budget and has to share."""
+        if not count:
+            return ()
         used = Counter(device for each in self._allocations.values() for device in each.devices)
         devices = self.settings.devices or tuple(map(str, range(self.settings.gpus)))
         return tuple(sorted(devices, key=lambda device: used[device])[:count])

@@ -19,6 +19,8 @@ class Reservations:
         self._admit = admit
         self.actions: dict[str, ActionId] = {}
         """By token: the action to requeue when its reservation is granted."""
+        self.requesting = ""
+        """The token of the `request` in progress. Its caller sees a grant without being requeued."""
         self.priority = budget.priority
         self.behind_other_run = budget.behind_other_run
 
@@ -39,8 +41,11 @@ class Reservations:
                     shared=True,
                 )
             )
-            self.actions[token] = action
-            self._admit()
+            self.actions[token], self.requesting = action, token
+            try:
+                self._admit()
+            finally:
+                self.requesting = ""
         return self._budget.reason(token)
 
     def release(self, token: str) -> None:

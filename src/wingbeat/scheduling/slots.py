@@ -92,7 +92,8 @@ class ConcurrencySlots:
     def grant(self, token: str) -> None:
         """Requeue the action whose slot or reservation the budget has admitted."""
         if token in self.reservations.actions:
-            self._requeue(self.reservations.actions[token])
+            if token != self.reservations.requesting:
+                self._requeue(self.reservations.actions[token])
         elif token in self._actions:
             # A retry may start out blocked on the children of the previous attempt.
             self._budget.set_waiting(token, self._actions[token] in self._blocked)

@@ -96,7 +96,8 @@ class Zygote:
         if op == "launch":
             crash_point("launch.sent")
         try:
-            message = await asyncio.wait_for(answer, timeout)
+            async with asyncio.timeout(timeout):
+                message = await answer
         except TimeoutError:
             raise ZygoteError(f"the zygote on {self.path} did not respond to {op} within {timeout:g} s") from None
         finally:

@@ -128,7 +128,8 @@ class Connection:
         if run is None or run.state == "running":
             event = self._changed.setdefault(token, asyncio.Event())
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(event.wait(), seconds)
+                async with asyncio.timeout(seconds):
+                    await event.wait()
         return self.runs.get(token)
 
     def forget(self, token: str) -> None:
