@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 from pathlib import Path
 
+import msgspec
 import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
@@ -200,3 +201,33 @@ async def test_the_job_of_a_connector_that_is_gone_is_not_repeated_as_a_process(
     played.template.type = "databricks"
     with pytest.raises(PermanentPluginError, match="already started its job"):
         await played.plugin.handle(played.context({"v": 1, "meta": "am9i"}))
+
+
+@pytest.mark.parametrize("earlier_release", [False, True])
+async def test_a_launch_is_synced_only_if_its_intent_names_no_boot(played, earlier_release):
+    state = await played.first()
+    if earlier_release:
+        del state["boot"]
+    await played.plugin.handle(played.context(state))
+    assert [spec.durable for spec in played.machine.launched] == [earlier_release]
+
+
+@pytest.mark.parametrize(
+    ("phase", "code"), [(PluginPhase.QUEUED, "ServerStopped"), (PluginPhase.RUNNING, "ProcessLost")]
+)
+async def test_a_token_whose_files_a_power_loss_erased_is_never_launched_again(played, phase, code):
+    context = played.context({**await played.first(), "boot": "an earlier one"})
+    context.action.status.plugin_phase = phase.wire_name
+    await FolderStorage(played.root).put(context.paths.outputs, b"")
+    transition = await played.plugin.handle(context)
+    assert transition.phase is PluginPhase.RETRYABLE_FAILURE
+    assert (transition.error.kind, transition.error.code) == ("SYSTEM", code)
+    assert played.machine.calls == []
+
+
+@pytest.mark.parametrize(("parent", "generation", "can_wait"), [("p", 0, True), ("p", 1, False), (None, 0, False)])
+async def test_only_the_first_start_of_a_child_may_be_recorded_late(played, parent, generation, can_wait):
+    context = msgspec.structs.replace(played.context(await played.first()), generation=generation)
+    context.action.spec.parent_action_name = parent
+    transition = await played.plugin.handle(context)
+    assert (transition.phase, transition.can_wait) == (PluginPhase.RUNNING, can_wait)

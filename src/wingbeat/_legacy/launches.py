@@ -19,6 +19,8 @@ from wingbeat.machine.launch.spawner import process_environment
 from wingbeat.machine.pool.zygotes import Zygote
 from wingbeat.machine.protocol import LaunchSpec, ProcessState, ProcessStatus
 
+AHEAD = 16
+
 
 class Launch(msgspec.Struct, kw_only=True):
     """What this server knows of one launch; all that must outlive it is in `facts`."""

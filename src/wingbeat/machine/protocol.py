@@ -176,7 +176,7 @@ class Machine(Protocol):
         """Every launch that anything is kept of, whoever asked for it."""
 
     async def launch(self, spec: LaunchSpec) -> None:
-        """Accept a process. Returns once the spec is durable; the start itself waits for the budget.
+        """Accept a process. The start waits for the budget, and a restart forgets a launch that is still waiting.
         Raises LaunchError where it can never start (no such interpreter, over the machine's size), and OSError where
         it cannot start now (the disk is full)."""
 

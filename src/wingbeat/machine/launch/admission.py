@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import islice
 
 import msgspec
 
@@ -14,10 +13,6 @@ from wingbeat.machine.system import gpus
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, Claim
 from wingbeat.scheduling.slots import ConcurrencySlots
-
-AHEAD = 16
-"""Queued launches whose requests are written in advance, so that no CPU waits for the disk. The rest need none: their
-owners launch them again after a restart."""
 
 
 class Admitter:
@@ -52,6 +47,8 @@ class Admitter:
         self._tokens.setdefault(spec.action, set()).add(spec.token)
 
     def admit(self) -> None:
+        if not self.budget.may_admit():
+            return
         self.paused = self.stopping or self.free_bytes() < ROOM_BYTES
         if self.paused:
             return
@@ -61,9 +58,6 @@ class Admitter:
                 self._on_admitted(handle, Admitted(spec, admission.over_budget))
             else:
                 self.slots.grant(admission.claim.token)
-        for handle in islice(self._queued.values(), AHEAD):
-            if not handle.spec.gpus:  # The request must name its devices, for the next server to adopt.
-                handle.write_request()
 
     def running(self, spec: LaunchSpec) -> None:
         if spec.action in self._blocked:

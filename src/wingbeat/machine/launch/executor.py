@@ -64,8 +64,10 @@ class Executor:
         state = handle.launch.state
         if state is before:
             return instructions
+        if handle.slow_start is not None:
+            handle.slow_start.cancel()
         if state is ProcessState.STARTING:
-            asyncio.get_running_loop().call_later(QUICK_SECONDS, self._report_slow_start, handle)
+            handle.slow_start = asyncio.get_running_loop().call_later(QUICK_SECONDS, self._report_slow_start, handle)
             return instructions
         if state is ProcessState.RUNNING:
             handle.forked.set()
@@ -91,9 +93,11 @@ class Executor:
             case Do.WRITE_REQUEST:
                 crash_point("launch.before-request")
                 try:
-                    await handle.write_request()
+                    if spec.durable:
+                        await asyncio.to_thread(facts.write_request, spec)
+                    else:
+                        facts.write_request(spec)  # Without fsync, it costs less than a thread.
                 except OSError as error:
-                    handle.request = None
                     return lifecycle.Deferred(str(error.strerror)) if error.errno in _TRANSIENT else Lost(str(error))
                 crash_point("launch.after-request")
                 return On.REQUEST_WRITTEN
@@ -164,5 +168,6 @@ class Executor:
 
 async def wait(event: asyncio.Event, timeout: float | None) -> bool:
     with contextlib.suppress(TimeoutError):
-        await asyncio.wait_for(event.wait(), timeout)
+        async with asyncio.timeout(timeout):
+            await event.wait()
     return event.is_set()

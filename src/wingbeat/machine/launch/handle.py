@@ -22,7 +22,7 @@ class Handle(msgspec.Struct):
     warnings: tuple[str, ...] = ()
     conflict_checks: tuple[asyncio.Task[None], ...] = ()
     """They add to `warnings`."""
-    request: asyncio.Task[None] | None = None
+    slow_start: asyncio.TimerHandle | None = None
     forked: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set once it is running or terminal."""
     ended: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
@@ -30,13 +30,6 @@ class Handle(msgspec.Struct):
     @property
     def spec(self) -> LaunchSpec:
         return self.launch.spec
-
-    def write_request(self) -> asyncio.Task[None]:
-        """Start writing the request to disk, once."""
-        if self.request is None:
-            self.request = asyncio.create_task(asyncio.to_thread(self.facts.write_request, self.spec))
-            self.request.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may not be awaited
-        return self.request
 
     def started(self, pid: int, start: int, note: str = "") -> Started:
         claim = self.facts.claim()

@@ -10,12 +10,14 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
+from wingbeat.machine.system.processes import boot_id
+from wingbeat.plugins.common.classify import SHUTDOWN, classify_exit
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
 from wingbeat.plugins.process.places import Pending
 from wingbeat.plugins.process.pods import pod_of, with_container
-from wingbeat.plugins.process.results import Results
+from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
@@ -34,6 +36,7 @@ class ProcessPlugin:
     """One process (and all that it starts) for each attempt.
 
     The state is the token of the launch: persisted first, launched in the next round, looked up by it ever after.
+    It also names the boot in which the token may be launched, so the launch's own files need not survive a power loss.
     """
 
     id = "process"
@@ -62,12 +65,15 @@ class ProcessPlugin:
             return Transition(
                 phase=PluginPhase.QUEUED,
                 reason="accepted",
-                state={"v": STATE_VERSION, "token": launch_token(context)},
+                state={"v": STATE_VERSION, "token": launch_token(context), "boot": boot_id()},
                 again=True,
                 reasons=unknown + differences(context, frameworks=bool(self.fallback_types)),
             )
         status = await self._machine.observe(token)
         said: tuple[Reason, ...] = ()
+        state = context.state or {}
+        if status.state is ProcessState.UNKNOWN and state.get("boot", boot_id()) != boot_id():
+            return _lost_in_reboot(context)
         if status.state is ProcessState.UNKNOWN:
             context = with_container(context)
             try:
@@ -77,7 +83,9 @@ class ProcessPlugin:
                         phase=PluginPhase.WAITING_FOR_RESOURCES, reason=place.reason, check_after=BUILD_LOOK_AGAIN
                     )
                 said = (Reason(place.reason, context.now),) if place.reason else ()
-                await self._machine.launch(await self._specs.spec(context, token, place))
+                spec = await self._specs.spec(context, token, place)
+                # A state of an earlier release has no boot, and relies on the request file.
+                await self._machine.launch(msgspec.structs.replace(spec, durable="boot" not in state))
             except LaunchError as error:
                 raise PermanentPluginError(error.code, error.message) from error
             except OSError as error:
@@ -90,7 +98,6 @@ class ProcessPlugin:
                 )
             status = await self._machine.observe(token)
         transition = await self._seen(context, status)
-        state = context.state or {}
         if status.started_at and status.imports != state.get("imports", ""):
             at = (status.ended_at or context.now) if state.get("imports") else status.started_at
             said += (Reason(status.imports, at),) if status.imports else ()
@@ -134,6 +141,8 @@ class ProcessPlugin:
                     reason=status.reason or f"running as process {status.pid}",
                     occurred_at=status.started_at,
                     logs_available=True,
+                    # The start of a run and of a relaunch are what people watch for.
+                    can_wait=context.action.parent_id is not None and not context.generation,
                 )
             case ProcessState.UNKNOWN:
                 return Transition(phase=PluginPhase.QUEUED, reason="launching", check_after=1.0)
@@ -178,6 +187,15 @@ def differences(context: TaskExecutionContext, *, frameworks: bool = False) -> t
             message = f"{what}: ignored on one machine: {', '.join(dict.fromkeys(ignored))}"
             events.append(Reason(message, context.now, warning=True))
     return tuple(events)
+
+
+def _lost_in_reboot(context: TaskExecutionContext) -> Transition:
+    """It may have started, and what it wrote may be as incomplete as its launch files. Only an attempt that is known
+    to have run is charged a system failure."""
+    ran = context.action.status.plugin_phase == PluginPhase.RUNNING.wire_name
+    reason = "the machine was restarted or replaced"
+    status = ProcessStatus(state=ProcessState.LOST, reason=reason, killed="" if ran else SHUTDOWN)
+    return ended(context, classify_exit(status, memory_limit=0, tail=[]), status)
 
 
 def _token_of(state: dict[str, Any] | None) -> str:
