@@ -24,6 +24,7 @@ PROGRAMS = (
     "sandbox",
     "libraries",
     "more_libraries",
+    "imports",
     "reusable",
     "bulk",
     "fairness",
