@@ -66,10 +66,12 @@ def check_tasks(cli, python):
 
 
 def test_tasks_behave_as_in_a_pod(cli):
+    cli.data.mkdir(parents=True, exist_ok=True)
+    (cli.data / "layout").write_text("1\n")  # as an earlier release left it, so only tested libraries are preloaded
     check_tasks(cli, sys.executable)
     why = cli("why", "everyday").out
     assert why.count("imported numpy; later attempts can have them preloaded") == 1, why
-    assert "imported by each attempt: httptools, threadpoolctl (not known to be fork-safe)" in why
+    assert "imported by each attempt: httptools, threadpoolctl (not tested; see --preload-libraries)" in why
 
 
 def test_tasks_apps_and_commands_work_without_linux_interfaces(cli, tmp_path, request):

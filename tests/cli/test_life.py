@@ -277,7 +277,15 @@ def test_reset_asks_and_keeps_settings_port_and_what_is_outside(cli: Cli) -> Non
     assert "wingbeat.db" in refused.out
     assert cli("reset", answer="y\n").code == 0
     assert (outside / "kept").read_text() == "x"
-    assert {path.name for path in cli.data.iterdir()} == {"wingbeat.yaml", "lock", "id", "layout", "port", "flyte.yaml"}
+    assert {path.name for path in cli.data.iterdir()} == {
+        "wingbeat.yaml",
+        "lock",
+        "id",
+        "layout",
+        "port",
+        "flyte.yaml",
+        "preloading",
+    }
     assert (cli.data / "port").read_text() == port
     assert "already empty" in cli("reset", "--yes").out
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from . import internals
-from .modules import PRELOAD
+from .modules import IF_INSTALLED, PRELOAD
 
 
 class Unforkable(Exception):
@@ -27,7 +27,7 @@ class Preloaded:
                 importlib.import_module(name)
             except Exception as error:
                 raise Unforkable(f"importing {name} failed: {type(error).__name__}: {error}") from error
-        for name in (*PRELOAD[6:], *extra):
+        for name in (*PRELOAD[6:], *IF_INSTALLED, *extra):
             # The inner modules only save time; a name that another SDK version lacks is no reason to stop.
             with contextlib.suppress(Exception):
                 importlib.import_module(name)

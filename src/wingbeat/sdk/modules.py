@@ -33,9 +33,10 @@ PRELOAD = (
     "opentelemetry.propagate",
     "opentelemetry.trace",
     "pyqwest._glue",
-    "sniffio",
 )
 """A fork needs the first six. The others only save time, and are skipped if missing."""
+IF_INSTALLED = ("sniffio",)
+"""The SDK's HTTP client imports these where they exist."""
 APP_PRELOAD = (
     "flyte._bin.serve",
     "flyte.app",

@@ -134,10 +134,11 @@ class DataFolder:
                 trial.write(bytes(1 << 20))
                 trial.flush()
                 os.fsync(trial.fileno())
+            if not layout:  # New, and not restored from a backup.
+                self._write("preloading", "all\n")
             if layout != str(LAYOUT):
                 self._write("layout", f"{LAYOUT}\n")
             if not self._read("id"):
-                self._write("preloading", "all\n")
                 self._write("id", f"{secrets.token_hex(8)}\n")
 
     def is_ours(self) -> bool:
