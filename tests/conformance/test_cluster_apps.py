@@ -250,7 +250,9 @@ def test_the_guides_example_calls_its_private_app(server, gateway):
     (server.node.folder / "hosts" / "prices").write_text(f"{KOURIER_INTERNAL} {name}\n")  # an ExternalName
     server.flyte("serve", "--root-dir", "examples", "examples/shop.py", "shop", cwd=ROOT, timeout=300)
     key = {"authorization": "Bearer " + call(server, "wingbeat/apps/add-key", key="till")["key"]}
-    response = request("GET", gateway, "shop-default-development.apps.example.com", headers=key)
+    host = "shop-default-development.apps.example.com"
+    until(lambda: request("GET", gateway, host, headers=key).status_code != 503)  # as the guide's `curl --retry`
+    response = request("GET", gateway, host, headers=key)
     assert response.text == '{"customer": "till", "prices": {"tea": 3, "cake": 5}}\n'
     assert is_unrouted(gateway, "prices-default-development.apps.example.com")
     for app in ("shop", "prices"):
