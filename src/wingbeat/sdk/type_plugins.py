@@ -1,7 +1,8 @@
 """Defers type plugins, which the SDK loads in every task, until a task has imported one of the types that they handle.
 
-A trial fork loads each plugin and sees what it registers. It is deferred only if all of that is for classes of modules
-that it had to import: no value of such a class can exist before then.
+A trial fork loads each plugin and sees what it registers. It is deferred only if all of that is for classes of another
+package that it had to import: no value of such a class can exist before then. A plugin with types of its own, such as
+Wingbeat's, may do more than adapt a library.
 """
 
 from __future__ import annotations
@@ -82,7 +83,8 @@ def _trial(point: EntryPoint) -> list[str]:
             _load(point)
             kinds = {entry[0] for entry in _entries() ^ before}
             modules = {kind.__module__ if isinstance(kind, type) else "builtins" for kind in kinds}
-            if all(_is_loaded(name) and name not in loaded for name in modules):
+            foreign = point.module.partition(".")[0] not in {name.partition(".")[0] for name in modules}
+            if foreign and all(_is_loaded(name) and name not in loaded for name in modules):
                 os.write(write, json.dumps(sorted(modules)).encode())
         finally:
             os._exit(0)
