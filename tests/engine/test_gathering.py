@@ -130,26 +130,3 @@ async def test_an_abort_does_not_wait(world, looks):
     await world.store.delete(A0)
     await world.phase("a0", ActionPhase.ABORTED)
     assert world.plugin.aborted == ["a0/1/0"]
-
-
-async def test_an_abort_records_a_pending_start_and_its_log(world, looks, statuses):
-    await gathers(world)
-    world.plugin.say["a0", 1] = [Transition(phase=PluginPhase.RUNNING, logs_available=True, can_wait=True)]
-    await world.create(new_action("a0"))
-    await looks.get()
-    await world.store.delete(A0)
-    await world.phase("a0", ActionPhase.ABORTED)
-    assert await story(world) == [ActionPhase.QUEUED, ActionPhase.RUNNING, ActionPhase.ABORTED]
-    assert (await world.records.attempts(A0))[0].logs_available
-    assert statuses == ["PhaseQueued"]
-
-
-async def test_a_finished_action_is_not_reconciled_for_its_pending_write(world, looks):
-    await gathers(world)
-    world.plugin.say["a0", 1] = [RUNS, SUCCESS]
-    await world.create(new_action("a0"))
-    await looks.get()
-    assert world.controller._queue.scheduled == 1
-    world.controller.wake(A0)
-    await world.until(lambda: world.settled("a0"), "labelled")
-    assert world.controller._queue.scheduled == 0

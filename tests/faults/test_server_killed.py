@@ -12,7 +12,7 @@ from faults_support import check_ended_once
 from wingbeat.crashpoints import POINTS
 
 N = 300
-AT = {"commit.before": 200, "commit.after": 200}
+AT = {"commit.before": 200, "commit.after": 200, "progress.before-write": 200, "progress.after-write": 200}
 """At which passing of a point the server dies, where it is not the hundredth."""
 OF_AN_ABORT = {point for point in POINTS if point.startswith("abort")}
 

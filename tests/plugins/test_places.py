@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime as dt
 from pathlib import Path
 
-import msgspec
 import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
@@ -223,11 +222,3 @@ async def test_a_token_whose_files_a_power_loss_erased_is_never_launched_again(p
     assert transition.phase is PluginPhase.RETRYABLE_FAILURE
     assert (transition.error.kind, transition.error.code) == ("SYSTEM", code)
     assert played.machine.calls == []
-
-
-@pytest.mark.parametrize(("parent", "generation", "can_wait"), [("p", 0, True), ("p", 1, False), (None, 0, False)])
-async def test_only_the_first_start_of_a_child_may_be_recorded_late(played, parent, generation, can_wait):
-    context = msgspec.structs.replace(played.context(await played.first()), generation=generation)
-    context.action.spec.parent_action_name = parent
-    transition = await played.plugin.handle(context)
-    assert (transition.phase, transition.can_wait) == (PluginPhase.RUNNING, can_wait)

@@ -64,7 +64,6 @@ class Cleanup:
     async def delete(self, action: TaskAction, state: EngineState, now: dt.datetime) -> None:
         """For an action with a deletion timestamp: terminate its workload, report that, and remove the finalizer."""
         id, ours, left = action.id, FINALIZER in action.metadata.finalizers, ""
-        pending = self._tracker.pending_events(action)
         if not action.terminal:
             reason = action.metadata.annotations.get(ANNOTATION_ABORT_REASON, "") or "aborted"
             await self._abort_children(id, f"its parent {id.action} was aborted: {reason}")
@@ -76,7 +75,7 @@ class Cleanup:
             await workload.finalize()
         await self.release_cache_key(action)
         if not action.terminal:
-            await self._store.apply_events([*pending, abort_event(action, state, now, left=left)])
+            await self._store.apply_events([abort_event(action, state, now, left=left)])
             crash_point("abort.after-event")
             log.info("action ended", run=id.run, action=id.action, attempt=action.attempt, phase="ABORTED")
         if ours:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from wingbeat.engine.draft import Decision
-from wingbeat.resources import ActionEvent, ActionId, ObjectMeta, TaskAction
+from wingbeat.resources import ActionId, ObjectMeta, TaskAction
 
 EARLY = 0.001
 """Seconds by which timers may come too soon."""
@@ -38,11 +38,6 @@ class Gathering:
         kept = self._of(action)
         return action if kept is None else action.having(status=kept.decision.status)
 
-    def events(self, action: TaskAction) -> tuple[ActionEvent, ...]:
-        """Those that go with that status."""
-        kept = self._of(action)
-        return () if kept is None else kept.decision.events
-
     def take(self, action: TaskAction, decision: Decision) -> Decision:
         """What to carry out now: `decision` and all that was kept before it, or no write while that can wait."""
         kept = self._of(action)
@@ -61,17 +56,6 @@ class Gathering:
         self._kept[action.id] = _Kept(action.metadata, decision)
         self._wake(action.id, write_at - now)
         return Decision(wake_at=decision.wake_at)
-
-    def changed(self, old: TaskAction, new: TaskAction) -> None:
-        """An abort keeps what is pending, because the plugin is not asked again. Any other change drops it."""
-        if (
-            new.deleting
-            and (kept := self._of(old))
-            and (new.metadata.uid, new.status) == (old.metadata.uid, old.status)
-        ):
-            self._kept[new.id] = _Kept(new.metadata, kept.decision)
-        else:
-            self.drop(new.id)
 
     def drop(self, id: ActionId) -> None:
         """The action has changed."""

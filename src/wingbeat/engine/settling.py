@@ -7,7 +7,6 @@ action without its label is seen to once more.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import datetime as dt
 from collections.abc import Callable
 
@@ -21,8 +20,6 @@ from wingbeat.stores import MetadataPatch, Store
 log = structlog.get_logger("wingbeat.engine")
 
 GATHER_SECONDS = 0.05
-LINGER_SECONDS = 1.0
-"""The further delay of labels that can wait, so that sequential steps do not cost a commit each."""
 AT_ONCE = 200
 """Labels of one write."""
 
@@ -37,15 +34,12 @@ class Settling:
         self._failed = failed
         self._finished: dict[ActionId, tuple[TaskAction, MetadataPatch]] = {}
         self._task: asyncio.Task[None] | None = None
-        self._due = asyncio.Event()
 
-    def add(self, action: TaskAction, ended_at: dt.datetime, *, can_wait: bool = False) -> None:
+    def add(self, action: TaskAction, ended_at: dt.datetime) -> None:
         """Nothing is left to do for `action`: say so soon."""
         at = completed_time(ended_at)
         labels: dict[str, str | None] = {LABEL_TERMINATION_STATUS: "terminated", LABEL_COMPLETED_TIME: at}
         self._finished[action.id] = action, MetadataPatch(labels=labels)
-        if not can_wait or len(self._finished) >= AT_ONCE:
-            self._due.set()
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._soon(), name="labels of finished actions")
 
@@ -58,11 +52,7 @@ class Settling:
 
     async def _soon(self) -> None:
         while self._finished:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LINGER_SECONDS):
-                    await self._due.wait()
             await asyncio.sleep(GATHER_SECONDS)
-            self._due.clear()
             await self._write()
 
     async def _write(self) -> None:

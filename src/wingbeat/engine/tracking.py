@@ -15,7 +15,7 @@ from wingbeat.engine.lookahead import Lookahead
 from wingbeat.engine.settling import Settling
 from wingbeat.engine.state import EndedAttempt
 from wingbeat.plugins import PluginRegistry
-from wingbeat.resources import ActionEvent, ActionId, TaskAction
+from wingbeat.resources import ActionId, TaskAction
 from wingbeat.stores import Conflict, NotFound, Store
 from wingbeat.stores.cache import Informer
 from wingbeat.stores.workqueue import Priority, WorkQueue
@@ -64,18 +64,12 @@ class Tracker:
     def with_pending_status(self, action: TaskAction) -> TaskAction:
         return self._pending.latest(action)
 
-    def pending_events(self, action: TaskAction) -> tuple[ActionEvent, ...]:
-        return self._pending.events(action)
-
     def coalesce(self, action: TaskAction, decision: Decision) -> Decision:
         """`decision` merged with the pending status, or a decision without a write if that can wait."""
         return self._pending.take(action, decision)
 
     def label_for_collection(self, action: TaskAction, ended_at: dt.datetime) -> None:
-        """Pruning a run needs all its labels, so they wait only while the parent is live."""
-        parent = self.informer.get(action.parent_id) if action.parent_id else None
-        self._labels.add(action, ended_at, can_wait=parent is not None and not parent.terminal and not parent.deleting)
-        self._queue.unschedule(action.id)
+        self._labels.add(action, ended_at)
 
     def is_own(self, action: TaskAction) -> bool:
         """Whether this is our last write and the newest version known, so that earlier checks still hold."""
@@ -108,7 +102,7 @@ class Tracker:
             return
         id, version = new.id, new.metadata.resource_version
         if old is not None:
-            self._pending.changed(old, new)
+            self._pending.drop(id)
         admitted, tracked = self._lookahead.admits(new), self.tracked.get(id)
         if settled(new) or (tracked is not None and tracked.own_version == version):
             return

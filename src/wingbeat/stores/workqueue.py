@@ -119,10 +119,6 @@ class WorkQueue(Generic[K]):
             heapq.heapify(self._heap)
         self._set_timer()
 
-    def unschedule(self, key: K) -> None:
-        """Cancel `add_after`."""
-        self._due.pop(key, None)
-
     def retry(self, key: K) -> float:
         """Have `key` worked on again after a wait that doubles with each call until `forget`; returns the wait."""
         failures = self._failures.get(key, 0)

@@ -141,8 +141,6 @@ class ProcessPlugin:
                     reason=status.reason or f"running as process {status.pid}",
                     occurred_at=status.started_at,
                     logs_available=True,
-                    # The start of a run and of a relaunch are what people watch for.
-                    can_wait=context.action.parent_id is not None and not context.generation,
                 )
             case ProcessState.UNKNOWN:
                 return Transition(phase=PluginPhase.QUEUED, reason="launching", check_after=1.0)

@@ -57,9 +57,6 @@ from wingbeat.stores import SqlStore
 
 log = structlog.get_logger("wingbeat.server")
 
-RUNNING_DELAY = 0.5
-"""Seconds. A child task that ends sooner has its start and its result recorded in one commit."""
-
 
 class Server(Assembly):
     """Everything of one data folder. The caller holds the folder's lock."""
@@ -162,8 +159,7 @@ class Server(Assembly):
         limited = services.limited
         in_place = limited(SleepPlugin(storage)), limited(EchoPlugin(storage))
         plugins = [*load_plugins(services), limited(self.reusable), containers, *in_place, plugin, *map(limited, jobs)]
-        options = {"coalesce": (0.0, RUNNING_DELAY), **self.engine_options()}
-        self.controller = build_engine(settings, self.store, plugins, storage=self.storage, **options)
+        self.controller = build_engine(settings, self.store, plugins, storage=self.storage, **self.engine_options())
         self.controller.informer.add_handler(self.machine.turns.saw)
         self.machine.on_change(self.controller.wake)
         await self.reusable.replicas.start(self.controller.wake)
