@@ -44,3 +44,9 @@ def test_prune_says_what_would_go_and_changes_nothing(server, outcome):
     told = server.run("wingbeat", "prune", "--dry-run", "to-explain", *data)
     assert "1 run with its data and logs" in told.text and "Nothing was changed." in told.text
     assert why(server, "to-explain").code == 0 and outcome.logs()
+
+
+def test_a_new_data_folder_preloads_an_untested_library(server):
+    runs = [server.go("preloaded", "main") for _ in range(2)]
+    assert [run["outputs"] for run in runs] == [[2]] * 2
+    assert "preloaded jmespath, numpy" in why(server, runs[1]["run"]).flat

@@ -46,6 +46,11 @@ def test_polars_results_open_in_a_client_that_has_wingbeat(run, server, venv, tm
     assert server.run(*map(str, command), PYTHONPATH=str(tmp_path)).out.splitlines()[-1] == "[(1,)] [(2,)]"
 
 
+def test_the_polars_plugin_does_not_import_polars_into_other_tasks(run):
+    assert run("beside_polars.py", "loaded")["outputs"] == [False]
+    assert run("beside_polars.py", "main")["outputs"] == [3]
+
+
 def test_a_pod_template_runs_its_primary_container_and_reports_the_rest(run):
     seen = run("in_pods.py", "team")
     assert seen["outputs"] == ["maps"]
