@@ -28,14 +28,19 @@ class Effect(NamedTuple):
     """The packages that it loaded."""
 
 
+class Excluded(Unforkable):
+    """The trial import has ruled out `modules`, each for a reason."""
+
+    def __init__(self, modules: dict[str, str]) -> None:
+        super().__init__(min(modules.values()))
+        self.modules = modules
+
+
 class Preloaded:
-    """Imports the libraries. The zygote is of no use if any are `excluded`, or if this raises: Unforkable, or what an
-    import raises."""
+    """Imports the libraries. Raises Unforkable, or what an import raises; the zygote is then of no use."""
 
     def __init__(self, steps: list[list[Any]]) -> None:
         self.tmp = os.environ.get("TMPDIR", "")
-        self.packages: set[str] = set()
-        self.untested: set[str] = set()
         parsed = [Step(*step) for step in steps]
         self.watched = libraries.TESTED | {step.package for step in parsed if step.module}
         """A task must import these packages in the recorded order."""
@@ -46,10 +51,12 @@ class Preloaded:
                 self._load(parsed)
             except Exception as error:
                 failure = error
-        self.excluded, self.files = trial.result()
-        if failure and not self.excluded:
+        excluded, self.files = trial.result()
+        if excluded:
+            raise Excluded(excluded)
+        if failure:
             raise failure
-        if not concurrently and not self.excluded:
+        if not concurrently:
             self._load(parsed)
 
     def _load(self, steps: list[Step]) -> None:
@@ -62,7 +69,7 @@ class Preloaded:
                 with contextlib.suppress(ImportError):  # another version
                     importlib.import_module(name)
         others = (each.packages for each in self.effects if each.step.package not in libraries.TESTED)
-        self.untested = set().union(*others) - libraries.TESTED - sys.stdlib_module_names
+        self.untested: set[str] = set().union(*others) - libraries.TESTED - sys.stdlib_module_names
         self.origins = {each.step.origin for each in self.effects} & sys.modules.keys()
         """Their steps are not repeated by a task, because these modules are loaded already."""
         set_filters(filters)
@@ -80,7 +87,7 @@ class Preloaded:
         sites = tuple(site_folders())
         files = (module_file(each) for name, each in sys.modules.items() if name.partition(".")[0] in self.packages)
         stamps = stamps_of(file for file in files if file.startswith(sites))
-        return {"packages": sorted(self.packages), "stamps": stamps, "excluded": self.excluded}
+        return {"packages": sorted(self.packages), "stamps": stamps, "excluded": {}}
 
 
 def _run(step: Step) -> Effect:

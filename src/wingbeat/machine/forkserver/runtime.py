@@ -18,7 +18,7 @@ from ..system import host
 from .caches import cache_entry_points, cache_parsers, cache_protocol_members
 from .child import SDK_PROGRAMS, Environment, needs_fresh_interpreter, reopen_stderr
 from .loading import enclosing
-from .replay import Preloaded
+from .replay import Excluded, Preloaded
 from .sdk import Sdk, Unforkable, adapt, load
 from .shutdown import Shutdown
 from .stamps import site_folders, stamps_of
@@ -89,7 +89,10 @@ class Runtime:
         """Become a warm zygote. Only before the first launch."""
         if self.sdk is None:
             raise Unforkable(self.why)
-        self.preloaded = Preloaded(request["steps"])
+        try:
+            self.preloaded = Preloaded(request["steps"])
+        except Excluded as error:
+            return {"packages": [], "stamps": {}, "excluded": error.modules}
         cache_entry_points()  # An import may have added a source of them.
         self._freeze(self.preloaded.untested)
         return self.preloaded.describe()
