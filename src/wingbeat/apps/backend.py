@@ -155,6 +155,12 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     runs above."""
     grant: str = ""
     """An encoded `DataGrant`: the stored data that its sandboxes see besides their project's."""
+    start_timeout: float = 0.0
+    """Seconds that a replica may take to become ready; 0 leaves it to the back end."""
+    read_only_parameters: bool = False
+    """It does not modify its downloaded parameters, so they may be links to the stored files."""
+    act_as_caller: bool = False
+    """Its requests carry a token for calling the API as their user."""
 
 
 class RevisionPhase(enum.StrEnum):

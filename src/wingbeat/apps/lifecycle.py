@@ -119,6 +119,7 @@ class Lifecycle:
         changed = old is None or old.deployment_id != made.deployment_id or failed
         if old is not None and changed:
             number += 1
+        self._check_gpus(c, made, {share.revision for share in traffic} - {number})
         told = None
         if not wanted.running:
             told = _stopped(app)
@@ -146,6 +147,13 @@ class Lifecycle:
         elif old is not None and record == msgspec.structs.replace(old, updated_at=at):
             return
         records.put(c, record)
+
+    def _check_gpus(self, c: Connection, newest: Revision, others: set[int]) -> None:
+        if self._settings.gpus is not None:
+            app = newest.app
+            kept = [specs.parse(old.spec) for old in records.revisions(c, app) if old.number in others]
+            made = [specs.revision(app, spec, self._settings, known=True) for spec in kept]
+            specs.check_gpus(newest, made, self._settings.gpus(app.project))
 
     def _more(self, made: Revision, label: str, traffic: Sequence[Share]) -> list[str]:
         """The addresses of an app beside its label and its path, as they are claimed. A custom domain stays its own
@@ -177,6 +185,8 @@ class Lifecycle:
                     f"some of these revisions of the app {app.name!r} use gRPC (h2c) and others do not, so they "
                     "cannot share one address"
                 )
+            if shares:
+                self._check_gpus(c, made[record.revision], made.keys() - {record.revision})
             more = self._more(made[record.revision], record.label, shares)
             addresses.claim_more(c, app, record.label, more, free_before=free_before, at=to_micros(at))
             records.put(c, msgspec.structs.replace(record, traffic=tuple(shares), updated_at=at))

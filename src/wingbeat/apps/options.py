@@ -14,6 +14,10 @@ from wingbeat.control.rpc.errors import InvalidRequest
 PREFIX = "WINGBEAT_"
 MAX_CONCURRENCY = 1000
 MAX_SECONDS = 86400.0
+MODEL_START_SECONDS = 3600.0
+MODEL_SERVERS = ("llama.cpp", "vLLM", "SGLang")
+PASSTHROUGH_APPS = ("FlyteWebhookApp", "FlyteMCPApp", "AgentChat")
+"""Values of the SDK's `AppEnvironment.type`, which decide the defaults."""
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,6 +39,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """Where a replica has to answer before it gets requests."""
     liveness_path: str = ""
     """Where it has to go on answering."""
+    start_timeout: float = 0.0
+    read_only_parameters: bool = False
+    act_as_caller: bool = False
+    """For these three, see `Revision`."""
 
 
 _WANTED = {
@@ -46,16 +54,21 @@ _WANTED = {
     "private": "1 to allow access only from other apps and tasks, or 0",
     "readiness_path": "a path such as /health",
     "liveness_path": "a path such as /health",
+    "start_timeout": f"a number of seconds, above 0 and up to {MAX_SECONDS:g}",
+    "read_only_parameters": "1 if the app never modifies its parameters' files, or 0",
+    "act_as_caller": "1 to give the app a token of each request's user, or 0",
 }
 
 
-def options(app: AppId, variables: Mapping[str, str]) -> Options:
-    """Those that the app's variables name. Raises InvalidRequest."""
+def options(app: AppId, variables: Mapping[str, str], kind: str = "") -> Options:
+    """Those that the app's variables name, over the defaults of its `kind`. Raises InvalidRequest."""
     known = [f"{PREFIX}{name.upper()}" for name in Options.__struct_fields__]
     for variable in variables.keys() - set(known):
         if variable.startswith(PREFIX) and (meant := get_close_matches(variable, known, n=1, cutoff=0.85)):
             raise InvalidRequest(f"the app {app.name!r} sets the unknown option {variable}; use {meant[0]}")
-    given: dict[str, Any] = {}
+    given: dict[str, Any] = {"act_as_caller": kind in PASSTHROUGH_APPS}
+    if kind in MODEL_SERVERS:
+        given |= {"start_timeout": MODEL_START_SECONDS, "read_only_parameters": True}
     for field in msgspec.structs.fields(Options):
         variable = f"{PREFIX}{field.name.upper()}"
         if not (text := variables.get(variable, "")):

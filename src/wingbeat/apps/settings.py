@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
@@ -88,6 +89,8 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a watch may be silent."""
     cluster: Cluster | None = None
     """None: apps are processes of this computer."""
+    gpus: Callable[[str], int] | None = None
+    """On one machine: the GPUs that a project can get."""
 
     @property
     def mode(self) -> Mode:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import hashlib
 import math
 import re
+from collections.abc import Sequence
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -104,7 +106,7 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
             f"the port of the app {app.name!r} is named {protocol!r}; it can be 'http1' or 'h2c' (for gRPC)"
         )
     resources = _resources(app, container.resources)
-    more = options(app, container.variables)
+    more = options(app, container.variables, spec.profile.type)
     if more.private and not spec.ingress.private:
         spec = Spec.FromString(spec.SerializeToString())
         spec.ingress.private = True
@@ -128,7 +130,7 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         secrets=_secrets(app, spec.security_context),
         port=port,
         h2c=protocol == "h2c",
-        readiness_path=more.readiness_path or container.readiness_path,
+        readiness_path=more.readiness_path or container.readiness_path or _health_path(spec, container),
         liveness_path=more.liveness_path or container.liveness_path,
         cpus=resources.get(_CPU, 0.0),
         memory=int(resources.get(_MEMORY, 0)),
@@ -139,6 +141,9 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         sticky=more.sticky,
         scale=_scale(app, spec.autoscaling, more.max_concurrency),
         timeouts=_timeouts(app, spec.timeouts, more),
+        start_timeout=more.start_timeout,
+        read_only_parameters=more.read_only_parameters,
+        act_as_caller=more.act_as_caller,
     )
     # A domain that the server has taken from it makes no other revision of it.
     wished = tuple(dict.fromkeys(filter(None, (*made.hosts, custom_domain(spec.ingress)))))
@@ -153,6 +158,14 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         requires_auth=made.requires_auth and settings.requires_auth,
         template=template,
     )
+
+
+def _health_path(spec: Any, container: _Container) -> str:
+    """llama.cpp listens before it has loaded its model, and responds 503 until then."""
+    if spec.profile.type != "llama.cpp":
+        return ""
+    prefix = container.variables.get("LLAMA_ARG_API_PREFIX", "")
+    return f"{dict(pairwise(container.argv)).get('--api-prefix', prefix)}/health"
 
 
 def _digest(made: Revision) -> str:
@@ -214,6 +227,24 @@ def unprotected(spec: Any, settings: AppSettings) -> bool:
 def speaks_h2c(app: AppId, spec: Any) -> bool:
     """For a spec that a cluster has accepted."""
     return any(name == "h2c" for _, name in _container(app, spec, on_cluster=True).ports)
+
+
+def acts_as_caller(app: AppId, spec: Any) -> bool:
+    """For a spec that a cluster has accepted."""
+    given = _container(app, spec, on_cluster=True).variables.get(name := "WINGBEAT_ACT_AS_CALLER", "")
+    return options(app, {name: given}, spec.profile.type).act_as_caller
+
+
+def check_gpus(newest: Revision, others: Sequence[Revision], available: int) -> None:
+    """Raises InvalidRequest if replicas that must run at the same time do not fit. `others` share the traffic."""
+    needed = max(newest.gpus * newest.scale.minimum, newest.gpus + sum(other.gpus for other in others))
+    if newest.gpus <= available < needed:
+        app = newest.app
+        remedy = f"end its traffic split: wingbeat apps traffic {app.for_wingbeat} latest"
+        raise InvalidRequest(
+            f"the app {app.name!r} would need {needed} GPUs at once, but can get {available}, and replicas do not "
+            f"share one; {remedy if others else 'lower the minimum: Scaling(replicas=(1, 1))'}"
+        )
 
 
 def custom_domain(ingress: Any) -> str:

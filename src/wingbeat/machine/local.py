@@ -100,6 +100,7 @@ class LocalMachine:
             self._notify,
         )
         self.turns = self._admitter.slots
+        self.evictor = self._admitter.evictor
         host_env = variables.host_variables(pass_env)
         self._zygotes = Zygotes(
             runtime_dir,
@@ -160,6 +161,8 @@ class LocalMachine:
         self._memory.sweep(set(self._launches))
         await asyncio.to_thread(self._scratch.sweep, tokens)
         self._executor.tasks.add(supervise("memory watchdog", self._watch))
+        if self.budget.settings.gpus:
+            self._executor.tasks.add(supervise("GPU eviction", self.evictor.run))
 
     def _recover(self, token: str, zygote: Zygote | None, child: dict[str, Any]) -> asyncio.Task[None] | None:
         """Resume a launch of an earlier server. Returns its cleanup task, if it is over."""

@@ -15,6 +15,7 @@ import msgspec
 
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import LaunchError as LaunchError
+from wingbeat.scheduling.eviction import Evictor
 from wingbeat.scheduling.slots import ConcurrencySlots
 
 APP_TOKEN = "app."
@@ -126,6 +127,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """A word of `argv` that names a Unix socket, which it creates and the server connects to."""
     log_folder: str = "/"
     """For a `shared` launch: the logs of its actions are below this folder."""
+    urgent: bool = False
+    """It is admitted ahead of every queue."""
 
     @property
     def owner(self) -> tuple[str, str, str]:
@@ -165,6 +168,10 @@ class Machine(Protocol):
     @property
     def turns(self) -> ConcurrencySlots:
         """Concurrency slots for actions that are not launches of their own."""
+
+    @property
+    def evictor(self) -> Evictor:
+        """Frees GPUs. Whoever has launches that may be stopped for that adds itself to its `sources`."""
 
     async def start(self) -> None:
         """Take up what an earlier server left running; afterwards `observe` is right about every token."""

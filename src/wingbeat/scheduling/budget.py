@@ -3,12 +3,15 @@
 An admitted claim is charged its CPUs, memory and GPUs. While it waits for child actions it is *blocked*: it keeps its
 memory and GPUs, but frees its CPUs and its concurrency slot. Otherwise it is *active*. `Budget.admit` prevents both
 deadlock (children need what their blocked parents hold) and starvation (small claims keep overtaking a large one).
+
+GPUs are exclusive, except that a deadlock is broken with those of blocked tasks. eviction.py frees the others.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +19,7 @@ from msgspec.structs import replace
 from wingbeat.scheduling.fair_share import FairShare
 
 OVER_BUDGET = "started over budget to avoid a deadlock with the actions that are waiting for it"
+_HELD_BY_APPS = "; an app keeps its GPUs during a deployment, and for its minimum number of replicas"
 _RESOURCES = ("cpus", "memory", "gpus")
 _SLACK = 1e-9  # rounding in sums of fractional CPUs
 
@@ -95,6 +99,19 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     """It starts no process, so it needs no start-up slot: a concurrency slot or a CPU reservation."""
     shared: bool = False
     """Exempt from concurrency limits, because the actions that it runs have slots of their own."""
+    service: bool = False
+    """An app replica. It is blocked for as long as it lives, and never shares a GPU."""
+    urgent: bool = False
+    """It is ahead of every queue."""
+
+
+class Shortage(msgspec.Struct, frozen=True):
+    """`claim` can start once `gpus` more GPUs are free."""
+
+    claim: Claim
+    gpus: int
+    candidates: dict[str, int]
+    """The GPUs that evicting each token would free for it."""
 
 
 class Admission(msgspec.Struct, frozen=True):
@@ -123,6 +140,9 @@ class Budget:
         self._bodiless = 0
         """How many queued claims need no start-up slot."""
         self._allocations: dict[str, _Allocation] = {}
+        self._evicted_for: set[str] = set()
+        self.evictable: Callable[[Claim], Collection[str]] = lambda claim: ()
+        """The tokens that can be stopped, now or after a time slice, to give a claim their GPUs."""
 
     def fit(self, claim: Claim) -> tuple[Claim, str]:
         """The claim with its CPUs capped at the capacity, and a note if they were. Raises LaunchError if it needs more
@@ -159,7 +179,8 @@ class Budget:
         """Queue a claim that `fit` has returned. Idempotent."""
         if claim.token not in self._allocations and claim.token not in self._queued:
             self._queued[claim.token] = claim
-            self._order.join(claim.token, claim.project, claim.user, claim.run, self.priority(claim.queue))
+            priority = sys.maxsize if claim.urgent else self.priority(claim.queue)
+            self._order.join(claim.token, claim.project, claim.user, claim.run, priority)
             self._by_shape.setdefault(_shape(claim), {})[claim.token] = claim
             self._bodiless += claim.bodiless
 
@@ -175,6 +196,7 @@ class Budget:
         if token in self._queued:
             claim = self._queued.pop(token)
             self._order.leave(token)
+            self._evicted_for.discard(token)
             self._bodiless -= claim.bodiless
             shape = _shape(claim)
             del self._by_shape[shape][token]
@@ -203,12 +225,14 @@ class Budget:
           is active, any claim that fits may overtake, since the blocked ones may be waiting for it.
         - If no claim would fit even after all active work has finished, the deepest is admitted over budget to break
           the deadlock. At most one such claim is active at a time.
+        - A claim that waits only for an eviction reserves what it needs. One whose GPUs are held by apps that cannot be
+          evicted delays no other.
 
         A project's quota applies these rules to its claims first. Those that it holds back delay no other project.
         """
         admitted = []
         while self.may_admit() and (admission := self._next()):
-            claim, devices = admission.claim, self._least_used_devices(admission.claim.gpus)
+            claim, devices = admission.claim, self._devices(admission.claim)
             self._order.served(claim.token)
             self.remove(claim.token)
             self._allocations[claim.token] = _Allocation(claim, devices, admission.over_budget, not claim.bodiless)
@@ -245,20 +269,97 @@ class Budget:
         used = _used(allocations)
         active = [x for x in allocations if not x.blocked and (x.claim.cpus or not x.claim.bodiless)]
         contended: set[str] = set()
-        fitting = False
+        fitting = evicting = False
         for claim in heads:
             lacks = _lacks(claim, used, total)
-            if not lacks and not (active and any(getattr(claim, resource) for resource in contended)):
+            if "gpus" in lacks and self._held_by_apps(claim, allocations, total):
+                continue
+            # A replica that takes a free GPU delays no one, because it is evicted when the rest are free.
+            behind = active and not (claim.service and claim.gpus) and any(getattr(claim, x) for x in contended)
+            if not lacks and not behind:
                 fitting = True
                 yield Admission(claim)
             elif not contended.issuperset(lacks):
                 self._order.hold(claim.token)  # It is first in line for a resource.
                 contended.update(lacks)
+            if not claim.gpus or not lacks or evicting:
+                continue
+            if self._eviction(claim, allocations, total):
+                evicting = True
+                used.add(claim)
+                self._evicted_for.add(claim.token)
+            elif (
+                claim.token in self._evicted_for
+                and self._has_gpus(claim, allocations, total)
+                and not _lacks(claim, _used(active), total)
+            ):
+                # It lacks only what blocked claims hold. The evicted app would take its GPU back meanwhile.
+                fitting = True
+                yield Admission(claim, over_budget=True)
         if fitting or not heads or any(each.over_budget for each in active):
             return
         pinned = _pinned(allocations, active)
         if all(_lacks(claim, pinned, total) for claim in (*heads, *(later if active else ()))):
-            yield Admission(max(heads, key=lambda claim: claim.depth), over_budget=True)
+            possible = [x for x in heads if not x.gpus or (not evicting and self._has_gpus(x, allocations, total))]
+            if possible:
+                yield Admission(max(possible, key=lambda claim: claim.depth), over_budget=True)
+
+    def _held_by_apps(self, claim: Claim, allocations: list[_Allocation], total: Amount) -> bool:
+        evictable = self.evictable(claim)
+        lasting = _used(x for x in allocations if x.claim.service and x.claim.token not in evictable)
+        return lasting.gpus + claim.gpus > total.gpus
+
+    def _exclusive(self, claim: Claim, allocations: Iterable[_Allocation]) -> list[_Allocation]:
+        """Those that do not share their GPUs with `claim`, even in a deadlock."""
+        evictable = self.evictable(claim)
+        return [
+            x for x in allocations if claim.service or x.claim.service or not x.blocked or x.claim.token in evictable
+        ]
+
+    def _has_gpus(self, claim: Claim, allocations: list[_Allocation], total: Amount) -> bool:
+        return _used(self._exclusive(claim, allocations)).gpus + claim.gpus <= total.gpus
+
+    def _eviction(self, claim: Claim, allocations: list[_Allocation], total: Amount) -> Shortage | None:
+        """None if the claim needs no eviction, or would still have to wait for running tasks after it."""
+        if _lacks(claim, _used(each for each in allocations if not each.blocked), total):
+            return None
+        evictable = self.evictable(claim)
+        candidates = {x.claim.token: x.claim.gpus for x in allocations if x.claim.token in evictable and x.claim.gpus}
+        missing = _used(allocations).gpus + claim.gpus - total.gpus
+        if missing > sum(candidates.values()) and not claim.service:  # It needs its parents' GPUs as well.
+            missing -= _used(x for x in allocations if x.blocked and x.claim.run == claim.run).gpus
+        return Shortage(claim, missing, candidates) if 0 < missing <= sum(candidates.values()) else None
+
+    def gpu_claims(self) -> list[Claim]:
+        """The queued claims for GPUs that are next in line, in order."""
+        slots = self._slots_in_use()
+        return [claim for claim in self._heads() if claim.gpus and not self._limit(claim, slots)]
+
+    def gpu_shortage(self) -> Shortage | None:
+        """Of the first queued claim that an eviction would help: within its project's quota, then on the machine."""
+        allocations = list(self._allocations.values())
+        for claim in self.gpu_claims():
+            own, quota = _of_project(allocations, claim.project), self.settings.quota(claim.project)
+            if quota is not None and {"cpus", "gpus"} & {*_lacks(claim, _used(own), quota)}:
+                if shortage := self._eviction(claim, own, quota):
+                    return shortage
+                if _lacks(claim, _used(self._exclusive(claim, own)), quota):
+                    continue
+            if shortage := self._eviction(claim, allocations, self.total()):
+                return shortage
+        return None
+
+    def spare_gpus(self, project: str) -> int:
+        """Those that a project could take now, and that no claim waits for."""
+        own = _used(_of_project(self._allocations.values(), project))
+        free = min(self.settings.gpus - self.used().gpus, self.total(project).gpus - own.gpus)
+        return 0 if self.gpu_claims() else max(free, 0)
+
+    def is_queued(self, token: str) -> bool:
+        return token in self._queued
+
+    def is_admitted(self, token: str) -> bool:
+        return token in self._allocations
 
     def _heads(self) -> list[Claim]:
         """The oldest claim of each shape, in fair share order."""
@@ -283,13 +384,16 @@ class Budget:
             return f"the queue {claim.queue!r} has reached its limit ({limit})"
         return ""
 
-    def _least_used_devices(self, count: int) -> tuple[str, ...]:
-        """Free ones, unless a claim is admitted over budget and has to share."""
-        if not count:
+    def _devices(self, claim: Claim) -> tuple[str, ...]:
+        """Free ones, unless the claim is admitted over budget: then those of blocked tasks, its own run's first."""
+        if not claim.gpus:
             return ()
-        used = Counter(device for each in self._allocations.values() for device in each.devices)
+        allocations = self._allocations.values()
+        taken = {device for each in self._exclusive(claim, allocations) for device in each.devices}
+        foreign = {device for each in allocations if each.claim.run != claim.run for device in each.devices}
+        used = Counter(device for each in allocations for device in each.devices)
         devices = self.settings.devices or tuple(map(str, range(self.settings.gpus)))
-        return tuple(sorted(devices, key=lambda device: used[device])[:count])
+        return tuple(sorted(devices, key=lambda x: (x in taken, x in foreign, used[x]))[: claim.gpus])
 
     def used(self) -> Amount:
         return _used(self._allocations.values())
@@ -348,7 +452,8 @@ class Budget:
             return "waiting for its project's quota: " + "; ".join(shortages)
         allocations, total = list(self._allocations.values()), self.total()
         if lacks := _lacks(claim, self.used(), total):
-            return "waiting for " + "; ".join(_shortage(resource, claim, allocations, total) for resource in lacks)
+            text = "waiting for " + "; ".join(_shortage(resource, claim, allocations, total) for resource in lacks)
+            return text + _HELD_BY_APPS * ("gpus" in lacks and self._held_by_apps(claim, allocations, total))
         if (starting := self._starting()) >= self.startups:
             return f"waiting for a start-up slot: {starting} of {self.startups} in use"
         head = self._heads()[0]

@@ -7,6 +7,7 @@ import contextlib
 import datetime as dt
 import errno
 import glob
+import json
 import os
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine
@@ -16,7 +17,7 @@ from fsspec.asyn import AsyncFileSystem
 
 from . import staging, trees
 from .files import AsyncFile, Upload, open_object
-from .roots import local_path, root_of
+from .roots import LINKED_VARIABLE, local_path, root_of
 from .visibility import check_visible
 
 PROTOCOL = "wingbeat-folder"
@@ -69,6 +70,11 @@ def _is_literal(path: object) -> bool:
     if glob.has_magic(name):
         return False
     raise _missing(name)
+
+
+def _download(source: str) -> Callable[[str, str], None]:
+    linked = source in json.loads(os.environ.get(LINKED_VARIABLE, "[]"))
+    return trees.replace_with_link if linked else trees.replace_with_copy
 
 
 def _in_thread(name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
@@ -173,7 +179,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
             upload.complete = True
 
     def get(self, rpath: Any, lpath: Any, recursive: bool = False, **kwargs: Any) -> str | None:
-        """The counterpart of `put`. Downloads are private, writable copies."""
+        """The counterpart of `put`. Downloads are private, writable copies, except for read-only parameters."""
         if not _is_literal(rpath):
             super().get(rpath, lpath, recursive=recursive)
             return None
@@ -183,7 +189,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
                 target = os.path.join(target, os.path.basename(source))
             self.get_file(source, target)
         elif recursive:
-            trees.copy_folder(source, target)
+            trees.copy_folder(source, target, _download(source))
         else:
             raise _missing(source)
         return target
@@ -191,7 +197,8 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
     def get_file(self, rpath: str, lpath: str, **kwargs: Any) -> None:
         if self.info(rpath)["type"] == "file":
             os.makedirs(os.path.dirname(os.path.abspath(lpath)), exist_ok=True)
-            trees.replace_with_copy(self._strip_protocol(rpath), lpath)
+            source = self._strip_protocol(rpath)
+            _download(source)(source, lpath)
 
     def cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
         self.put_file(_visible(self._strip_protocol(path1)), path2)

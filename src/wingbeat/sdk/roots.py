@@ -16,6 +16,8 @@ STORAGE_VARIABLE = "_WINGBEAT_STORAGE"
 """Environment variable with the storage folder."""
 LAUNCHES_VARIABLE = "_WINGBEAT_LAUNCHES"
 """Environment variable with the parent of each launch's own folder, which is removed with the launch."""
+LINKED_VARIABLE = "_WINGBEAT_LINKED"
+"""Environment variable with a JSON list of stored paths whose downloads are links, not copies."""
 
 _plain = contextvars.ContextVar("wingbeat_plain_paths", default=False)
 _resolved = functools.lru_cache(maxsize=8)(os.path.realpath)

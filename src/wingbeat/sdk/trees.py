@@ -9,7 +9,7 @@ import logging
 import os
 import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 MOUNT_STAGING = ".wingbeat-incoming"
 """The staging folder of one mount of a sandbox. It is never listed."""
@@ -119,14 +119,21 @@ def replace_with_copy(source: str, target: str) -> None:
         raise
 
 
-def copy_folder(source: str, target: str) -> None:
+def replace_with_link(source: str, target: str) -> None:
+    """A symbolic link: a hard one cannot cross the mounts of a replica."""
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(target)
+    os.symlink(source, target)
+
+
+def copy_folder(source: str, target: str, copy_file: Callable[[str, str], None] = replace_with_copy) -> None:
     """Merge `source` into `target`, with its empty folders: those in a Dir stored by release 0.1 belong to it."""
     files, folders = children(source)
     os.makedirs(target, exist_ok=True)
     for entry in files:
-        replace_with_copy(entry.path, f"{target}/{entry.name}")
+        copy_file(entry.path, f"{target}/{entry.name}")
     for entry in folders:
-        copy_folder(entry.path, f"{target}/{entry.name}")
+        copy_folder(entry.path, f"{target}/{entry.name}", copy_file)
 
 
 def with_parents(names: Iterator[str], folder: str) -> Iterator[str]:

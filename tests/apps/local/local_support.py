@@ -70,7 +70,7 @@ class Plane:
     def refuse(self, app: AppId, why: str) -> None:
         self.refused.append(why)
 
-    async def load(self, app: AppId) -> Load:
+    async def load(self, app: AppId, *, fresh: bool = False) -> Load:
         return self.loads.get(app, Load(in_flight=self._waiting.count(app)))
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:

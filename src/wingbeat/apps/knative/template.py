@@ -68,6 +68,8 @@ class Templates:
         _check_port(revision)
         labels, annotations = _secrets(app, spec.security_context.secrets, self._settings)
         annotations |= _scaling(app, spec.autoscaling)
+        if revision.start_timeout:
+            annotations["serving.knative.dev/progress-deadline"] = f"{max(1, round(revision.start_timeout))}s"
         if spec.WhichOneof("app_payload") == "pod":
             pod = _pod(revision, spec.pod)
             labels = {**dict(spec.pod.metadata.labels), **labels}

@@ -164,6 +164,10 @@ class Autoscaler:
             self._busy_at = now
         self._last = (now, load)
 
+    def touch(self, now: float) -> None:
+        """Restart the idle time."""
+        self._busy_at = now
+
     def idle(self, now: float) -> float:
         """Seconds without any request."""
         in_use = self._last is not None and (self._last[1].in_flight or self._last[1].held)

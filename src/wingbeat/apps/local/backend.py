@@ -39,6 +39,7 @@ class LocalBackend:
         self.data_plane = data_plane
         self.no_redirects: str | None = None
         """Why replicas cannot have ports of their own here; empty when they can, None before it is known."""
+        self.evictor = machine.evictor
         self._machine = machine
         self._settings = settings
         self._launcher = Launcher(machine, secrets, settings.launch)

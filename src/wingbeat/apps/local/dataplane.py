@@ -134,7 +134,8 @@ class DataPlane(Protocol):
     def refuse(self, app: AppId, why: str) -> None:
         """Have those who wait for an endpoint answered with 503 and this reason (one line): none will come."""
 
-    async def load(self, app: AppId) -> Load: ...
+    async def load(self, app: AppId, *, fresh: bool = False) -> Load:
+        """Up to a second old, unless `fresh`."""
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         """Called once when a request begins to wait for an app without endpoints, on the event loop."""

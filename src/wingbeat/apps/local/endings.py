@@ -12,6 +12,7 @@ from wingbeat.machine import ProcessState, ProcessStatus
 from wingbeat.scheduling.budget import size
 
 TAIL_LINES = 10
+TAIL_HEADING = ". Last lines of its log:\n"
 
 
 class Ending(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,4 +54,4 @@ def with_tail(ending: Ending, tail: Sequence[str]) -> Ending:
     if not tail:
         return ending
     lines = "\n".join(f"  {line}" for line in tail)
-    return msgspec.structs.replace(ending, message=f"{ending.message}. Last lines of its log:\n{lines}")
+    return msgspec.structs.replace(ending, message=f"{ending.message}{TAIL_HEADING}{lines}")

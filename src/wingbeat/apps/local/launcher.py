@@ -8,6 +8,7 @@ at rest keeps no task from starting, and a request can wake an app while tasks k
 from __future__ import annotations
 
 import base64
+import json
 import math
 from collections.abc import Mapping
 
@@ -18,7 +19,7 @@ from flyteidl2.core.tasks_pb2 import Container, RuntimeMetadata, TaskTemplate
 
 from wingbeat.apps.backend import AppId, Revision, Secrets
 from wingbeat.apps.local.commands import at_port, checks_port, with_main_command
-from wingbeat.apps.local.mounts import parameter_view
+from wingbeat.apps.local.mounts import downloaded_paths, parameter_view
 from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
@@ -28,7 +29,7 @@ from wingbeat.plugins.process import Pending, Places
 from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.resources import ActionId
 from wingbeat.sdk.modules import APP_PRELOAD
-from wingbeat.sdk.roots import STORAGE_VARIABLE
+from wingbeat.sdk.roots import LINKED_VARIABLE, STORAGE_VARIABLE
 from wingbeat.storage import task_variables
 
 PRELOAD = (
@@ -104,6 +105,8 @@ class Launcher:
             # The port stays, and it listens for this computer only.
             ports = {} if instance.by_command else {seen: seen}
         env = {**place.variables, **revision.env, "PORT": str(seen)}
+        if revision.read_only_parameters:
+            env[LINKED_VARIABLE] = json.dumps(downloaded_paths(argv))
         mounts = parameter_view(argv, place.interpreter, self._settings.storage_access)
         launch = {**place.launch, "view": (*place.launch.get("view", ()), *mounts)}
         # It holds what it has for as long as it likes, like a task that waits: nothing may count on its end.
@@ -120,6 +123,7 @@ class Launcher:
                 threads=math.ceil(revision.cpus),
                 memory=revision.memory,
                 gpus=revision.gpus,
+                urgent=bool(revision.gpus and revision.scale.minimum),  # It keeps its GPU across a rollout.
                 memory_limit=revision.memory,
                 log_path=log_path,
                 log_limit=self._settings.log_limit,

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.machine import LaunchError
-from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE
+from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE, local_path
 
 _MAX_BYTES = 16 << 20
 _SYSTEM = {
@@ -29,6 +29,7 @@ _SYSTEM = {
 
 class _Parameter(msgspec.Struct):
     name: str
+    value: str = ""
     type: str = "string"
     download: bool = False
     dest: str | None = None
@@ -66,6 +67,11 @@ def parameter_view(
     needed = [path for path in needed if not any(map(path.resolve().is_relative_to, data))]
     kept = [path for path in needed if not folders.isdisjoint({*path.parents, *path.resolve().parents})]
     return (*(("", str(folder)) for folder in sorted(folders)), *((str(path), "") for path in kept))
+
+
+def downloaded_paths(argv: Sequence[str]) -> list[str]:
+    """The stored files and folders that an app's command downloads. Raises LaunchError."""
+    return [os.path.normpath(local_path(each.value)) for each in _parameters(argv) if each.download]
 
 
 def _parameters(argv: Sequence[str]) -> list[_Parameter]:

@@ -11,12 +11,13 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.apps.backend import ReplicaState, Revision
-from wingbeat.apps.local import ports, probes
-from wingbeat.apps.local.endings import TAIL_LINES, Ending, explain, with_tail
+from wingbeat.apps.backend import ReplicaState, Revision, Timeouts
+from wingbeat.apps.local import ports, probes, startup
+from wingbeat.apps.local.endings import TAIL_HEADING, TAIL_LINES, Ending, explain, with_tail
 from wingbeat.apps.local.launcher import Launcher, token_of
 from wingbeat.apps.local.state import Instance
-from wingbeat.logs.files import tail_log
+from wingbeat.logs import LogLine
+from wingbeat.logs.files import append_note, tail_log
 from wingbeat.machine import LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.machine.sandbox.hints import with_sandbox_hint
 
@@ -64,6 +65,14 @@ class Replica:
         self.ending: Ending | None = None
         """Why it ended without having been told to."""
         self.ended = asyncio.Event()
+        self.serving_since = time.monotonic()
+        self.start_seconds = 0.0
+        """What evicting it costs: its start-up time, or that of a drain that was given up."""
+        self.cordoned = self.drained = False
+        """It is being evicted, and gets no new requests; it has also finished the others."""
+        self._unrouted_at = 0.0
+        self._output: LogLine | None = None
+        self._output_step = 0
         self._machine = machine
         self._launcher = launcher
         self._settings = settings
@@ -96,6 +105,18 @@ class Replica:
         self.instance.leaving = True
         self.wake()
 
+    def cordon(self, cordoned: bool) -> None:
+        """Unlike `leave`, this can be undone, and never cuts a request."""
+        if cordoned != self.cordoned:
+            self.cordoned, self.drained, self._unrouted_at = cordoned, False, 0.0
+            self._on_change()
+
+    def unrouted(self) -> None:
+        """The data plane has applied the cordon."""
+        if self.cordoned and not self._unrouted_at:
+            self._unrouted_at = time.monotonic()
+            self.wake()
+
     def wake(self) -> None:
         """Have it look at its process now."""
         self._woken.set()
@@ -121,6 +142,8 @@ class Replica:
             if not self._cancelled():
                 await self._machine.kill(token_of(self.name), why="its replica has stopped", grace=self._settings.grace)
                 await self._launcher.release(self.name)
+                if self.ending is not None:
+                    await self._note(f"{self.ending.reason}: {self.ending.message.partition(TAIL_HEADING)[0]}")
                 self.ended.set()
                 self._on_change()
 
@@ -165,6 +188,8 @@ class Replica:
                     self.ending = msgspec.structs.replace(self.ending, message=message)
                 return
             if status.state is not ProcessState.RUNNING:
+                if status.state is ProcessState.WAITING and self.revision.gpus and not self.reason:
+                    await self._note(status.reason)
                 self._is(ReplicaState.PENDING, status.reason)
                 await self._wait(LAUNCH_AGAIN)
             elif not self.instance.ready:
@@ -180,14 +205,35 @@ class Replica:
                         message = f"it was terminated: {why_not}"
                     self.ending = await self._with_tail(Ending(reason="NotListening", message=message))
                     return
+            elif self._unrouted_at and not self.drained:
+                await self._check_drained()
             else:
                 await self._wait(self._settings.look_seconds)
+
+    async def _check_drained(self) -> None:
+        began, limit = self._unrouted_at, (self.revision.timeouts.request or Timeouts().request) / 2
+        connections = await asyncio.to_thread(ports.connections, self.instance.port)
+        if began != self._unrouted_at:
+            return
+        if not connections:
+            self.drained = True
+            self._on_change()
+        elif time.monotonic() - began > limit:
+            # One endless stream must not make the app's held requests time out.
+            self.serving_since, self.start_seconds = time.monotonic(), max(self.start_seconds, limit)
+            self.cordon(False)
+            await self._note(f"it keeps its GPU for now: {connections} connections are still open after {limit:g} s")
+        else:
+            await self._wait(DRAIN_LOOK)
 
     async def _becomes_ready(self, status: ProcessStatus) -> bool:
         """One look at one that starts; False when it had its time."""
         why_not = await probes.answers(self.instance.port, self.revision.readiness_path)
+        started_at = status.started_at or dt.datetime.now(dt.UTC)
+        age = (dt.datetime.now(dt.UTC) - started_at).total_seconds()
         if not why_not:
             self.instance.ready = True
+            self.serving_since, self.start_seconds = time.monotonic(), age
             self._is(ReplicaState.ACTIVE, "")
             return True
         if why_not == probes.SILENT and time.monotonic() - self._hint_at > HINT_SECONDS:
@@ -200,14 +246,19 @@ class Replica:
         led = self.instance.port != self.revision.port and not self.instance.by_command
         told = why_not == probes.SILENT and led
         why_not = self._hint or why_not
-        age = (dt.datetime.now(dt.UTC) - (status.started_at or dt.datetime.now(dt.UTC))).total_seconds()
-        if age > self._settings.start_seconds:
+        if (step := int(age // min(startup.PROGRESS_SECONDS, self._settings.start_seconds / 2))) != self._output_step:
+            self._output_step = step
+            self._output = next((line for line in reversed(await self._tail()) if line.text.strip()), None)
+        # Once it listens, its output may be only the access log of our probes.
+        output = self._output if why_not == probes.SILENT else None
+        if age > (limit := startup.start_timeout(self.revision, self._settings.start_seconds, started_at, output)):
             message = (
-                f"it did not respond on port {self.revision.port} within {self._settings.start_seconds:g} s: {why_not}"
+                f"it did not respond on port {self.revision.port} within {limit:g} s: {why_not}. If it needs longer, "
+                "set WINGBEAT_START_TIMEOUT in its env_vars"
             )
             self.ending = await self._with_tail(Ending(reason="ProbeFailed", message=message, final=True))
             return False
-        self._is(ReplicaState.DEPLOYING, why_not if age > 1 else "")
+        self._is(ReplicaState.DEPLOYING, startup.progress(age, why_not, self._output))
         self._quick = max(0, self._quick - 1)
         if await self._wait(QUICK_SECONDS if self._quick else probes.pause(age, told=told)):
             self._quick = QUICK_LOOKS  # perhaps because it is just about to listen
@@ -239,8 +290,16 @@ class Replica:
     # - helpers -
 
     async def _with_tail(self, ending: Ending) -> Ending:
+        return with_tail(ending, [line.text for line in await self._tail()])
+
+    async def _tail(self) -> list[LogLine]:
         lines = await asyncio.to_thread(tail_log, self.log_path, TAIL_LINES * 2)
-        return with_tail(ending, [line.text for line in lines if line.originator == "user"][-TAIL_LINES:])
+        return [line for line in lines if line.originator == "user"][-TAIL_LINES:]
+
+    async def _note(self, text: str) -> None:
+        with contextlib.suppress(OSError):
+            for line in text.splitlines():
+                await asyncio.to_thread(append_note, self.log_path, line)
 
     def _is(self, state: ReplicaState, reason: str) -> None:
         if (state, reason) != (self.state, self.reason):

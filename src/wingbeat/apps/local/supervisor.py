@@ -20,6 +20,7 @@ from wingbeat.apps.local import state as files
 from wingbeat.apps.local.autoscaler import Autoscaler
 from wingbeat.apps.local.commands import is_fixed, is_function
 from wingbeat.apps.local.dataplane import DataPlane, Load, Route
+from wingbeat.apps.local.gpus import AppGpus
 from wingbeat.apps.local.plan import Member, View, plan
 from wingbeat.apps.local.reach import parts, reached_like, route_of
 from wingbeat.apps.local.replica import Replica
@@ -27,6 +28,7 @@ from wingbeat.apps.local.sight import Sight, observation
 from wingbeat.apps.local.state import AppState, Instance
 from wingbeat.apps.local.troubles import Troubles
 from wingbeat.apps.local.wording import stopped_text
+from wingbeat.scheduling.eviction import Evictor
 from wingbeat.supervisor import supervise
 
 SAMPLE_SECONDS, TICK_SECONDS = 1.0, 2.0
@@ -48,6 +50,7 @@ class House(Protocol):
     """What a supervisor needs of the back end that it works for."""
 
     data_plane: DataPlane
+    evictor: Evictor
     no_redirects: str | None
 
     async def prepare(self) -> None: ...
@@ -64,6 +67,11 @@ class Supervisor:
         self._house = house
         self._log = structlog.get_logger("wingbeat.apps").bind(app=str(state.app))
         self._replicas: dict[str, Replica] = {}
+        self._gpus = AppGpus(
+            state, self._replicas, house.evictor.budget, lambda: house.data_plane.load(state.app, fresh=True)
+        )
+        self._demanded = False
+        """A request has been held since the app last had an endpoint."""
         self._troubles = Troubles()
         self._led_to = state.serving
         """What the data plane leads requests to."""
@@ -89,6 +97,7 @@ class Supervisor:
             revision = revisions.get(instance.revision) or self.state.wanted
             if revision is not None:
                 self._add(revision, instance, launched=True)
+        self._house.evictor.sources.append(self._gpus)
         self._task = supervise("app autoscaler", self._run)
 
     def wake(self) -> None:
@@ -155,6 +164,8 @@ class Supervisor:
     async def close(self) -> None:
         """Stop looking after it; replicas live on."""
         self._closing = True
+        if self._gpus in (sources := self._house.evictor.sources):
+            sources.remove(self._gpus)
         self.wake()
         if self._task is not None:
             # Not in the middle of a round: what it has written down it also does.
@@ -181,7 +192,9 @@ class Supervisor:
             self.state.last_wake = dt.datetime.now(dt.UTC)
             self._waking = True
         self.state.count = max(self.state.count, 1)
-        self._troubles.hope()
+        self._demanded = True
+        if self.state.serving is None or not self.state.wanted.gpus:  # A failed revision would evict a working one.
+            self._troubles.hope()
         self.wake()
 
     # - the loop -
@@ -206,12 +219,13 @@ class Supervisor:
         await self._weigh()
         now = time.monotonic()
         wanted = None if state.stopped else state.wanted
+        self._stop_evicted()
         decided = plan(
             View(
                 wanted=wanted.number if wanted else 0,
                 serving=state.serving.number if state.serving else 0,
                 wanted_scale=wanted.scale if wanted else msgspec.UNSET,  # type: ignore[arg-type]
-                count=state.count,
+                count=self._gpus.affordable(wanted, state.count) if wanted else 0,
                 members=tuple(
                     Member(
                         name=x.name,
@@ -264,6 +278,15 @@ class Supervisor:
         self._tell()
         pause = SAMPLE_SECONDS if self._replicas else 3600.0
         return min(pause, max(0.01, self._troubles.next_try(now) or pause))
+
+    def _stop_evicted(self) -> None:
+        cordoned = [x for x in self._replicas.values() if x.cordoned and not x.leaving]
+        if cordoned and all(replica.drained for replica in cordoned):
+            for replica in cordoned:
+                replica.leave(LONGEST_DRAIN, "another app, revision or task needs its GPU")
+            serving = [x for x in self._replicas.values() if x.instance.ready and not x.leaving]
+            least = self.state.serving.scale.minimum if self.state.serving else 0
+            self.state.count = max(min(self.state.count, len(serving)), least, int(self._demanded))
 
     def _revisions(self) -> dict[int, Revision]:
         """All that may have replicas."""
@@ -346,11 +369,16 @@ class Supervisor:
         self.state.requests += new if new >= 0 else load.requests
         self._load = load
         self._scaler.record(now, load)
-        if ready and now - self._scaled_at >= TICK_SECONDS * 0.9:
+        self._gpus.record(load)
+        waiting = bool(self._gpus.waiting())  # It stops waiting when nobody asks for it any more.
+        if any(x.state is ReplicaState.DEPLOYING for x in self._replicas.values()) and not ready:
+            self._scaler.touch(now)  # A start may outlast the request that caused it.
+        if (ready or waiting) and now - self._scaled_at >= TICK_SECONDS * 0.9:
             # While none is ready yet, it is known already that one is wanted.
             self._scaled_at = now
             # Each of several revisions has one at least, which may be more in sum than the load has asked for.
             self.state.count = self._scaler.desired(now, min(ready, max(1, self.state.count)))
+            self._waking &= bool(self.state.count)
 
     async def _tell_data_plane(self, leaving: set[str]) -> None:
         """New endpoints first, then the route to them; only then are old endpoints taken away."""
@@ -360,6 +388,8 @@ class Supervisor:
             return
         ports: dict[int, list[int]] = {number: [] for number in self._endpoints}
         ports.setdefault(revision.number, [])
+        cordoned = [replica for replica in self._replicas.values() if replica.cordoned]
+        leaving = leaving | {replica.name for replica in cordoned}
         for replica in self._replicas.values():
             if replica.state is ReplicaState.ACTIVE and not replica.leaving and replica.name not in leaving:
                 ports.setdefault(replica.revision.number, []).append(replica.instance.port)
@@ -372,6 +402,8 @@ class Supervisor:
         await self._lead()
         for number, theirs in ports.items():
             await self._set_endpoints(number, theirs)
+        for replica in cordoned:
+            replica.unrouted()
 
     async def _lead(self) -> None:
         """Have requests go where the state says. Whoever stops or starts the app may rely on it from then on."""
@@ -385,7 +417,7 @@ class Supervisor:
         await self._house.data_plane.set_endpoints(self.state.app, number, ports)
         self._endpoints[number] = tuple(ports)
         if ports:
-            self._waking = False
+            self._waking = self._demanded = False
 
     async def _save_changes(self) -> None:
         """Note what the next server has to know to take it up as it is."""

@@ -8,10 +8,11 @@ import msgspec
 
 from wingbeat.machine.launch.handle import Handle
 from wingbeat.machine.launch.lifecycle import ROOM_BYTES, Admitted
-from wingbeat.machine.protocol import LaunchSpec
+from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec
 from wingbeat.machine.system import gpus
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, Claim
+from wingbeat.scheduling.eviction import Evictor
 from wingbeat.scheduling.slots import ConcurrencySlots
 
 
@@ -25,6 +26,7 @@ class Admitter:
     ) -> None:
         self.budget = budget
         self.slots = ConcurrencySlots(budget, self.admit, requeue)
+        self.evictor = Evictor(budget, self.admit)
         self.free_bytes = free_bytes
         self.stopping = False
         self.paused = False
@@ -40,10 +42,13 @@ class Admitter:
         self.budget.remove(spec.token)
         self.budget.add(self.budget.fit(claim_of(spec))[0])
         self._queued[spec.token] = handle
+        if spec.gpus:
+            self.evictor.requeue()
         self._tokens.setdefault(spec.action, set()).add(spec.token)
 
     def adopt(self, spec: LaunchSpec) -> None:
         self.budget.adopt(claim_of(spec), devices_of(spec))
+        self.budget.set_waiting(spec.token, spec.token.startswith(APP_TOKEN))
         self._tokens.setdefault(spec.action, set()).add(spec.token)
 
     def admit(self) -> None:
@@ -99,6 +104,8 @@ def claim_of(spec: LaunchSpec) -> Claim:
         queue=spec.queue,
         run_limit=spec.run_limit,
         shared=spec.shared,
+        service=spec.token.startswith(APP_TOKEN),
+        urgent=spec.urgent,
     )
 
 

@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from wingbeat.plugins.reusable.connection import Connection
 from wingbeat.plugins.reusable.pool import Policy, Pool, environment_of
 from wingbeat.plugins.reusable.warm import ACTION_VARIABLES, WarmProcesses
 from wingbeat.resources import ActionId
+from wingbeat.scheduling.eviction import Holder
 from wingbeat.sdk import worker
 from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.supervisor import supervise
@@ -32,6 +33,8 @@ RUN = "reusable"
 """Stands for the name of a run, in no project, in what the machine knows of these processes."""
 WORKER = Path(worker.__file__)
 TAIL_LINES = 10
+EVICT_AFTER = 1.0
+"""Seconds for which an idle worker keeps GPUs that others wait for: its caller may be about to call again."""
 _OVER = (ProcessState.EXITED, ProcessState.LOST)
 
 log = structlog.get_logger("wingbeat.reusable")
@@ -68,11 +71,13 @@ class Replicas(WarmProcesses[End]):
         self.warnings: dict[str, tuple[str, ...]] = {}
         """By action token: the warnings that its process got while it ran there."""
         self._warned: dict[str, int] = {}
+        self._retiring: set[str] = set()
 
     async def start(self, wake: Callable[[ActionId], None]) -> None:
         """Find what an earlier server left, and begin to look after it. `wake` is told of actions with news."""
         self._wake = wake
         self._machine.on_change(self._changed)
+        self._machine.evictor.sources.append(self)
         for token in {*await self._machine.tokens(), *await self._settings.places.held()}:
             if not token.startswith(PREFIX):
                 continue
@@ -207,6 +212,7 @@ class Replicas(WarmProcesses[End]):
         pool.replicas.pop(token, None)
         self._charged.pop(token, None)
         self._warned.pop(token, None)
+        self._retiring.discard(token)
         connection = self.connections.pop(token, None)
         if connection is not None:
             await connection.close()
@@ -221,7 +227,30 @@ class Replicas(WarmProcesses[End]):
         await self._machine.kill(name, why="abort", grace=1.0)
 
     async def retire(self, name: str) -> None:
+        self._retiring.add(name)
         await self._machine.kill(name, why="idle", grace=1.0)
+
+    def holders(self) -> Iterator[Holder]:
+        for pool in self.pools.values():
+            for token, replica in pool.replicas.items():
+                if not replica.runs and (replica.ready or token in self._retiring):
+                    yield Holder(
+                        tokens=frozenset([token]),
+                        last_used=replica.idle_since,
+                        serving_since=replica.idle_since + EVICT_AFTER,
+                        busy=bool(pool.waiting),
+                        stopping=not replica.ready,
+                    )
+
+    async def refresh(self) -> None:
+        """`holders` is always up to date."""
+
+    def evict(self, tokens: Collection[str]) -> None:
+        for pool in self.pools.values():
+            for token in (pool.replicas.keys() & tokens) - self._retiring:
+                pool.replicas[token].ready = False
+                self._retiring.add(token)
+                self._spawn(self.retire(token))
 
     def _used(self, pool: Pool) -> None:
         """A process without an action, or whose actions all wait for children, is charged no CPU."""

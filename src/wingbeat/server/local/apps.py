@@ -192,6 +192,7 @@ def app_serving(
             own_names=tuple(sorted(machine_names(where))),
             custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
             requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and (remote or settings.auth)),
+            gpus=lambda project: machine.evictor.budget.total(project).gpus,
         ),
         grants=control.grants,
     )

@@ -37,6 +37,7 @@ class Meter:
     def __init__(self, admin: Admin) -> None:
         self._admin = admin
         self._flows: dict[str, Flow] = {}
+        self._reading = asyncio.Lock()  # A sample out of order would look like a restart of Envoy.
 
     async def run(self) -> None:
         while True:
@@ -47,7 +48,8 @@ class Meter:
 
     async def look(self) -> None:
         """Read the counters of all apps. Raises AdminError."""
-        found = await self._admin.statistics(r"^cluster\.a[0-9a-f]*\.upstream_rq_")
+        async with self._reading:
+            found = await self._admin.statistics(r"^cluster\.a[0-9a-f]*\.upstream_rq_")
         now = time.monotonic()
         for name, value in found.items():
             if name.endswith(".upstream_rq_active"):

@@ -187,7 +187,10 @@ class EnvoyDataPlane:
             if target.app == app:
                 self._activator.refuse(target.key, why)
 
-    async def load(self, app: AppId) -> Load:
+    async def load(self, app: AppId, *, fresh: bool = False) -> Load:
+        if fresh:
+            with contextlib.suppress(AdminError):
+                await self._meter.look()
         keys = [target.key for target in self._routes if target.app == app]
         return self._meter.load(keys, sum(self._activator.held(key) for key in keys))
 

@@ -187,7 +187,7 @@ class ProxyDataPlane:
     def refuse(self, app: AppId, why: str) -> None:
         self._tasks.append(asyncio.create_task(self._tell("refuse", app, why)))
 
-    async def load(self, app: AppId) -> Load:
+    async def load(self, app: AppId, *, fresh: bool = False) -> Load:
         return msgspec.convert(await self._tell("load", app), Load)
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
