@@ -4,6 +4,7 @@
 
 import json
 import os
+import subprocess
 import sys
 
 import msgspec
@@ -79,6 +80,32 @@ if EVERY:
         _, note = await attempts(folders, tmp_path, "zygote", 2, ["duckdb"], top)
         assert note.startswith("preloaded duckdb")
         assert [path.name for path in folders.state.glob("zygote*/work/left.*")] == ["left.db"] * 2
+
+    def test_every_option_is_read_and_a_change_is_noticed():
+        changes = {
+            "decimal": "getcontext().prec = 4",
+            "numpy": "seterr('raise')",
+            "pandas": "options.display.width = 9",
+            "sklearn": "set_config(assume_finite=True)",
+            "torch": "set_default_dtype(torch.double)",
+            "matplotlib": "rc('font', size=20); matplotlib.use('svg')",
+            "networkx": "config.cache_converted_graphs = False",
+            "sympy": "core.parameters.global_parameters.evaluate = False",
+            "xarray": "set_options(display_width=9)",
+            "datasets": "config.HF_HUB_OFFLINE = 'yes'",
+            "huggingface_hub": "constants.HF_HUB_CACHE = '/models'",
+        }
+        lines = [
+            "from wingbeat.machine.forkserver.options import library_options as read",
+            f"import {','.join(changes)}",
+        ]
+        lines += [f"old = read(); {k}.{v}; print(*dict(read().items() - old.items()))" for k, v in changes.items()]
+        packages = "import sys, types\n" + "".join(
+            f"sys.modules[{each.__name__!r}] = types.SimpleNamespace(__path__={each.__path__}, __spec__=None)\n"
+            for each in (sys.modules["wingbeat"], sys.modules["wingbeat.machine"])
+        )
+        printed = subprocess.check_output([PYTHON, "-c", packages + "\n".join(lines)], text=True)
+        assert printed.splitlines() == [f"an option of {name}" for name in changes]
 
     async def test_untested_libraries_are_decided_by_the_trial(folders, tmp_path):
         forked, note = await attempts(folders, tmp_path, "zygote", 4, list(UNTESTED))

@@ -128,3 +128,35 @@ async def test_an_import_that_takes_most_of_an_attempt_is_named(lab, machine):
     program = "import flyte\nenv = flyte.TaskEnvironment(name='e')\n@env.task\ndef show() -> None:\n    import heavy"
     await machine.launch(spec := lab.spec(files={"tiny_tasks.py": program}))
     assert (await ended(machine, spec.token)).imports.startswith("importing heavy took 10")
+
+
+@pytest.mark.parametrize(
+    ("change", "library", "expected"),
+    [
+        (
+            "import decimal; decimal.getcontext().prec = 4",
+            "import decimal; MODE = str(decimal.Decimal(1) / 3)",
+            "0.3333",
+        ),
+        ("import numpy; numpy.set_printoptions(2)", "import numpy; MODE = str(numpy.ones(1) / 3)", "[0.33]"),
+        ("import PIL.Image as i; i.MAX_IMAGE_PIXELS = 7", "from PIL.Image import MAX_IMAGE_PIXELS as MODE", "7"),
+    ],
+)
+async def test_an_import_sees_an_option_of_a_tested_library(lab, machine, change, library, expected):
+    lab.install("exotic", EXOTIC + library)
+    assert await lab.run(machine, 2, f"{change}\n{AS_SUBJECT}") == [f"{expected} cold"] * 2
+    assert "above the import" in lab.note
+
+
+async def test_two_changes_of_an_option_keep_their_order(lab, machine):
+    lab.install("networkx", f"{LIBRARY}import pandas; pandas.options.display.precision = 2")
+    top = "import pandas; shown = pandas.options.display; shown.precision = 9\nimport networkx"
+    assert await lab.run(machine, 2, f"{top}; networkx.MODE = shown.precision") == ["2 cold"] * 2
+
+
+async def test_a_library_that_sets_a_variable_anew_leaves_the_imports_above_it_preloaded(lab, machine):
+    lab.install("native", "")
+    lab.install("polars", "import os, uuid, native; os.environ['SESSION'] = uuid.uuid4().hex")
+    seen = await lab.run(machine, 4, f"{AS_SUBJECT}\nimport polars, joblib")
+    assert seen[-1] == "None warm"
+    assert lab.note.startswith("preloaded exotic;") and "numpy (importing polars sets SESSION differently" in lab.note

@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from importlib.machinery import PathFinder
 from typing import Any
 
-from . import state
+from . import libraries, state
+from .options import library_options
 
 _CANARY = "wingbeat-canary"
 """No task names this logger, so it changes only if the task configures every logger that exists."""
@@ -40,12 +41,13 @@ class Interference:
         self._configured.update(changed)
         if f"the logger {_CANARY}" in changed:
             anything.append("the task configures all existing loggers above the import")
+        anything += [f"the task changes {name} above the import" for name in changed if name in library_options()]
         untested = [name for name in changed if name in self._settings and name not in state.RANDOM]
         untested += [f"the module {name}" for name in _substitutes() - self._substitutes]
         for name, is_code in self._modules.changes():
             if is_code:
                 anything.append(f"the task replaces {name} above the import")
-            elif name.partition(".")[0] in self._untested:
+            elif name.partition(".")[0] in self._untested | libraries.TESTED:
                 untested.append(name)
         self.with_any = self.with_any or next(iter(anything), "")
         if untested and not self.with_untested:

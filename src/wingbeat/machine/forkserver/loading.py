@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from ...sdk import internals
 from ...sdk.modules import LOADERS
+from .libraries import PRIVATE_VARIABLES
 
 
 class Step(NamedTuple):
@@ -68,7 +69,8 @@ class LoadWatcher:
 
     def _write(self, original: Callable[..., None], name: Any, *value: Any) -> None:
         original(name, *value)
-        self.wrote(os.fsdecode(name), os.fsdecode(value[0]) if value else None)
+        if os.fsdecode(name) not in PRIVATE_VARIABLES:
+            self.wrote(os.fsdecode(name), os.fsdecode(value[0]) if value else None)
 
     def _load(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         self.loading = True

@@ -23,7 +23,8 @@ class Recorder(LoadWatcher):
     """Its report is a `Profile` of machine/pool/profiles.py."""
 
     def __init__(self, pipe: int, tmp: str, excluded: Mapping[str, str] | None = None, untested: bool = False) -> None:
-        """`excluded` has the modules that must not be preloaded, with reasons. `untested` allows any other library."""
+        """`excluded` has the modules that must not be preloaded, and as `$NAME` the variables below whose setting
+        nothing is, with reasons. `untested` allows any other library."""
         super().__init__(pipe)
         self._excluded, self._untested = excluded or {}, untested
         self._newly_excluded: dict[str, str] = {}
@@ -41,6 +42,8 @@ class Recorder(LoadWatcher):
         """Threads that are importing a library, with what it has written to the environment."""
         self._stopped = ""
         self._importing = ""
+        self._unsafe = ""
+        """While a library that is never preloaded is being imported: the reason, which holds for its parts too."""
 
     def start(self, program: str) -> None:
         # Both the import statement and importlib call this for every module that is not loaded yet.
@@ -78,10 +81,11 @@ class Recorder(LoadWatcher):
         finally:
             self._steps += self._inside.pop(thread)  # Unless it is preloaded, a library's writes are the task's.
         known, outer, self._importing = set(self._skipped), self._importing, name
+        unsafe, self._unsafe = self._unsafe, self._unsafe or libraries.obstacle({package})
         try:
             module = original(name, *args, **kwargs)
         finally:
-            self._importing = outer
+            self._importing, self._unsafe = outer, unsafe
         if reason and (self.loading or package in libraries.NEVER):
             for dependency in self._skipped.keys() - known - libraries.FORK_SAFE:
                 del self._skipped[dependency]
@@ -108,6 +112,8 @@ class Recorder(LoadWatcher):
         tested, seen = package in libraries.TESTED, self._interference
         if reason := libraries.obstacle({package}) or self._excluded.get(enclosing(name, self._excluded)):
             return reason
+        if not tested and self._unsafe:
+            return self._unsafe
         if not tested and not self._untested:
             return "not tested; see --preload-libraries"
         if seen and not self._stopped and (tested or not seen.with_untested):
@@ -150,6 +156,8 @@ class Recorder(LoadWatcher):
     def wrote(self, name: str, value: str | None) -> None:
         steps = self._inside.get(threading.get_ident(), self._steps)
         steps.append(Step(self._origin(self._importing), variable=name, value=value))
+        if steps is self._steps:
+            self._stopped = self._stopped or self._excluded.get(f"${name}", "")
 
     def loaded(self) -> None:
         end = max((at + 1 for at, step in enumerate(self._steps) if step.module), default=0)

@@ -17,6 +17,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from ..system import host
+from .options import library_options
 
 _DEPTH = 3
 """Reaches, for example, a dictionary in a settings object in a module."""
@@ -62,6 +63,7 @@ def settings() -> dict[str, object]:
         "a setting of the process": kernel,
         "a setting of the interpreter": (sys.getrecursionlimit(), gc.isenabled(), socket.getdefaulttimeout()),
         **generators,
+        **library_options(),
     }
 
 

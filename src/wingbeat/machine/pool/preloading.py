@@ -26,6 +26,8 @@ from wingbeat.machine.pool.warm_pool import NotWarm, Recipe, WarmPool
 from wingbeat.machine.pool.zygotes import APART, Zygote
 from wingbeat.machine.protocol import APP_TOKEN, LaunchSpec, Scope
 
+RULES = 2
+"""Raise it when a recording made under the earlier rules could be wrong."""
 MAX_PROFILES = 1000
 MAX_SAVED_PROFILES = 100
 APP_IDLE_FACTOR = 6
@@ -71,7 +73,7 @@ class Preloading:
     ) -> None:
         """With `untested`, any installed library is preloaded that passes a trial import."""
         self._untested = untested
-        self._learned = Learned(file, f"{__version__} {untested}")
+        self._learned = Learned(file, f"{__version__} {untested} {RULES}")
         self._unsaved = False
         self._enabled = enabled
         self._pool = pool
@@ -144,7 +146,7 @@ class Preloading:
         except (KeyError, msgspec.DecodeError):
             return
         excluded = self._recording(key)["excluded"]
-        if any(enclosing(step.module, excluded) for step in profile.steps):
+        if any(enclosing(step.module or f"${step.variable}", excluded) for step in profile.steps):
             return  # It began to record before these were excluded.
         earlier = self._profiles.pop(key, None)
         if profile.outdated:

@@ -74,11 +74,17 @@ class Profile(msgspec.Struct, kw_only=True):
             self.confirmed = not any(step.variable for step in self.steps)
         else:
             self.confirmed = True
-            if names := {step.variable for step in set(self.steps) ^ set(earlier.steps) if step.variable}:
+            varying = [step for step in set(self.steps) ^ set(earlier.steps) if step.variable]
+            if names := {step.variable for step in varying if not step.origin}:
                 self.cold = (
                     f"the task's file sets {min(names)} differently between attempts; "
                     "give it a fixed value or set it below the imports"
                 )
+            elif varying:
+                text = "importing {} sets {} differently between attempts; import it last"
+                found = {f"${x.variable}": text.format(x.origin.partition(".")[0], x.variable) for x in varying}
+                self.excluded |= found
+                self.revise(min(found.values()))
 
     def describe(self, warm: frozenset[str] = frozenset()) -> str:
         """`warm` has the packages of the zygote that the launch forks from."""
@@ -88,7 +94,10 @@ class Profile(msgspec.Struct, kw_only=True):
             parts.append(f"libraries not preloaded: {self.cold}")
         elif names and self.worthwhile:
             parts.append(f"preloaded {names}" if warm else f"imported {names}; later attempts can have them preloaded")
-        for reason in dict.fromkeys(self.skipped.values()):
-            skipped = ", ".join(name for name, why in self.skipped.items() if why == reason)
-            parts.append(f"imported by each attempt: {skipped} ({reason})")
+        groups = [
+            f"{', '.join(name for name, why in self.skipped.items() if why == reason)} ({reason})"
+            for reason in dict.fromkeys(self.skipped.values())
+        ]
+        if groups:
+            parts.append(f"imported by each attempt: {', '.join(groups)}")
         return "; ".join(parts)

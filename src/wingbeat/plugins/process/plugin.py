@@ -100,7 +100,8 @@ class ProcessPlugin:
         transition = await self._seen(context, status)
         if status.started_at and status.imports != state.get("imports", ""):
             at = (status.ended_at or context.now) if state.get("imports") else status.started_at
-            said += (Reason(status.imports, at),) if status.imports else ()
+            news = status.imports.removeprefix(f"{state.get('imports')}; ")
+            said += (Reason(news, at),) if news else ()
             state = {**state, "imports": status.imports}
         if warnings := status.warnings[state.get("warnings", 0) :]:
             said += tuple(Reason(warning, status.ended_at or context.now, warning=True) for warning in warnings)
