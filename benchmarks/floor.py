@@ -26,7 +26,8 @@ class Floor:
     def __init__(self, home: Path, launch: dict[str, Any], *, interpreter: str = sys.executable) -> None:
         """`launch` says how a trivial child was called: its `argv` and `env`."""
         self.home = home
-        self._launch = launch
+        # The task has added PYTHONPATH itself. Given at a launch, it would take a new interpreter instead of a fork.
+        self._launch = {**launch, "env": {name: value for name, value in launch["env"].items() if name != "PYTHONPATH"}}
         self._interpreter = interpreter
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._received = b""
