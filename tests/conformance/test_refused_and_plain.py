@@ -6,7 +6,7 @@ PROGRAM = """
 import flyte
 
 env = flyte.TaskEnvironment("plain")
-editing = flyte.TaskEnvironment("editing", env_vars={"_F_E_VS": " On"})
+editing = flyte.TaskEnvironment("editing", env_vars={"_F_E_VS": " On"}, reusable=flyte.ReusePolicy(replicas=1))
 reused = flyte.TaskEnvironment("reused", env_vars={"_F_E_SSH": "yes"}, reusable=flyte.ReusePolicy(replicas=1))
 quiet = flyte.TaskEnvironment("quiet", env_vars={"_F_E_VS": "false", "_F_E_SSH": ""})
 
@@ -50,15 +50,14 @@ def test_a_connector_task_without_its_connector_says_to_start_one(server):
     assert "'nest_box'" in str(seen["root"]) and "wingbeat up --connectors" in str(seen["root"])
 
 
-@pytest.mark.parametrize("option", [("--debug",), ("--env", "_F_E_SSH=true")])
-def test_a_debug_run_is_refused(server, folder, option):
-    result = server.flyte("run", *option, "plain.py", "main", cwd=folder, check=False)
+def test_debugging_over_ssh_is_refused(server, folder):
+    result = server.flyte("run", "--env", "_F_E_SSH=true", "plain.py", "main", cwd=folder, check=False)
     assert result.code != 0
-    assert "remote debugging" in result.flat and "flyte run --tracked" in result.flat
+    assert "over SSH" in result.flat and "flyte run --tracked" in result.flat
 
 
 @pytest.mark.parametrize("task", ["edit", "reuse"])
-def test_a_task_that_turns_on_a_debugger_fails_before_it_starts(server, folder, task):
+def test_a_reusable_task_that_turns_on_a_debugger_fails_before_it_starts(server, folder, task):
     seen = server.go("plain", task, cwd=folder)
     assert seen["phase"] == "FAILED"
     assert "DebugUnsupported" in str(seen["root"]) and "running" not in str(seen["root"])

@@ -70,6 +70,16 @@ CASES = {
 }
 
 
+DELEGATED = [
+    ({AUTH: "Bearer wbk_ada"}, "Bearer wbc_of-wbk_ada"),
+    ({COOKIE: SESSIONS, AUTH: "Bearer own"}, "Bearer wbc_of-s1"),
+    ({AUTH: "Bearer wbk_right-1"}, "Bearer wbc_none"),
+    ({COOKIE: RIGHT, AUTH: "Bearer own"}, "Bearer own"),
+    ({COOKIE: RIGHT, "origin": "https://example.com"}, None),
+]
+"""What is sent to an app that acts as its caller, and the credential that it gets."""
+
+
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 def test_the_decision(case: Case) -> None:
     sent = [(name.encode(), value.encode()) for name, value in case.sent]
@@ -92,7 +102,8 @@ def outcome(response: httpx.Response) -> tuple[int, dict[str, str]]:
 async def log_in(request: AuthRequest) -> AuthResponse:
     """Accepts any credential that reaches the server, and returns it as the user's name."""
     user = request.bearer or request.session
-    return AuthResponse(200, headers={"x-flyte-user": user}) if user else AuthResponse(401, "log in")
+    token = {forward_auth.CALLER_TOKEN: f"wbc_of-{user}"} if request.delegate else {}
+    return AuthResponse(200, headers={"x-flyte-user": user, **token}) if user else AuthResponse(401, "log in")
 
 
 @pytest.mark.parametrize("logins", [False, True], ids=["keys", "logins"])
@@ -109,3 +120,13 @@ async def test_each_proxy_makes_the_same_decisions(planes: Planes, logins: bool)
                 response = await client.get(planes.public, headers=[("host", HELLO_HOST), *case.sent])
             found[name] = outcome(response)
     assert found == {name: (case.status, case.result) for name, case in cases.items()}
+
+
+async def test_each_proxy_adds_the_callers_token_and_the_routes_cookie(planes):
+    planes.configure(auth_socket=str(socket := Path(planes.sockets, forward_auth.SOCKET)))
+    async with running(mirror) as port, forward_auth.listening(socket, log_in), httpx.AsyncClient() as client:
+        plane = await planes.serve(port)
+        await plane.set_routes([route(HELLO, requires_auth=True, keys=KEYS, act_as_caller=True, cookie="a=1")])
+        for sent, expected in DELEGATED:
+            seen = (await client.get(planes.public, headers={"host": HELLO_HOST, **sent})).json()["headers"]
+            assert (seen.get(AUTH), seen[COOKIE]) == (expected, "a=1")

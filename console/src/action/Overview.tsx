@@ -38,7 +38,7 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
           {attempt.logInfo && (
             <Group>
               {attempt.logInfo.map((link, index) => (
-                <NewTabLink key={index} href={link.uri}>
+                <NewTabLink key={index} href={link.uri?.replace(/^:\d+(?=\/v2\/)/, "")}>
                   {link.name}
                 </NewTabLink>
               ))}

@@ -15,6 +15,7 @@ import msgspec
 
 from wingbeat.apps.local.forward_auth import APP_COOKIE, SERVER_COOKIES, AuthResponse
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE
+from wingbeat.execution.credentials import NO_CALLER
 
 Headers = list[tuple[bytes, bytes]]
 """With lowercase names."""
@@ -68,6 +69,21 @@ def decide(
     page = b"text/html" in sent.get(b"accept", b"")
     kind, text = ("text/html; charset=utf-8", KEY_PAGE) if page else ("text/plain", KEY_NEEDED)
     return AuthResponse(401, text, {"www-authenticate": "Bearer", "cache-control": "no-store", "content-type": kind})
+
+
+def with_caller(headers: Headers, token: str, host: str) -> Headers:
+    """For an admitted request to an app that acts as its caller. Without a `token`, it gets a stand-in, unless it has
+    a credential of its own or comes from another site's page."""
+    sent = dict(headers)
+    foreign = b"origin" in sent and sent[b"origin"].decode("latin-1").partition("://")[2] != host
+    if not token and (foreign or b"authorization" in sent):
+        return headers
+    return [*_without(headers, b"authorization"), (b"authorization", f"Bearer {token or NO_CALLER}".encode())]
+
+
+def with_cookie(headers: Headers, cookie: str) -> Headers:
+    """`cookie` replaces those of the client."""
+    return [*_without(headers, b"cookie"), (b"cookie", cookie.encode())] if cookie else headers
 
 
 def take_session(headers: Headers) -> tuple[Headers, str]:

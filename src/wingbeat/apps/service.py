@@ -47,7 +47,7 @@ class AppServing:
         grants: Grants | None = None,
     ) -> None:
         self._db = db
-        self._backend = backend
+        self.backend = backend
         self.settings = settings
         projects.setting_checks.append(lambda c: violations(c, settings))
         self.keys = Keys(db, vault)
@@ -88,7 +88,7 @@ class AppServing:
     async def tail(self, app: AppId, count: int) -> list[ReplicaLogLine]:
         """The last lines that its replicas have printed. Raises Missing."""
         await self.lifecycle.get(app)
-        return [line async for line in self._backend.logs(app, tail=count)][-count:]
+        return [line async for line in self.backend.logs(app, tail=count)][-count:]
 
     async def create_key(self, app: AppId, name: str) -> str:
         """A key that opens this app, or every one with `ALL`, from when this returns. Raises Exists, InvalidRequest."""

@@ -40,6 +40,11 @@ class KeyLogin:
                 return found[2]
         raise Unauthenticated("the access token is invalid or has expired; log in again")
 
+    def key_of(self, bearer: str) -> str:
+        """The ID of the key behind a key or an access token; empty for other credentials."""
+        payload = verify(self._signing_key, TOKEN_PREFIX, bearer)
+        return msgspec.json.decode(payload, type=tuple[str, int])[0] if payload else key_id(bearer)
+
     async def exchange(self, key: str, address: str, name: str | None = None) -> str:
         """An access token for a key, which must belong to `name` if that is given."""
         await self._log_in(key, address, name)

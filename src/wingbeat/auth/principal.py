@@ -37,6 +37,8 @@ class Principal(msgspec.Struct, frozen=True):
     """By project, or `ALL_PROJECTS`."""
     workload: bool = False
     """A task or app that this server started."""
+    delegated: bool = False
+    """An app is acting as this caller."""
 
     def may(self, role: Role, project: str) -> bool:
         return max(self.roles.get(project, 0), self.roles.get(ALL_PROJECTS, 0)) >= role
@@ -48,6 +50,8 @@ class Principal(msgspec.Struct, frozen=True):
         everywhere = project in ("", ALL_PROJECTS)
         where = "all projects" if everywhere else f"project {project[:100]!r}"
         remedy = "tasks and apps are runners in their own project only" if self.workload else "ask an admin for it"
+        if self.delegated and project not in self.roles:
+            remedy = "an app acts as its caller only in the app's own project"
         raise Denied(f"{what} needs the {role} role in {where}, which {self.name} does not have; {remedy}")
 
     @property

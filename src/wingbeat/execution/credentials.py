@@ -10,6 +10,10 @@ from typing import Literal
 import msgspec
 
 PREFIX = "wbt_"
+CALLER_PREFIX = "wbc_"
+"""Of the tokens with which an app acts as the user of a request."""
+NO_CALLER = f"{CALLER_PREFIX}none"
+"""Stands in for one where a request has no user: the SDK's apps refuse a request without any credential."""
 _TOKEN = re.compile(PREFIX + r"[\w-]{16,}\.[0-9a-f]{0,64}")
 
 

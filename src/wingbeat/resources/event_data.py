@@ -41,4 +41,10 @@ class Usage(_Kind, frozen=True, tag="usage"):
         return f"peak memory {round(self.memory / 2**20)} MiB, CPU time {self.cpu_seconds:.2f} s"
 
 
-EventData = Retry | SystemFailure | CacheHit | Usage
+class Editor(_Kind, frozen=True, tag="editor"):
+    """The editor of a debug session responds at this IP:PORT."""
+
+    address: str
+
+
+EventData = Retry | SystemFailure | CacheHit | Usage | Editor

@@ -77,6 +77,13 @@ FEATURES = {
         required=True,
         plugin="flyteplugins-pytorch",
     ),
+    "apps acting as their caller": Feature(
+        ("flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
+        "`flyte.init_passthrough()` cannot reach the server",
+    ),
+    "debugger": Feature(
+        ("flyte._debug.vscode:download_vscode()!", "flyte._debug.vscode:DOWNLOAD_DIR"), "`flyte run --debug` fails"
+    ),
     "forking": Feature(
         (
             f"{PROGRAMS['a0']}:main.main(args,prog_name)",

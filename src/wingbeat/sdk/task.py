@@ -9,7 +9,7 @@ import sys
 from importlib import import_module
 from importlib.metadata import entry_points
 
-from . import internals, masking, storage
+from . import editor, internals, masking, passthrough, storage
 from .roots import STORAGE_VARIABLE
 
 REFUSED = 78
@@ -21,6 +21,9 @@ def _patch(*, main: bool) -> dict[str, str]:
     """Apply the patches that fit. Returns the reason for each that does not."""
     if main:  # Other processes may be clients, such as a `flyte run` that the task starts.
         internals.installed().add("task")
+    if passthrough.FEATURE not in internals.installed() and not internals.problem(passthrough.FEATURE):
+        internals.installed().add(passthrough.FEATURE)
+        passthrough.install()
     problems = {feature.FEATURE: feature.install() for feature in (storage, masking)}
     return {feature: problem for feature, problem in problems.items() if problem}
 
@@ -38,6 +41,8 @@ def install() -> str:
 
 def require(*, main: bool = True) -> None:
     """Install, and exit if this launch needs a patch that does not fit."""
+    if main:
+        editor.install()
     risks = {
         storage.FEATURE: os.environ.get(STORAGE_VARIABLE) and "files could be lost",
         masking.FEATURE: json.loads(os.environ.get(masking.SOURCES_VARIABLE, "[]")) and "errors could reveal secrets",

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import structlog
 from prometheus_client import REGISTRY
 
+from wingbeat.apps.editors import Editors
 from wingbeat.apps.service import AppServing
 from wingbeat.auth.locations import Locations
 from wingbeat.catalog import OutputCatalog
@@ -34,8 +35,9 @@ from wingbeat.server.config.quantities import parse_deliveries
 from wingbeat.server.config.reserve import Reserve
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.apps import AppMonitor
+from wingbeat.server.console.debugger import Debugger, Expose
 from wingbeat.server.console.files import Files
-from wingbeat.server.console.routes import APPS, BACKFILLS, PAGES, PRUNE, SIGNALS, USAGE, V1, Console
+from wingbeat.server.console.routes import APPS, BACKFILLS, DEBUGGER, PAGES, PRUNE, SIGNALS, USAGE, V1, Console
 from wingbeat.server.console.site import Pages
 from wingbeat.server.runtime import spare_cycle_collector
 from wingbeat.server.web.application import Application
@@ -84,6 +86,8 @@ class Assembly(ABC):
     logs: LogSource
     run_logs: RunLogs
     budget: Budget | None = None
+    expose_editor: Expose | None = None
+    """Routes the ingress to a debug session. `build_apps` sets it."""
 
     def __init__(self, settings: Settings, endpoint: str, listener: socket.socket | None = None) -> None:
         self.settings, self.endpoint, self.listener = settings, endpoint, listener
@@ -289,6 +293,7 @@ class Assembly(ABC):
         self.supervisor.start("retention", lambda: retention.run(policy), leader_only=True)
         await control.start()
         self._stack.push_async_callback(control.close)
+        self.editors = Editors(self.database, control.vault, logins=self.access is not None)
         self.apps = await self.build_apps()
         await self.apps.start()
         if self.access:
@@ -308,6 +313,7 @@ class Assembly(ABC):
             settings, self.database, control.records, self.store, self.storage, self.logs, files, monitor, self.budget
         )
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
+        routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))
         routes += BACKFILLS.bind(Backfills(self.database))
         routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]

@@ -25,7 +25,7 @@ from wingbeat.server.web.http import HttpServer
 sys.path.insert(0, str(Path(__file__).parents[2] / "dataplane"))
 
 from dataplane_support import mirror, running
-from test_decision import CASES, KEYS, log_in, outcome
+from test_decision import CASES, DELEGATED, KEYS, log_in, outcome
 
 HOST = "web-default-development.apps.example.com"
 INTERNAL = "web-default-development.team.svc.cluster.local"
@@ -77,6 +77,9 @@ async def test_the_gateway_makes_the_same_decisions_as_the_proxies(serving, make
             client.cookies.clear()
             host = HOST if case.protected else HOST.replace("web", "open")
             found[name] = outcome(await client.get("/", headers=[("host", host), *case.sent]))
+        await serving.deploy("web", make.spec(profile={"type": "FlyteMCPApp"}))
+        for sent, expected in DELEGATED if logins else ():
+            assert (await client.get("/", headers=sent)).json()["headers"].get("authorization") == expected
     assert found == {name: (case.status, case.result) for name, case in cases.items()}
 
 

@@ -159,3 +159,11 @@ async def test_a_replica_of_an_earlier_server_is_evicted(serving):
     async with serving() as models:
         await models.deploy("b")
         assert [await models.ask(name) for name in "ab"] == ["a1", "b1"]
+
+
+async def test_after_a_failed_rollout_the_app_has_all_of_its_replicas_again(serving, house):
+    async with serving(gpus=2) as models:
+        await models.deploy("a", scale=Scale(minimum=2, maximum=2))
+        await models.deploy("a", 2, source=LOCK + "exit(3)", scale=Scale(minimum=2, maximum=2))
+        await house.seen(lambda seen: [(x.revision, x.state) for x in seen.replicas] == [(1, "active")] * 2, app("a"))
+        assert await models.ask("a") == "a1"

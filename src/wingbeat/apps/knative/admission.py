@@ -18,9 +18,11 @@ import msgspec
 from wingbeat.apps import access, keys, records, specs
 from wingbeat.apps.addresses import find_owner
 from wingbeat.apps.backend import AppId, Timeouts
+from wingbeat.apps.editors import LABEL_PREFIX, Editors, Session, run_of
+from wingbeat.apps.knative.editors import HEADER as EDITOR_HEADER
 from wingbeat.apps.knative.ext_authz import ADDRESS, Request
 from wingbeat.apps.knative.gateway import PROTOCOL
-from wingbeat.apps.local.forward_auth import UNAVAILABLE, AuthRequest, AuthResponse
+from wingbeat.apps.local.forward_auth import CALLER_TOKEN, UNAVAILABLE, AuthRequest, AuthResponse
 from wingbeat.apps.local.wording import NOBODY
 from wingbeat.apps.settings import AppSettings
 from wingbeat.database import Connection, Database, DatabaseUnavailable
@@ -39,16 +41,24 @@ class _Target(msgspec.Struct, frozen=True):
     keys: dict[str, str] | None
     h2c: bool
     timeout: float
+    act_as_caller: bool = False
+    editor: Session | None = None
 
 
 class Admission:
     """`login` decides on requests without an app key. `upstream` (HOST:PORT) replaces the apps' DNS names."""
 
     def __init__(
-        self, db: Database, app_keys: keys.Keys, settings: AppSettings, login: Login | None, upstream: str = ""
+        self,
+        db: Database,
+        app_keys: keys.Keys,
+        settings: AppSettings,
+        login: Login | None,
+        upstream: str = "",
+        editors: Editors | None = None,
     ) -> None:
         self._db, self._keys, self._settings, self._login = db, app_keys, settings, login
-        self._upstream = upstream
+        self._upstream, self._editors = upstream, editors
         self._resolver = Resolver()
         self._targets: dict[str, tuple[float, _Target]] = {}
         self._changed_at = 0.0
@@ -61,8 +71,9 @@ class Admission:
     async def check(self, request: Request) -> AuthResponse:
         sent = request.headers
         authority = sent.get(":authority", "")
+        host = authority.partition(":")[0].lower()
         try:
-            target = await self._target(authority.partition(":")[0].lower())
+            target = await self._editor(host, sent) or await self._target(host)
         except DatabaseUnavailable:
             return AuthResponse(503, UNAVAILABLE)
         if target is None:
@@ -77,15 +88,19 @@ class Admission:
             response = await self._login(_login_request(request, target, scheme, decision))
             if response.status != 200:
                 return response
-            user = response.headers["x-flyte-user"]
+            user, token = response.headers["x-flyte-user"], response.headers.get(CALLER_TOKEN, "")
         else:
-            user = decision.user
+            user, token = decision.user, ""
         try:
-            address = await self._resolver.address(self._upstream or target.host)
+            address = (
+                target.editor.address if target.editor else await self._resolver.address(self._upstream or target.host)
+            )
         except OSError as error:
             text = f"The app has not started, or the gateway cannot resolve {self._upstream or target.host}: {error}\n"
             return AuthResponse(503, text, {"retry-after": "5"})
-        kept = {name.decode(): value.decode() for name, value in decision.headers}
+        headers = access.with_caller(decision.headers, token, authority) if target.act_as_caller else decision.headers
+        headers = access.with_cookie(headers, target.editor.cookie if target.editor else "")
+        kept = {name.decode(): value.decode() for name, value in headers}
         changes = {name: kept.get(name, "") for name in ("authorization", "cookie") if kept.get(name) != sent.get(name)}
         return AuthResponse(
             200,
@@ -99,6 +114,13 @@ class Admission:
                 ADDRESS: address,
             },
         )
+
+    async def _editor(self, host: str, sent: dict[str, str]) -> _Target | None:
+        run = run_of(sent.get(EDITOR_HEADER, "")) if host.startswith(LABEL_PREFIX) else None
+        session = await self._editors.find(run) if run and self._editors else None
+        if session is None or host != f"{session.label}.{self._settings.addresses.base_domain}":
+            return None
+        return _Target(session.app, sent[":authority"], session.keys, False, Timeouts().request, editor=session)
 
     async def _target(self, host: str) -> _Target | None:
         """While the database is unavailable, the last known target stays valid."""
@@ -140,6 +162,7 @@ class Admission:
             await self._keys.accepted(record.id) if protected else None,
             specs.speaks_h2c(record.id, spec),
             timeout or Timeouts().request,
+            specs.acts_as_caller(record.id, spec),
         )
 
 
@@ -156,6 +179,7 @@ def _login_request(request: Request, target: _Target, scheme: str, decision: acc
         accept=sent.get("accept", ""),
         origin=sent.get("origin", ""),
         keys="yes" if target.keys else "",
+        delegate="yes" if target.act_as_caller else "",
     )
 
 

@@ -47,11 +47,11 @@ class Gateway(msgspec.Struct, frozen=True):
         metadata = {"labels": {LABEL: revision.label}, "annotations": KOURIER, "ownerReferences": [owner]}
         head = {"apiVersion": INGRESSES.api_version, "kind": "Ingress"}
         return [
-            {**head, "metadata": {"name": PREFIX + host, **metadata}, "spec": self._spec(host, namespace)}
+            {**head, "metadata": {"name": PREFIX + host, **metadata}, "spec": self.spec(host, namespace)}
             for host in self.hosts(revision)
         ]
 
-    def _spec(self, host: str, namespace: str) -> Json:
+    def spec(self, host: str, namespace: str) -> Json:
         backend = {"serviceName": GATEWAY_SERVICE, "serviceNamespace": namespace, "servicePort": 80, "percent": 100}
         tls = [{"hosts": [host], "secretName": self.tls_secret, "secretNamespace": namespace}]
         return {

@@ -26,7 +26,9 @@ from wingbeat.plugins.pod import (
     renamed,
     secret_annotations,
 )
+from wingbeat.plugins.pod.patched import run_patched
 from wingbeat.plugins.protocol import PermanentPluginError
+from wingbeat.sdk import passthrough
 
 Json = dict[str, Any]
 
@@ -81,6 +83,8 @@ class Templates:
         gpu = accelerator_class(extended, pods).resource_name if other_class else self._settings.gpu
         for container in pod["containers"]:
             _with_gpu(container, gpu)
+            if revision.act_as_caller:
+                run_patched(container, "fserve", passthrough)
         primary = spec.pod.primary_container_name or CONTAINER
         try:
             pod, labels = apply_platform(pod, labels, pods, primary=primary, extended=extended)

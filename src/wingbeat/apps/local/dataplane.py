@@ -83,6 +83,9 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     timeouts: Timeouts = Timeouts()
     max_concurrency: int = 0
     """For each endpoint; more wait in a bounded queue. 0 is no limit."""
+    act_as_caller: bool = False
+    cookie: str = ""
+    """Replaces the cookies of admitted requests, on the public listener only."""
 
     def replaceable(self, revision: int) -> bool:
         """Whether the main revision may answer for this one."""

@@ -17,6 +17,7 @@ from wingbeat.apps.local import unix_http
 
 SOCKET = "auth.sock"
 TIMEOUT = 10
+CALLER_TOKEN = "x-wingbeat-caller-token"
 APP_COOKIE = "wingbeat-app-session"
 SERVER_COOKIES = "__Host-wingbeat-"
 """The prefix of the web UI's cookies. Browsers send them to every port of a host, so the proxies remove them."""
@@ -41,6 +42,8 @@ class AuthRequest(msgspec.Struct, frozen=True, rename=lambda name: f"x-auth-{nam
     origin: str = ""
     keys: str = ""
     """Not empty if the app has API keys."""
+    delegate: str = ""
+    """Not empty if the app acts as its caller. A 200 then has the header `CALLER_TOKEN`."""
 
 
 class AuthResponse(msgspec.Struct, frozen=True):

@@ -45,7 +45,9 @@ class AppGpus:
         numbers = {wanted.number, *(other.number for other in wanted.others)}
         # One that is being launched is not in the budget yet. If it then has to wait, the next call drops it.
         own = sum(x.revision.number in numbers and not x.leaving for x in self._holding())
-        return min(count, max(1, own + self._budget.spare_gpus(wanted.app.project) // wanted.gpus))
+        return min(
+            count, max(1, wanted.scale.minimum, own + self._budget.spare_gpus(wanted.app.project) // wanted.gpus)
+        )
 
     def holders(self) -> Iterator[Holder]:
         wanted, serving, holding = self._state.wanted, self._state.serving, self._holding()

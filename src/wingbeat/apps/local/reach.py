@@ -56,4 +56,5 @@ def route_of(revision: Revision, *, stopped: bool, wanted: Revision | None = Non
         h2c=revision.h2c,
         timeouts=revision.timeouts,
         max_concurrency=revision.scale.limit,
+        act_as_caller=revision.act_as_caller,
     )

@@ -220,12 +220,14 @@ class Supervisor:
         now = time.monotonic()
         wanted = None if state.stopped else state.wanted
         self._stop_evicted()
+        trouble = self._troubles.of(wanted.number) if wanted else None
+        scaled = state.serving if trouble and trouble.given_up else wanted
         decided = plan(
             View(
                 wanted=wanted.number if wanted else 0,
                 serving=state.serving.number if state.serving else 0,
                 wanted_scale=wanted.scale if wanted else msgspec.UNSET,  # type: ignore[arg-type]
-                count=self._gpus.affordable(wanted, state.count) if wanted else 0,
+                count=self._gpus.affordable(scaled, state.count) if scaled else state.count,
                 members=tuple(
                     Member(
                         name=x.name,

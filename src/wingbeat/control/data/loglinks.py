@@ -8,9 +8,11 @@ from __future__ import annotations
 import datetime as dt
 from collections.abc import Mapping
 from typing import Any
+from urllib.parse import quote, urlsplit
 
 from flyteidl2.core.execution_pb2 import TaskLog
 
+from wingbeat.execution.debugging import editor_address
 from wingbeat.execution.templates import render
 from wingbeat.resources import ActionId, ActionPhase, AttemptRecord, PodRecord
 
@@ -18,9 +20,17 @@ _BEGUN = frozenset({ActionPhase.RUNNING, ActionPhase.PAUSED})
 
 
 class LogLinks:
-    def __init__(self, own: Mapping[str, str] | None = None) -> None:
-        """`own` are the operator's: names, and URLs with variables."""
+    def __init__(self, own: Mapping[str, str] | None = None, url: str = "") -> None:
+        """`own` are the operator's: names, and URLs with variables. `url` is the server's, for clients."""
+        self._port = f":{port}" if (port := urlsplit(url).port) else ""
         self._own = [TaskLog(name=name, uri=url) for name, url in (own or {}).items()]
+
+    def debugger(self, id: ActionId, attempt: AttemptRecord) -> list[Any]:
+        """The SDK appends the link to the server's host name, so it begins with the port."""
+        if attempt.phase is not ActionPhase.RUNNING or not editor_address(attempt.reasons):
+            return []
+        path = quote(f"/v2/domain/{id.domain}/project/{id.project}/runs/{id.run}/debugger")
+        return [TaskLog(name="Debugger", uri=self._port + path, link_type=TaskLog.IDE, ready=True)]
 
     def any_for(self, template: Any) -> bool:
         return bool(self._own or template.metadata.log_links)

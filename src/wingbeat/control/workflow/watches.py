@@ -99,6 +99,7 @@ class Watches:
         if record.action_type is ActionType.TASK:
             for told, attempt in zip(details.attempts, attempts, strict=False):  # one may have been added
                 told.log_info.extend(self._log_links.of(details.task.task_template, record.id, attempt))
+                told.log_info.extend(self._log_links.debugger(record.id, attempt))
         return details
 
     async def run_details_of(self, record: ActionRecord) -> Any:

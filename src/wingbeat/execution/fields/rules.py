@@ -13,7 +13,7 @@ import msgspec
 from flyteidl2.settings.settings_definition_pb2 import StringSetting
 from google.protobuf.message import DecodeError
 
-from wingbeat.execution.debugging import DEBUG_REFUSED, debug_variable
+from wingbeat.execution.debugging import DEBUG_REFUSED, SSH_VARIABLE, debug_variable
 from wingbeat.execution.fields.baseline import BASELINE
 
 
@@ -107,11 +107,11 @@ RULES = (
     Rule(
         "task.RunSpec.envs",
         3,
-        "remote debugging (--debug, _F_E_VS, _F_E_SSH)",
+        "debugging over SSH (_F_E_SSH)",
         DEBUG_REFUSED,
         refuse=True,
         modes=Mode.MACHINE,
-        when=lambda envs: bool(debug_variable({pair.key: pair.value for pair in envs.values})),
+        when=lambda envs: bool(debug_variable({pair.key: pair.value for pair in envs.values}, [SSH_VARIABLE])),
     ),
     # Devices
     Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=Mode.MACHINE),

@@ -14,6 +14,7 @@ from wingbeat.plugins.container import data_config, with_inputs
 from wingbeat.plugins.pod.build import FINALIZER, build_pod
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify
 from wingbeat.plugins.pod.copilot import uploaded
+from wingbeat.plugins.pod.editor import announce_editor, protect_editor
 from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin
 from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.pod.owner import NamespaceOwner
@@ -85,6 +86,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         state = transition.state or context.state
         if state and (pod := self.cache.get(state.get(self.kind, ""))):
             await annotate(self._client, self._namespace, pod, context.template)
+            transition = announce_editor(transition, context, pod)
         if transition.phase is not PluginPhase.INITIALIZING or not state:
             return transition
         if transition.reason == STARTING:
@@ -179,6 +181,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
             pod_template=pod_template,
             secrets_follow=self._secrets is not None,
         )
+        protect_editor(body, context, self.cluster.contract.editor_key)
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:

@@ -9,11 +9,13 @@ from typing import Any
 import msgspec
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.execution.debugging import EDITOR_READY
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.machine.system.processes import boot_id
 from wingbeat.plugins.common.classify import SHUTDOWN, classify_exit
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
+from wingbeat.plugins.process import editor
 from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
 from wingbeat.plugins.process.places import Pending
 from wingbeat.plugins.process.pods import pod_of, with_container
@@ -21,7 +23,7 @@ from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
-from wingbeat.resources.event_data import Usage
+from wingbeat.resources.event_data import Editor, Usage
 from wingbeat.storage import Storage
 
 STATE_VERSION = 1
@@ -58,14 +60,16 @@ class ProcessPlugin:
         token = _token_of(context.state)
         if not token:
             unknown = self._unknown_type(context)
-            check_command(context)
+            port = self._editor_port(context)
+            check_command(context, editor=bool(port))
             if context.generation:
                 # Nothing of this attempt runs now. What an interrupted launch of it left is not this one's outcome.
                 await self._results.clear(context)
             return Transition(
                 phase=PluginPhase.QUEUED,
                 reason="accepted",
-                state={"v": STATE_VERSION, "token": launch_token(context), "boot": boot_id()},
+                state={"v": STATE_VERSION, "token": launch_token(context), "boot": boot_id()}
+                | ({"editor": port} if port else {}),
                 again=True,
                 reasons=unknown + differences(context, frameworks=bool(self.fallback_types)),
             )
@@ -106,12 +110,24 @@ class ProcessPlugin:
         if warnings := status.warnings[state.get("warnings", 0) :]:
             said += tuple(Reason(warning, status.ended_at or context.now, warning=True) for warning in warnings)
             state = {**state, "warnings": len(status.warnings)}
+        if (port := state.get("editor", 0)) and status.state is ProcessState.RUNNING and not state.get("editing"):
+            if await editor.responds(port):
+                said += (Reason(EDITOR_READY, context.now, data=Editor(f"127.0.0.1:{port}")),)
+                state = {**state, "editing": True}
+            else:
+                transition = msgspec.structs.replace(transition, check_after=editor.POLL_SECONDS)
         if state != (context.state or {}):
             transition = msgspec.structs.replace(transition, state=state)
         if status.ended_at and status.max_rss and self._settings.report_usage:
             usage = Usage(status.max_rss, status.cpu_seconds)
             said += (Reason(usage.event, status.ended_at, data=usage),)
         return msgspec.structs.replace(transition, reasons=said + transition.reasons) if said else transition
+
+    def _editor_port(self, context: TaskExecutionContext) -> int:
+        """0 unless it is a debug session whose command is the SDK's own, which our patch of the editor reaches."""
+        if self._settings.free_port is None or not editor.wants_editor(context) or local_job(context.template):
+            return 0
+        return self._settings.free_port() if self._specs.arguments(context)[:1] == ("a0",) else 0
 
     def _unknown_type(self, context: TaskExecutionContext) -> tuple[Reason, ...]:
         """The warning for a type that no plugin serves. Raises PermanentPluginError if it cannot be a plain task."""

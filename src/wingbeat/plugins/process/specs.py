@@ -10,12 +10,13 @@ import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
-from wingbeat.execution.debugging import DEBUG_REFUSED, DEBUG_VARIABLES, debug_variable
+from wingbeat.execution.debugging import DEBUG_REFUSED, DEBUG_VARIABLES, EDITOR_VARIABLE, debug_variable
 from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
+from wingbeat.plugins.process.editor import with_editor
 from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.plugins.process.places import Place, Places
@@ -46,6 +47,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Seconds between SIGTERM and SIGKILL."""
     report_usage: bool = False
     """Record peak memory and CPU time. Not for containers, where the launched process is only the runtime's client."""
+    free_port: Callable[[], int] | None = None
+    """For the editor of a debug session."""
 
 
 class Specs:
@@ -62,6 +65,9 @@ class Specs:
         requests, limits = resources(container.resources.requests), resources(container.resources.limits)
         environment = self.environment(context, place) | secret_sources(context.template)
         variables, files = await secrets_of(context, self._secrets)
+        editor_port = (context.state or {}).get("editor", 0)
+        if EDITOR_VARIABLE in environment and (editor_port or context.id.action != "a0"):
+            environment[EDITOR_VARIABLE] = "0"  # sdk/editor.py turns it on, once the editor has a password.
         _refuse_debugger(context, environment | variables)
         if place.within:
             # The variables of a container's image are unknown here, so they are overridden.
@@ -98,6 +104,8 @@ class Specs:
         if grant := context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT):
             mounts = granted_mounts(grant, self._settings.storage_access)
             spec = msgspec.structs.replace(spec, mounts=(*spec.mounts, *mounts))
+        if editor_port and (key := self._settings.contract.editor_key):
+            spec = with_editor(spec, key(), editor_port, in_container=bool(place.within))
         if self._frameworks and (job := local_job(context.template)):
             spec = job.launch(spec, "python" if place.within else place.interpreter)
         return place.within(spec) if place.within else spec
@@ -122,7 +130,7 @@ class Specs:
         )
 
 
-def check_command(context: TaskExecutionContext) -> None:
+def check_command(context: TaskExecutionContext, *, editor: bool = False) -> None:
     """Raises PermanentPluginError for a task without a command line, or whose pod needs a cluster."""
     pod_of(context.template).check(context.template.id.name)
     template = with_container(context).template
@@ -134,7 +142,8 @@ def check_command(context: TaskExecutionContext) -> None:
         )
     if not [*template.container.command, *template.container.args]:
         raise PermanentPluginError("BadTaskSpecification", f"the task of action {context.id} has no command line")
-    _refuse_debugger(context, {**{pair.key: pair.value for pair in template.container.env}, **context.environment})
+    variables = {**{pair.key: pair.value for pair in template.container.env}, **context.environment}
+    _refuse_debugger(context, variables | ({EDITOR_VARIABLE: "0"} if editor or context.id.action != "a0" else {}))
 
 
 def _refuse_debugger(context: TaskExecutionContext, variables: Mapping[str, str]) -> None:

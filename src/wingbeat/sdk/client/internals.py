@@ -27,6 +27,23 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         (f"{_SESSION}.connect_kwargs", "connectrpc.client:ResponseMetadata.headers"),
         "in a container or through a tunnel, stored data opens only with `wingbeat up --client-data server`",
     ),
+    "client debugger link": (
+        ("flyte._debug.client:_build_full_url(endpoint,uri)!",),
+        "`flyte run --debug` prints an https link even for a server without TLS",
+    ),
+    "client app failures": (
+        ("flyte.remote:App.watch.fn", "flyte.remote:App.get(name,project,domain)"),
+        "`flyte serve` does not print why a deployment failed",
+    ),
+    "client app proxy": (
+        (
+            "flyte.cli._proxy:_build_authenticator(cfg)!",
+            "flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",
+            "flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
+            f"{_SESSION}(auth_kwargs)",
+        ),
+        "`flyte proxy app` works only with single sign-on",
+    ),
     "client directory uploads": (
         (
             "flyte._initialize:ensure_client",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import logging
 import os
+import sys
 from collections.abc import Callable
 
 from .. import internals
@@ -21,6 +22,10 @@ def register() -> None:
     _patch("client data frame reading", _installer(".frames"))
     _patch("client storage detection", _installer(".session"))
     _patch("client directory uploads", _installer(".uploads"))
+    _patch("client debugger link", _installer(".debug_link"))
+    _patch("client app failures", _installer(".app_failures"))
+    if "flyte.cli._proxy" in sys.modules:
+        _patch("client app proxy", _installer(".app_proxy"))
 
 
 def _installer(module: str) -> Callable[[], str | None]:

@@ -15,11 +15,13 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from wingbeat.apps.editors import Editors
 from wingbeat.apps.local.dataplane import Ingress
-from wingbeat.apps.local.forward_auth import APP_COOKIE, AuthRequest, AuthResponse
+from wingbeat.apps.local.forward_auth import APP_COOKIE, CALLER_TOKEN, AuthRequest, AuthResponse
 from wingbeat.apps.local.wording import KEY_PAGE
 from wingbeat.auth import Denied, Principal, Role, Unauthenticated
 from wingbeat.auth.authenticator import Credentials
+from wingbeat.auth.delegation import Delegation
 from wingbeat.auth.sessions import SESSION_COOKIE, Sessions
 from wingbeat.auth.users import KEY_PREFIX, digest, key_id
 from wingbeat.execution.credentials import sign, verify
@@ -37,7 +39,16 @@ REQUEST_SECONDS, TICKET_SECONDS = 3600, 60
 class AppLogin:
     """`url` is the server's public URL. As an ASGI application, it serves `PATH` to authenticated users."""
 
-    def __init__(self, url: str, guard: Guard, sessions: Sessions, signing_key: bytes) -> None:
+    def __init__(
+        self,
+        url: str,
+        guard: Guard,
+        sessions: Sessions,
+        signing_key: bytes,
+        delegation: Delegation | None = None,
+        editors: Editors | None = None,
+    ) -> None:
+        self._delegation, self._editors = delegation, editors
         self._url, self._guard, self._sessions, self._key = url, guard, sessions, signing_key
 
     async def check(
@@ -54,26 +65,32 @@ class AppLogin:
                 return _challenge(request, refusal, "", "")
             if request.target.startswith(callback := request.prefix + CALLBACK):
                 return self._set_cookie(request, request.target.removeprefix(callback))
-            principal = await self._principal(request)
-            principal.require(Role.VIEWER, request.app.partition("/")[0], f"the app {request.app}")
+            principal, session = await self._principal(request)
+            principal.require(Role.VIEWER, project := request.app.partition("/")[0], f"the app {request.app}")
+            if self._editors:
+                await self._editors.authorize(request.app, principal)
         except Unauthenticated as error:
             # Until the login, the cookie holds a nonce, which ties the ticket to this browser.
             nonce = request.session if re.fullmatch("[0-9a-f]{32}", request.session) else secrets.token_hex(16)
             return _challenge(request, str(error), self._login_url(ingress, request, nonce), nonce)
         except tuple(REFUSALS) as error:
             return AuthResponse(next(s for kind, (s, _) in REFUSALS.items() if isinstance(error, kind)), f"{error}\n")
-        return AuthResponse(200, headers={"x-flyte-user": principal.name})
+        headers = {"x-flyte-user": principal.name}
+        if request.delegate and self._delegation:
+            headers[CALLER_TOKEN] = self._delegation.issue(principal, project, request.bearer, session)
+        return AuthResponse(200, headers=headers)
 
-    async def _principal(self, request: AuthRequest) -> Principal:
+    async def _principal(self, request: AuthRequest) -> tuple[Principal, str]:
+        """The caller and, for a browser, the digest of its session."""
         # App keys have the same prefix. A stale one must not count as a failed login.
         if request.bearer and (key_id(request.bearer) or not request.bearer.startswith(KEY_PREFIX)):
-            return await self._guard.authenticate(Credentials(request.bearer, address=request.client))
+            return await self._guard.authenticate(Credentials(request.bearer, address=request.client)), ""
         match self._open("session", request.session):
             case [request.app, session]:
                 # SameSite does not separate apps, which share a parent domain.
                 if request.origin and request.origin.partition("://")[2].lower() != request.host.lower():
                     raise Denied("a page of another origin cannot use this login")
-                return await self._sessions.principal(session)
+                return await self._sessions.principal(session), session
         raise Unauthenticated("this app needs a user's key or an app key, sent as `Authorization: Bearer KEY`")
 
     def _login_url(self, ingress: Ingress, request: AuthRequest, nonce: str) -> str:

@@ -9,7 +9,7 @@ import msgspec
 
 from wingbeat.auth.authenticator import Credentials
 from wingbeat.auth.owner import OWNER_PREFIX
-from wingbeat.execution.credentials import PREFIX
+from wingbeat.execution.credentials import CALLER_PREFIX, NO_CALLER, PREFIX
 from wingbeat.server.web.asgi import Scope
 from wingbeat.server.web.gate import is_loopback
 
@@ -58,7 +58,12 @@ def read_client(scope: Scope, *, behind_proxy: bool, proxy_hops: int = 1) -> Cli
             forwarded += value.decode().split(",")
     address = forwarded_address(forwarded, proxy_hops) if forwarded else peer
     if scope["path"].startswith("/" + PREFIX):
-        bearer, _, rest = scope["path"][1:].partition("/")
+        own, _, rest = scope["path"][1:].partition("/")
+        # An app that passes on its caller's credentials must never fall back to its own role.
+        if not any(name in (b"authorization", b"cookie") for name, _ in scope["headers"]):
+            bearer = own
+        elif not bearer.startswith((CALLER_PREFIX, PREFIX)):
+            bearer = NO_CALLER
         scope["path"], scope["raw_path"] = f"/{rest}", f"/{rest}".encode()
     encrypted = scope.get("scheme") == "https"
     local = _is_loopback(peer) or peer == (scope.get("server") or (None,))[0]
@@ -67,5 +72,5 @@ def read_client(scope: Scope, *, behind_proxy: bool, proxy_hops: int = 1) -> Cli
         Credentials(bearer, cookies, address),
         host,
         private=encrypted or behind_proxy or local,
-        internal=not encrypted if bearer.startswith(PREFIX) else owner_here,
+        internal=not encrypted if bearer.startswith((PREFIX, CALLER_PREFIX)) else owner_here,
     )

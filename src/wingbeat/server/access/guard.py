@@ -17,7 +17,7 @@ from wingbeat.auth.authenticator import Authenticator, Credentials
 from wingbeat.auth.rules import RPC_RULES
 from wingbeat.auth.throttle import Throttled
 from wingbeat.database import DatabaseUnavailable
-from wingbeat.execution.credentials import PREFIX
+from wingbeat.execution.credentials import CALLER_PREFIX, PREFIX
 from wingbeat.server.access.connection import Client, current_client, read_client
 from wingbeat.server.web.application import Dispatch
 from wingbeat.server.web.asgi import Message, Receive, Scope, Send, buffered, refuse
@@ -87,7 +87,7 @@ class Guard:
                 return await self._signal(client, scope, receive, send, dispatch)
             return await dispatch(ANONYMOUS, scope, receive, send)
         try:
-            if not client.private and not client.credentials.bearer.startswith(PREFIX):
+            if not client.private and not client.credentials.bearer.startswith((PREFIX, CALLER_PREFIX)):
                 raise Denied(NEEDS_TLS)
             principal = await self.authenticate(client.credentials)
             if route and rule:

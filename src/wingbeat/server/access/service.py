@@ -13,8 +13,10 @@ from urllib.parse import urlsplit
 
 from flyteidl2.auth.auth_service_connect import AuthMetadataServiceASGIApplication
 
+from wingbeat.apps.editors import Editors
 from wingbeat.apps.local.certificates import CertificateError
 from wingbeat.auth.audit import AuditLog
+from wingbeat.auth.delegation import Delegation
 from wingbeat.auth.groups import GroupRoles
 from wingbeat.auth.keys import KeyLogin
 from wingbeat.auth.locations import Locations
@@ -76,7 +78,10 @@ class Access:
             behind_proxy=settings.tls == "proxy",
             proxy_hops=settings.proxy_hops,
         )
-        self.apps = app_login.AppLogin(settings.client_url, self.guard, self.sessions, self.vault.derive("app logins"))
+        delegation = Delegation(self.users, self.keys, self.sessions, self.vault.derive("caller tokens"))
+        self.guard.authenticators.append(delegation.authenticate)
+        editors, key = Editors(database, self.vault, logins=True), self.vault.derive("app logins")
+        self.apps = app_login.AppLogin(settings.client_url, self.guard, self.sessions, key, delegation, editors)
         urls = (endpoint, settings.client_url, settings.data_endpoint, *(f"//{name}" for name in settings.allow_host))
         self.host_names = (*LOOPBACK, socket.gethostname().lower(), *filter(None, (urlsplit(u).hostname for u in urls)))
         self.certificate = self._load_certificate()

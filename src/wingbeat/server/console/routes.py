@@ -29,6 +29,7 @@ from wingbeat.server.console import action, apps, artifacts, files, logs, runs, 
 from wingbeat.server.console import query as q
 from wingbeat.server.console.apps import AppRequest
 from wingbeat.server.console.capacity import Capacity, capacity
+from wingbeat.server.console.debugger import Debugger
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.story import Story
 from wingbeat.server.console.timeline import ActionPage, actions
@@ -177,5 +178,8 @@ for _runs in (f"{PROJECT}/runs", f"{PROJECT}/tracked-runs"):
 _SUBJECTS = "runs, tasks, apps, artifacts and triggers"
 PAGES.fallback(GET, PROJECT + "/{path}", viewer(), f"Project {{project}} has pages for {_SUBJECTS}.")
 PAGES.fallback(GET, "/{path}", None, "Links printed by the flyte CLI point to pages under /v2.")
+
+DEBUGGER = Routes[Debugger]("", site.error_page)
+DEBUGGER.raw(GET, PROJECT + "/runs/{run}/debugger", runner(), Debugger.open, audited=True)
 
 forward_attributes(__name__)

@@ -89,6 +89,7 @@ class ClusterEngine:
         supervisor: Supervisor | None = None,
         signing_key: bytes = b"",
         app_aliases: bool = False,
+        editor_key: Callable[[], bytes] | None = None,
         review_fields: bool = False,
     ) -> None:
         """Without `secrets` a webhook puts them into pods. `review_fields` is for Flyte's control plane."""
@@ -103,6 +104,7 @@ class ClusterEngine:
             apps_namespace=settings.namespace,
             signing_key=signing_key,
             app_aliases=app_aliases,
+            editor_key=editor_key,
         )
         self._build_engine = partial(
             build_engine,

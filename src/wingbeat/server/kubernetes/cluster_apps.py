@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.apps.editors import Editors
 from wingbeat.apps.knative import gateway
 from wingbeat.apps.knative.admission import Admission
 from wingbeat.apps.knative.backend import KnativeBackend
@@ -42,7 +43,7 @@ _TLS_OPTIONS = "an https --apps-url and --apps-tls-secret (the chart's appsUrl a
 
 @contextlib.asynccontextmanager
 async def app_listeners(
-    settings: Settings, database: Database, apps: AppServing, access: Access | None
+    settings: Settings, database: Database, apps: AppServing, access: Access | None, editors: Editors | None = None
 ) -> AsyncIterator[None]:
     """Run the app gateway, and the port that earlier releases told Kourier to call. Raises NotInstalled."""
     async with contextlib.AsyncExitStack() as stack:
@@ -56,7 +57,7 @@ async def app_listeners(
             addresses = apps.settings.addresses
             ingress = Ingress(port=addresses.port, internal_port=0, base_domain=addresses.base_domain)
             login = partial(access.apps.check, ingress, tls_options=_TLS_OPTIONS) if access else None
-            admission = Admission(database, apps.keys, apps.settings, login, settings.apps_upstream)
+            admission = Admission(database, apps.keys, apps.settings, login, settings.apps_upstream, editors)
             check = HttpServer(Application([Authorization(admission.check)]))
             _, check_port = await check.start()
             stack.push_async_callback(check.stop)

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.apps.editors import editor_key
+from wingbeat.apps.knative.editors import expose
+from wingbeat.apps.knative.ingress import Gateway
 from wingbeat.apps.service import AppServing
 from wingbeat.control.tenancy.cluster_secrets import ClusterKeeper
 from wingbeat.control.upstream.remote_cache import RemoteCatalog
@@ -86,7 +90,12 @@ class _OnKubernetes(Assembly):
         apps = cluster_apps(
             *parts, self.storage.raw_data_prefix, url=self.settings.apps_url, signing_key=self.signing_key
         )
-        await self._stack.enter_async_context(app_listeners(self.settings, self.database, apps, self.access))
+        await self._stack.enter_async_context(
+            app_listeners(self.settings, self.database, apps, self.access, self.editors)
+        )
+        if self.settings.apps_gateway_port:
+            gateway = Gateway(apps.settings.addresses.base_domain, self.settings.apps_tls_secret)
+            self.expose_editor = partial(expose, self.client, self.settings.namespace, gateway)
         return apps
 
     async def wait(self, stop: asyncio.Event) -> None:
@@ -119,7 +128,10 @@ class ClusterServer(_OnKubernetes):
             self._stack.push_async_callback(in_cluster.close)
 
     async def start_engine(self) -> None:
-        await self._build_engine(self.storage, secrets=self._secrets, signing_key=self.signing_key, app_aliases=True)
+        key = partial(editor_key, self.control.vault) if self.settings.apps_gateway_port else None
+        await self._build_engine(
+            self.storage, secrets=self._secrets, signing_key=self.signing_key, app_aliases=True, editor_key=key
+        )
 
     async def wait(self, stop: asyncio.Event) -> None:
         """Services route to a pod for a moment after its deletion. A preStop hook would cover that too, but the pod

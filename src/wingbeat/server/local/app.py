@@ -15,8 +15,12 @@ import msgspec
 import structlog
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.apps.editors import editor_key
+from wingbeat.apps.local.backend import LocalBackend
 from wingbeat.apps.local.callers import caller_address
+from wingbeat.apps.local.editors import EditorRoutes
 from wingbeat.apps.local.forward_auth import listening
+from wingbeat.apps.local.ports import free_port
 from wingbeat.apps.service import AppServing
 from wingbeat.control import Builder
 from wingbeat.database import Records
@@ -125,7 +129,9 @@ class Server(Assembly):
         settings, data, storage, logs = self.settings, self.settings.data_dir, self.storage, self.logs
         self._ingress = ingress(settings, self.folder)
         self._contract = Contract(
-            endpoint=self.endpoint, apps_address=f"http://127.0.0.1:{self._ingress.internal_port}"
+            endpoint=self.endpoint,
+            apps_address=f"http://127.0.0.1:{self._ingress.internal_port}",
+            editor_key=partial(editor_key, self.control.vault),
         )
         processes = ProcessSettings(
             contract=self._contract,
@@ -137,6 +143,7 @@ class Server(Assembly):
             namespace=NAMESPACE,
             grace=settings.kill_grace,
             report_usage=settings.images not in ("podman", "docker"),
+            free_port=free_port,
         )
         secrets = TaskSecrets(self.control.vault)
         plugin = ProcessPlugin(
@@ -175,7 +182,12 @@ class Server(Assembly):
             check = partial(self.access.apps.check, self._ingress)
             await self._stack.enter_async_context(listening(Path(self._ingress.auth_socket), check))
         parts = self.settings, self.folder, self._ingress, self._contract, self.database, self.control, self.machine
-        return app_serving(*parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving)
+        apps = app_serving(*parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving)
+        assert isinstance(apps.backend, LocalBackend)
+        routes = EditorRoutes(self.editors, apps.backend)
+        self.expose_editor = routes.expose
+        self.background("debugger routes", routes.sweep)
+        return apps
 
     def _host_ports(self, project: str) -> list[Forward]:
         """The server's own listeners, which every sandbox reaches."""

@@ -3,6 +3,7 @@
 --   prefix  the path that the app is reached under; places on its own host that it names are moved there
 --   sticky  set where several revisions share the requests, and who comes again shall reach the same one
 --   app     PROJECT/DOMAIN/NAME, if the server has logins
+--   delegate  set if the app acts as its caller
 --   astray  set where no app is
 
 local bit = require("bit")
@@ -144,8 +145,8 @@ local function take_bearer(headers)
   return bearer
 end
 
--- Returns only if the server admits the request.
-local function ask_server(handle, app, keys, prefix, session)
+-- Returns only if the server admits the request: the caller's token, if `delegate` asks for one.
+local function ask_server(handle, app, keys, prefix, session, delegate)
   local headers = handle:headers()
   local answer, text = handle:httpCall("auth", {
     [":method"] = "GET", [":path"] = "/", [":authority"] = "auth",
@@ -160,11 +161,24 @@ local function ask_server(handle, app, keys, prefix, session)
     ["x-auth-session"] = session,
     ["x-auth-accept"] = headers:get("accept"),
     ["x-auth-keys"] = next(keys) and "yes",
+    ["x-auth-delegate"] = delegate and "yes",
   }, nil, @TIMEOUT@ * 1000)
-  if answer[":status"] == "200" then return know(handle, answer["x-flyte-user"]) end
+  if answer[":status"] == "200" then
+    know(handle, answer["x-flyte-user"])
+    return answer["@CALLER_TOKEN@"]
+  end
   if starts(answer[":status"], "5") then answer, text = {[":status"] = "503"}, [==[@UNAVAILABLE@]==] end
   answer["connection"], answer["transfer-encoding"] = nil, nil
   handle:respond(answer, text or "")
+end
+
+-- As `with_caller` in apps/access.py.
+local function with_caller(headers, token)
+  local origin = headers:get("origin")
+  local foreign = origin and origin:match("://(.*)$") ~= headers:get(":authority")
+  if token or not (foreign or headers:get("authorization")) then
+    headers:replace("authorization", "Bearer " .. (token or "@NO_CALLER@"))
+  end
 end
 
 -- Paths --
@@ -236,14 +250,17 @@ function envoy_on_request(handle)
   local context = handle:filterContext()
   if context:get("astray") then return lead_back(handle) end
   local keys, prefix, app, sticky = context:get("keys"), context:get("prefix"), context:get("app"), context:get("sticky")
+  local delegate, admitted, token = context:get("delegate")
   local session = app and take_session(handle:headers())
   local remembered = (keys or app) and take_cookies(handle:headers(), COOKIE .. "=")
   if keys and not check(handle, keys, prefix, remembered) then
     if not app then return refuse(handle) end
     -- Envoy ignores errors in a script and forwards the request.
-    if not pcall(ask_server, handle, app, keys, prefix, session) then return refuse(handle) end
+    admitted, token = pcall(ask_server, handle, app, keys, prefix, session, delegate)
+    if not admitted then return refuse(handle) end
   end
   if app then take_bearer(handle:headers()) end
+  if delegate then with_caller(handle:headers(), token) end
   if prefix then
     handle:streamInfo():dynamicMetadata():set("wingbeat", "host", handle:headers():get(":authority"))
   end

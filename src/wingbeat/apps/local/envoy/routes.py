@@ -170,9 +170,15 @@ def _routes(
     limited = needs_limiter(ingress, route)
     app = f"{route.app.project}/{route.app.domain}/{route.app.name}" if ingress.auth_socket else ""
     common = filtered(
-        app=app, keys=keys, prefix=bare, sticky=route.sticky and (limited or "weighted_clusters" in action)
+        app=app,
+        keys=keys,
+        prefix=bare,
+        sticky=route.sticky and (limited or "weighted_clusters" in action),
+        delegate=route.act_as_caller,
     )
     more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys is not None else []
+    if route.cookie and keys is not None:
+        more.append(_header("cookie", route.cookie))
     if bare:
         action["prefix_rewrite"] = "/"
         # Elsewhere `host` says it all, and each header that is written costs a hundredth of a request.

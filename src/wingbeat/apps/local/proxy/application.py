@@ -117,7 +117,7 @@ class Application:
         if isinstance(decision, forward_auth.AuthResponse):
             await exchange.respond(decision)
             return
-        headers = decision.headers
+        headers, token = decision.headers, ""
         if isinstance(decision, access.CheckLogin):
             forwarded = sent.get(b"x-forwarded-for", b"").decode("latin-1").rpartition(",")[2].strip()
             request = forward_auth.AuthRequest(
@@ -132,13 +132,18 @@ class Application:
                 origin=sent.get(b"origin", b"").decode("latin-1"),
                 accept="text/html" if is_page else "",
                 keys="yes" if route.keys else "",
+                delegate="yes" if route.act_as_caller else "",
             )
             response = await forward_auth.ask(self._ingress.auth_socket, request)
             if response.status != 200:
                 await exchange.respond(response)
             user = response.headers["x-flyte-user"].encode()
+            token = response.headers.get(forward_auth.CALLER_TOKEN, "")
         else:
             user = decision.user.encode()
+        if route.act_as_caller:
+            headers = access.with_caller(headers, token, host)
+        headers = access.with_cookie(headers, route.cookie if self._public else "")
         target = (path.removeprefix(found.prefix) or "/").encode("latin-1") + query
         limits = route.timeouts
         lasting = b"text/event-stream" in sent.get(b"accept", b"") or sent.get(b"content-type", b"").startswith(
