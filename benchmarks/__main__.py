@@ -34,6 +34,8 @@ PROGRAMS = (
     "images",
     "ingress",
     "wake",
+    "models",
+    "ray_serve",
     "rollout",
     "executor",
     "live_pods",
@@ -53,7 +55,8 @@ def main() -> int:
         begin = time.monotonic()
         print(f"\n## {name} (load {os.getloadavg()[0]:.1f} on {len(os.sched_getaffinity(0))} CPUs)", flush=True)
         rows, notes = importlib.import_module(f"benchmarks.{name}").measure(
-            quick="--quick" in options, **({"install": "--install" in options} if name in ("peers", "steps") else {})
+            quick="--quick" in options,
+            **({"install": "--install" in options} if name in ("peers", "steps", "ray_serve") else {}),
         )
         if rows:
             print(markdown(rows))

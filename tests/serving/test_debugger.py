@@ -1,0 +1,100 @@
+"""`flyte run --debug`, with code-server in Chromium."""
+
+import re
+from pathlib import Path
+
+import httpx
+import psutil
+import pytest
+from playwright.sync_api import sync_playwright
+from tests.auth.conftest import bearer
+from tests.pages.browser import find
+from tests.support.server import Server
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+RESUME = (
+    """python -m flyte._bin.debug resume --pid $(grep -oP '(?<=^ {16}")[0-9]+' .vscode/launch.json | tail -1) <<< Y"""
+)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def offline():
+    routes = Path("/proc/net/route").read_text().splitlines()[1:]
+    assert not routes, "the editor downloads extensions: use `.ci/run serving`, which isolates it"
+
+
+@pytest.fixture
+def page():
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=find(), args=["--disable-gpu"])
+        page = browser.new_context(ignore_https_errors=True).new_page()
+        page.set_default_timeout(180_000)
+        yield page
+
+
+def debug(server, run, **options):
+    arguments = ("--output-format", "table-simple", "run", "--debug", "--name", run, "jobs.py", "main")
+    printed = server.flyte(*arguments, **options).flat
+    found = re.search(r"http\S+/debugger", printed)
+    assert found, printed + server.logs(run)
+    return found[0]
+
+
+def resume(page):
+    """Runs the command of the launch configuration Resume Task, whose extension cannot be downloaded here."""
+    page.get_by_role("treeitem", name="jobs.py").wait_for()
+    page.keyboard.press("Control+Shift+Backquote")
+    page.wait_for_selector(".xterm.focus")
+    page.keyboard.insert_text(RESUME)
+    page.keyboard.press("Enter")
+
+
+def test_the_owner_opens_the_editor_after_a_login_and_others_are_refused(shared, page):
+    link = debug(shared, "inspected", user="ada", PYTHONPATH="")
+    page.goto(link)
+    assert page.get_by_role("heading").inner_text() == "Log in to Wingbeat"
+    page.get_by_label("Key").fill(shared.key("ada"))
+    page.get_by_role("button").click()
+    page.get_by_role("treeitem", name="jobs.py").wait_for()
+    stranger = page.context.browser.new_context(ignore_https_errors=True).new_page()
+    stranger.goto(page.url)
+    assert stranger.get_by_role("heading").inner_text() == "Log in to Wingbeat"
+
+    def statuses(key):
+        editor = httpx.get(shared.app("debug.inspected") + "/healthz", headers=bearer(key))
+        return {shared.http.get(link, headers=bearer(key)).status_code, editor.status_code}
+
+    keys = [*map(shared.key, ("ada", "amy", "bob", "vic")), ""]
+    keys += re.findall(r"wbk_\S+", shared.wingbeat("apps", "keys", "add", "tablet").out)[:1]
+    assert [statuses(key) for key in keys] == [{200}, {200}, {403}, {403}, {401}, {401}]
+    resume(page)
+    assert shared.finish("inspected")["outputs"] == [42]
+    assert 200 not in statuses(shared.key("ada"))
+
+
+def test_two_sessions_run_at_once_and_their_ports_need_a_password(laptop, page):
+    links = [debug(laptop, run) for run in ("first", "second")]
+    editors = [x for x in psutil.process_iter(["cwd"]) if str(laptop.data / "attempts") in str(x.info["cwd"])]
+    addresses = {each.laddr for x in editors for each in x.net_connections() if each.status == "LISTEN"}
+    assert [address.ip for address in addresses] == ["127.0.0.1"] * 2
+    assert httpx.get(links[0]).status_code == 200
+    internal = int((laptop.data / "apps-internal-port").read_text())
+    bypasses = [f"{internal}/_app/default/development/debug.first", *(address.port for address in addresses)]
+    assert all("login" in httpx.get(f"http://127.0.0.1:{each}/").headers["location"] for each in bypasses)
+    assert httpx.get(laptop.app("debug.first") + "/").status_code == 401
+    page.goto(links[1])
+    resume(page)
+    assert laptop.finish("second")["outputs"] == [42]
+    assert laptop.details("first")["phase"] == "RUNNING"
+    laptop.flyte("abort", "run", "first")
+    assert not psutil.wait_procs(editors, 60)[1]
+
+
+def test_a_missing_editor_is_named_with_how_to_get_it(tmp_path):
+    server = Server(tmp_path / "data", tmp_path / "home")
+    server.up()
+    try:
+        seen = server.go("hello", "main", options=("--debug",))
+    finally:
+        server.stop()
+    assert "conda install -c conda-forge code-server" in seen["root"]["error"]["message"]
