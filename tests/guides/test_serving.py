@@ -61,8 +61,8 @@ def test_the_webhook_app_starts_a_run_as_its_caller(cluster, user, keys):
 def test_the_editor_of_a_pod_opens_after_a_login(cluster, user, keys, release):
     options = f"--debug --name inspected --env _F_CS_RP={release}"
     printed = cluster.shell(f"COLUMNS=200 flyte --output-format table-simple run {options} programs/hook.py double")
-    link = re.search(r"https://\S+/debugger", printed)
-    assert link, printed + cluster.shell("flyte get logs inspected a0")
+    link = re.search(r"(?<=DebuggerURL:)https\S+/debugger", "".join(printed.split()))
+    assert link, printed
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=find(), args=["--disable-gpu"])
         page = browser.new_context(ignore_https_errors=True).new_page()

@@ -30,6 +30,8 @@ def test_a_prefetched_model_is_downloaded_once_and_served(laptop, web, tmp_path)
     for _ in range(2):
         assert "failed" not in laptop.flyte(*command, cwd=tmp_path).flat.lower()
     assert web.downloads.count("heron.gguf") == 1
+    laptop.flyte(*command, "--force", "1", cwd=tmp_path)
+    assert web.downloads.count("heron.gguf") == 2
     (tmp_path / "heron.py").write_text(APP)
     laptop.flyte("serve", "heron.py", "app", cwd=tmp_path)
     response = httpx.post(f"{laptop.app('heron')}/completion", json={"prompt": "?", "n_predict": 2}, timeout=120)
@@ -61,7 +63,7 @@ def test_the_tui_leads_from_a_project_to_the_actions_of_a_run(laptop):
     env = laptop.env | {"TERM": "xterm", "LINES": "50"}
     with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=env) as tui:
         try:
-            for text in ("default", "on-screen", "double"):
+            for text in (" default ", "on-screen", "double"):
                 until(lambda text=text: shows(text), 60, plain)
                 os.write(terminal, b"\r")
         finally:

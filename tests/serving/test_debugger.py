@@ -24,27 +24,30 @@ def offline():
 
 
 @pytest.fixture
-def page():
+def page(tmp_path):
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=find(), args=["--disable-gpu"])
         page = browser.new_context(ignore_https_errors=True).new_page()
         page.set_default_timeout(180_000)
         yield page
+        page.screenshot(path=tmp_path / "page.png")
 
 
 def debug(server, run, **options):
     arguments = ("--output-format", "table-simple", "run", "--debug", "--name", run, "jobs.py", "main")
     printed = server.flyte(*arguments, **options).flat
-    found = re.search(r"http\S+/debugger", printed)
-    assert found, printed + server.logs(run)
+    found = re.search(r"(?<=DebuggerURL:)http\S+/debugger", "".join(printed.split()))
+    assert found, printed
     return found[0]
 
 
 def resume(page):
     """Runs the command of the launch configuration Resume Task, whose extension cannot be downloaded here."""
     page.get_by_role("treeitem", name="jobs.py").wait_for()
-    page.keyboard.press("Control+Shift+Backquote")
-    page.wait_for_selector(".xterm.focus")
+    page.get_by_role("treeitem", name="jobs.py").click(button="right")
+    page.get_by_role("menuitem", name="Open in Integrated Terminal").hover()
+    page.keyboard.press("Enter")
+    page.locator(".xterm-screen").click(timeout=60000)
     page.keyboard.insert_text(RESUME)
     page.keyboard.press("Enter")
 

@@ -84,7 +84,7 @@ def test_the_example_explains_broken_weights_and_serves_good_ones(request, kind,
 
     run("fetch", "--url", f"{web.url}/broken")
     failed = server.flyte("serve", "language_model.py", "model", cwd=tmp_path, check=False)
-    assert failed.code and "failed to load model" in failed.flat
+    assert failed.code and "exited with code 1 before it responded on port 8080. Last lines of its log" in failed.flat
     assert "exited with code 1" in server.wingbeat("apps", "logs", "model").flat
     run("fetch", "--url", f"{web.url}/good")
     server.flyte("serve", "language_model.py", "model", cwd=tmp_path)

@@ -140,3 +140,12 @@ async def test_of_revisions_in_quick_succession_the_last_one_stays(house: House)
         await house.ready(5)
         await house.seen(lambda seen: [replica.revision for replica in seen.replicas] == [5])
         assert (await house.plane.ask()).startswith("r5 ")
+
+
+async def test_a_change_of_keys_applies_at_once_and_to_a_revision_that_keeps_serving(house):
+    async with house.open() as backend:
+        await backend.apply(revision(requires_auth=True))
+        await house.ready()
+        for number, keys in ((1, {"wbk_1": "phone"}), (2, {"wbk_1": "phone"}), (2, {})):
+            await backend.apply(revision(number, "exit(1)", requires_auth=True, keys=keys))
+            assert (house.plane.routes[HELLO].revision, house.plane.routes[HELLO].keys) == (1, keys)

@@ -116,6 +116,9 @@ class Supervisor:
     async def apply(self, revision: Revision) -> None:
         state = self.state
         known = state.wanted is not None and state.wanted.number == revision.number
+        rekeyed = state.serving is not None and revision.requires_auth and state.serving.keys != revision.keys
+        if state.serving is not None and rekeyed:  # Keys belong to the app, whichever revision serves.
+            state.serving = msgspec.structs.replace(state.serving, keys=revision.keys)
         if known and state.wanted is not None:
             revision = reached_like(state.wanted, revision)
         if state.serving is not None and state.serving.number == revision.number:
@@ -127,7 +130,7 @@ class Supervisor:
         state.stopped = False
         await self._save()
         self.wake()
-        if closed:
+        if closed or rekeyed:
             await self._lead()
 
     async def stop(self) -> None:

@@ -35,6 +35,10 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("flyte.remote:App.watch.fn", "flyte.remote:App.get(name,project,domain)"),
         "`flyte serve` does not print why a deployment failed",
     ),
+    "client prefetch cache": (
+        tuple(f"flyte._internal.runtime.task_serde:{name}" for name in ("get_proto_task(task)", "VersionParameters")),
+        "`flyte prefetch hf-model` downloads a model again each time",
+    ),
     "client app proxy": (
         (
             "flyte.cli._proxy:_build_authenticator(cfg)!",

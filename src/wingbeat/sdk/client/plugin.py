@@ -24,6 +24,8 @@ def register() -> None:
     _patch("client directory uploads", _installer(".uploads"))
     _patch("client debugger link", _installer(".debug_link"))
     _patch("client app failures", _installer(".app_failures"))
+    if sys.modules.keys() & {"flyte.cli._prefetch", "flyte.prefetch"}:
+        _patch("client prefetch cache", _installer(".prefetch"))
     if "flyte.cli._proxy" in sys.modules:
         _patch("client app proxy", _installer(".app_proxy"))
 
