@@ -47,7 +47,8 @@ def test_a_plain_script_runs(laptop, tmp_path):
 
 
 def test_the_tui_leads_from_a_project_to_the_actions_of_a_run(laptop):
-    laptop.go("jobs", "main", options=("--name", "on-screen"))
+    """Of a live run: in SDK 2.12.1, the worker that loads logs cancels the one that loads a finished run's actions."""
+    laptop.start("jobs", "linger", options=("--name", "on-screen"))
     terminal, theirs = pty.openpty()
     screen = bytearray()
 
@@ -57,7 +58,7 @@ def test_the_tui_leads_from_a_project_to_the_actions_of_a_run(laptop):
         return text in plain()
 
     def plain():
-        return re.sub(r"(\x1b\[[0-9;?]*\w| )+", " ", screen.decode(errors="replace"))
+        return re.sub(r"(\x1b\[[0-9;?]*\w|[\s│─])+", " ", screen.decode(errors="replace"))
 
     command = laptop.command("start", "tui", "--config", laptop.data / "flyte.yaml")
     env = laptop.env | {"TERM": "xterm", "LINES": "50"}
@@ -68,5 +69,6 @@ def test_the_tui_leads_from_a_project_to_the_actions_of_a_run(laptop):
                 os.write(terminal, b"\r")
         finally:
             tui.kill()
+            laptop.flyte("abort", "run", "on-screen")
             os.close(terminal)
             os.close(theirs)

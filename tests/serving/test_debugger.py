@@ -10,6 +10,7 @@ from playwright.sync_api import sync_playwright
 from tests.auth.conftest import bearer
 from tests.pages.browser import find
 from tests.support.server import Server
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RESUME = (
@@ -44,10 +45,12 @@ def debug(server, run, **options):
 def resume(page):
     """Runs the command of the launch configuration Resume Task, whose extension cannot be downloaded here."""
     page.get_by_role("treeitem", name="jobs.py").wait_for()
-    page.get_by_role("treeitem", name="jobs.py").click(button="right")
-    page.get_by_role("menuitem", name="Open in Integrated Terminal").hover()
-    page.keyboard.press("Enter")
-    page.locator(".xterm-screen").click(timeout=60000)
+    terminal = page.locator(".xterm-screen").last
+    page.get_by_role("treeitem", name="jobs.py").click()
+    page.get_by_text("TaskEnvironment").wait_for()
+    # The shortcut does nothing until the workbench has finished starting.
+    until(lambda: terminal.is_visible() or page.keyboard.press("Control+Shift+Backquote"), 120, "a terminal", 10)
+    terminal.click()
     page.keyboard.insert_text(RESUME)
     page.keyboard.press("Enter")
 

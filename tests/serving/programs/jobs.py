@@ -1,3 +1,5 @@
+import threading
+
 import flyte
 
 env = flyte.TaskEnvironment("jobs")
@@ -11,3 +13,9 @@ def double(n: int) -> int:
 @env.task
 def main(n: int = 21) -> int:
     return double(n)
+
+
+@env.task
+def linger() -> None:
+    double(1)
+    threading.Event().wait()
