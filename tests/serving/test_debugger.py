@@ -13,9 +13,7 @@ from tests.support.server import Server
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
-RESUME = (
-    """python -m flyte._bin.debug resume --pid $(grep -oP '(?<=^ {16}")[0-9]+' .vscode/launch.json | tail -1) <<< Y"""
-)
+RESUME = "kill $(grep -oE '[0-9]+' .vscode/launch.json | tail -1)"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -43,7 +41,7 @@ def debug(server, run, **options):
 
 
 def resume(page):
-    """Runs the command of the launch configuration Resume Task, whose extension cannot be downloaded here."""
+    """As the manual says to without the Python extensions, which cannot be downloaded here."""
     page.get_by_role("treeitem", name="jobs.py").wait_for()
     terminal = page.locator(".xterm-screen").last
     page.get_by_role("treeitem", name="jobs.py").click()

@@ -5,7 +5,7 @@ What each one means: the SDK's `flyte._bin.runtime` and `flyte._initialize.init_
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import msgspec
 
@@ -36,8 +36,6 @@ class Contract(msgspec.Struct, frozen=True):
     """On a cluster with authentication: signs the credentials of pods."""
     app_aliases: bool = False
     """On a cluster: apps are ours, not Flyte's, so they have the names of `alias_prefix`."""
-    editor_key: Callable[[], bytes] | None = None
-    """Where the ingress serves debug sessions: the key from which their passwords are derived."""
 
 
 def default_variables(contract: Contract) -> dict[str, str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -54,8 +54,11 @@ class PodPlugin(KubernetesPlugin[Pod]):
         settings: PodSettings | None = None,
         secrets: ClusterSecrets | None = None,
         owner: NamespaceOwner | None = None,
+        editor_key: Callable[[], bytes] | None = None,
     ) -> None:
-        """Without `secrets` a webhook of the cluster has to put them into pods."""
+        """Without `secrets` a webhook of the cluster has to put them into pods. With `editor_key`, the app gateway
+        serves debug sessions."""
+        self._editor_key = editor_key
         self._pods = PodWatch(client, namespace)
         super().__init__(
             Cluster(
@@ -181,7 +184,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
             pod_template=pod_template,
             secrets_follow=self._secrets is not None,
         )
-        protect_editor(body, context, self.cluster.contract.editor_key)
+        protect_editor(body, context, self._editor_key)
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:

@@ -48,7 +48,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     report_usage: bool = False
     """Record peak memory and CPU time. Not for containers, where the launched process is only the runtime's client."""
     free_port: Callable[[], int] | None = None
-    """For the editor of a debug session."""
+    editor_key: Callable[[], bytes] | None = None
+    """For the port and the password of a debug session's editor."""
 
 
 class Specs:
@@ -104,7 +105,7 @@ class Specs:
         if grant := context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT):
             mounts = granted_mounts(grant, self._settings.storage_access)
             spec = msgspec.structs.replace(spec, mounts=(*spec.mounts, *mounts))
-        if editor_port and (key := self._settings.contract.editor_key):
+        if editor_port and (key := self._settings.editor_key):
             spec = with_editor(spec, key(), editor_port, in_container=bool(place.within))
         if self._frameworks and (job := local_job(context.template)):
             spec = job.launch(spec, "python" if place.within else place.interpreter)

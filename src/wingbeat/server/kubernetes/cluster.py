@@ -104,8 +104,8 @@ class ClusterEngine:
             apps_namespace=settings.namespace,
             signing_key=signing_key,
             app_aliases=app_aliases,
-            editor_key=editor_key,
         )
+        self._editor_key = editor_key
         self._build_engine = partial(
             build_engine,
             storage=storage,
@@ -138,6 +138,7 @@ class ClusterEngine:
             storage,
             namespace=settings.namespace,
             contract=self._contract,
+            editor_key=self._editor_key,
             settings=settings.pod_settings,
             secrets=secrets,
             owner=None

@@ -129,9 +129,7 @@ class Server(Assembly):
         settings, data, storage, logs = self.settings, self.settings.data_dir, self.storage, self.logs
         self._ingress = ingress(settings, self.folder)
         self._contract = Contract(
-            endpoint=self.endpoint,
-            apps_address=f"http://127.0.0.1:{self._ingress.internal_port}",
-            editor_key=partial(editor_key, self.control.vault),
+            endpoint=self.endpoint, apps_address=f"http://127.0.0.1:{self._ingress.internal_port}"
         )
         processes = ProcessSettings(
             contract=self._contract,
@@ -144,6 +142,7 @@ class Server(Assembly):
             grace=settings.kill_grace,
             report_usage=settings.images not in ("podman", "docker"),
             free_port=free_port,
+            editor_key=partial(editor_key, self.control.vault),
         )
         secrets = TaskSecrets(self.control.vault)
         plugin = ProcessPlugin(
