@@ -22,6 +22,7 @@ from tests.server.support import (
 )
 from tests.support.commands import run_command
 
+from wingbeat.apps.local.ports import free_port
 from wingbeat.kubernetes import Election
 from wingbeat.server.kubernetes.podlogs import PODS
 from wingbeat.stores.kubernetes import TASKACTIONS
@@ -146,3 +147,10 @@ async def test_serve(running, spans, client, namespace, tmp_path, unused_tcp_por
     finally:
         node.cancel()
         await asyncio.gather(node, return_exceptions=True)
+
+
+async def test_serve_starts_with_the_app_gateway(running, tmp_path):
+    ports = {name: free_port() for name in ("port", "data_port", "apps_gateway_port")}
+    urls = {"endpoint": f"http://127.0.0.1:{ports['port']}", "apps_url": "http://apps.example.com"}
+    async with running("serve", data_dir=tmp_path / "data", **urls, **ports) as (_, log):
+        assert entries(log, "ready")

@@ -14,6 +14,7 @@ import pytest
 from flyteidl2.core import execution_pb2
 
 from wingbeat.engine import Policy
+from wingbeat.execution.debugging import editor_address
 from wingbeat.execution.flyte_state import KubernetesState, read_kubernetes_state
 from wingbeat.kubernetes import ApiError, Client, load_credentials
 from wingbeat.plugins.pod import PodSettings
@@ -469,3 +470,20 @@ async def test_an_error_of_any_length_fails_the_action(cluster: World) -> None:
     record = await cluster.phase(ActionPhase.FAILED)
     assert record.error is not None
     assert record.error.message.startswith("first") and record.error.message.endswith("last")
+
+
+async def test_a_debug_pod_reports_its_editor_once_that_is_ready(cluster):
+    action = await cluster.create(variables={"_F_E_VS": "1"})
+    (container,) = (await cluster.pod())["spec"]["containers"]
+    assert container["args"][:2] == ["python", "-c"] and "$(" not in container["args"][2]
+    await cluster.runs()
+    (status,) = (await cluster.pod())["status"]["containerStatuses"]
+    await cluster.report("r1-a0-0", podIP="10.1.2.3", containerStatuses=[status | {"ready": False}])
+    await cluster.phase(ActionPhase.RUNNING)
+
+    async def address():
+        return editor_address((await cluster.records.attempts(action.id))[-1].reasons)
+
+    assert await address() == ""
+    await cluster.report("r1-a0-0", containerStatuses=[status])
+    assert await cluster.until(address, "the editor is reported") == "10.1.2.3:6060"

@@ -116,6 +116,7 @@ class World:
             contract=Contract(endpoint="http://wingbeat:80"),
             settings=settings,
             owner=self.owner,
+            editor_key=lambda: b"key",
         )
         self.operators = [OperatorPlugin(kind, self.plugin.cluster) for kind in self.kinds]
         build = context_builder(root=self.storage.base_uri, raw_data_prefix=self.storage.raw_data_prefix)
