@@ -55,3 +55,14 @@ def test_a_task_that_waits_for_another_run_gives_up_its_cpus_within_a_quota(star
     assert server.finish(run, 60)["outputs"] == [42]
     (project,) = json.loads(server.wingbeat("usage", "-o", "json").stdout)
     assert {task["requested_memory"] for task in project["tasks"]} == {400 * 2**20}
+
+
+def test_a_parent_lends_its_gpu_only_to_what_it_waits_for(start_server, tmp_path):
+    server = start_server(CUDA_VISIBLE_DEVICES="0")
+    parent = server.start("lending", "main", "--folder", str(tmp_path))
+    until((tmp_path / "waiting").exists, 200, server.log_tail)
+    unrelated = server.start("lending", "now")
+    until(lambda: "waiting for 1 GPU" in server.wingbeat("why", unrelated).out, 60, server.log_tail)
+    (tmp_path / "waiting").unlink()
+    assert server.finish(parent)["outputs"] < server.finish(unrelated)["outputs"]
+    assert server.go("lending", "nested")["phase"] == "SUCCEEDED"

@@ -63,6 +63,29 @@ def test_a_child_that_needs_an_apps_gpu_and_its_parents_gets_both():
     assert host.remove("app") == {"child": "01"}
 
 
+def test_a_waiting_parent_lends_only_to_what_it_waits_for():
+    host = Host()
+    host.budget.awaits = lambda blocked, queued: queued.run == "awaited"
+    host.add("parent", run="r", depth=1)
+    host.budget.set_waiting("parent", True)
+    assert [host.add("unrelated", depth=5), host.add("sibling", run="r", depth=1)] == [{}, {}]
+    assert host.add("awaited") == {"awaited": "0"}
+
+
+def test_parents_of_two_runs_whose_children_need_both_gpus_do_not_deadlock():
+    host = Host(gpus=2)
+    host.budget.awaits = lambda blocked, queued: False
+    for run in "ab":
+        host.add(run), host.budget.set_waiting(run, True)
+    assert [host.add(f"{run}1", run=run, depth=1, gpus=2) for run in "ab"] == [{}, {"a1": "01"}]
+
+
+def test_a_rollout_is_ahead_of_another_app_that_has_a_minimum():
+    host = Host()
+    host.add("app", run="a"), host.add("pinned-b", urgent=True), host.add("pinned-a", run="a", urgent=True)
+    assert host.remove("app") == {"pinned-a": "0"}
+
+
 def test_evicted_apps_and_small_tasks_do_not_overtake_a_large_claim():
     host = Host(gpus=2)
     host.add("app1"), host.add("app2"), host.add("large", gpus=2, cpus=2)

@@ -82,6 +82,10 @@ def test_an_unverified_credential_does_not_get_the_apps_own_role(team, header):
     assert "requires_auth=True" in call(team, "unguarded", "", **{header: "a=b"}).json()["error"]
 
 
+def test_a_thread_that_has_lost_its_caller_does_not_get_the_apps_own_role(team):
+    assert "asyncio.to_thread" in call(team, "own", team.key("vic"), "/?pool=1").json()["error"]
+
+
 def test_without_authentication_no_credential_is_needed_but_other_sites_are_refused(alone):
     assert alone.finish(call(alone, "hook", "", RUN_TASK, {"n": 2}).json()["name"])["outputs"] == [4]
     assert call(alone, "hook", "", RUN_TASK, {"n": 2}, origin="https://example.com").status_code == 401

@@ -47,7 +47,8 @@ class Delegation:
         if credentials.bearer == NO_CALLER:
             raise Unauthenticated(
                 "the app passed on a request that has no user. Deploy it with requires_auth=True and "
-                "WINGBEAT_ACT_AS_CALLER=1 in its env_vars, and call its public URL with a user's key, not an app key"
+                "WINGBEAT_ACT_AS_CALLER=1 in its env_vars, and call its public URL with a user's key, not an app key. "
+                "A thread must have the request's context: use asyncio.to_thread"
             )
         payload = verify(self._key, CALLER_PREFIX, credentials.bearer)
         token = msgspec.json.decode(payload, type=_Token) if payload else None

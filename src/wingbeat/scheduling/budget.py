@@ -4,7 +4,7 @@ An admitted claim is charged its CPUs, memory and GPUs. While it waits for child
 memory and GPUs, but frees its CPUs and its concurrency slot. Otherwise it is *active*. `Budget.admit` prevents both
 deadlock (children need what their blocked parents hold) and starvation (small claims keep overtaking a large one).
 
-GPUs are exclusive, except that a deadlock is broken with those of blocked tasks. eviction.py frees the others.
+GPUs are exclusive, except that a blocked task lends its own to work that it waits for. eviction.py frees the others.
 """
 
 from __future__ import annotations
@@ -143,6 +143,8 @@ class Budget:
         self._evicted_for: set[str] = set()
         self.evictable: Callable[[Claim], Collection[str]] = lambda claim: ()
         """The tokens that can be stopped, now or after a time slice, to give a claim their GPUs."""
+        self.awaits: Callable[[Claim, Claim], bool] = lambda blocked, queued: True
+        """Whether the run of a blocked claim is, or may be waiting for, that of a queued one."""
 
     def fit(self, claim: Claim) -> tuple[Claim, str]:
         """The claim with its CPUs capped at the capacity, and a note if they were. Raises LaunchError if it needs more
@@ -179,7 +181,9 @@ class Budget:
         """Queue a claim that `fit` has returned. Idempotent."""
         if claim.token not in self._allocations and claim.token not in self._queued:
             self._queued[claim.token] = claim
-            priority = sys.maxsize if claim.urgent else self.priority(claim.queue)
+            priority = self.priority(claim.queue)
+            if claim.urgent:  # In a rollout, the app's next replica is ahead of other urgent ones.
+                priority = sys.maxsize + any(each.claim.run == claim.run for each in self._allocations.values())
             self._order.join(claim.token, claim.project, claim.user, claim.run, priority)
             self._by_shape.setdefault(_shape(claim), {})[claim.token] = claim
             self._bodiless += claim.bodiless
@@ -312,9 +316,23 @@ class Budget:
     def _exclusive(self, claim: Claim, allocations: Iterable[_Allocation]) -> list[_Allocation]:
         """Those that do not share their GPUs with `claim`, even in a deadlock."""
         evictable = self.evictable(claim)
-        return [
-            x for x in allocations if claim.service or x.claim.service or not x.blocked or x.claim.token in evictable
-        ]
+        blocked = [x.claim for x in self._allocations.values() if x.blocked and x.claim.gpus and not x.claim.service]
+        blocked = [each for each in blocked if each.token not in evictable]
+        lenders = {each.token for each in blocked if self._waits_for(each, claim)}
+        if lenders:  # Two parents may each hold a part of what the other's child needs.
+            queued = self.gpu_claims()
+            lenders |= {each.token for each in blocked if any(self._waits_for(each, other) for other in queued)}
+        return [each for each in allocations if each.claim.token not in lenders]
+
+    def _waits_for(self, blocked: Claim, queued: Claim) -> bool:
+        if blocked.run == queued.run and not queued.shared:
+            return blocked.depth < queued.depth
+        return not queued.service and self.awaits(blocked, queued)
+
+    def borrowers(self) -> set[str]:
+        """The tokens of blocked claims that share a GPU with an active one."""
+        in_use = {device for each in self._allocations.values() if not each.blocked for device in each.devices}
+        return {token for token, each in self._allocations.items() if each.blocked and in_use & {*each.devices}}
 
     def _has_gpus(self, claim: Claim, allocations: list[_Allocation], total: Amount) -> bool:
         return _used(self._exclusive(claim, allocations)).gpus + claim.gpus <= total.gpus
@@ -327,7 +345,7 @@ class Budget:
         candidates = {x.claim.token: x.claim.gpus for x in allocations if x.claim.token in evictable and x.claim.gpus}
         missing = _used(allocations).gpus + claim.gpus - total.gpus
         if missing > sum(candidates.values()) and not claim.service:  # It needs its parents' GPUs as well.
-            missing -= _used(x for x in allocations if x.blocked and x.claim.run == claim.run).gpus
+            missing -= _used(allocations).gpus - _used(self._exclusive(claim, allocations)).gpus
         return Shortage(claim, missing, candidates) if 0 < missing <= sum(candidates.values()) else None
 
     def gpu_claims(self) -> list[Claim]:
@@ -343,7 +361,7 @@ class Budget:
             if quota is not None and {"cpus", "gpus"} & {*_lacks(claim, _used(own), quota)}:
                 if shortage := self._eviction(claim, own, quota):
                     return shortage
-                if _lacks(claim, _used(self._exclusive(claim, own)), quota):
+                if {"cpus", "gpus"} & {*_lacks(claim, _used(self._exclusive(claim, own)), quota)}:
                     continue
             if shortage := self._eviction(claim, allocations, self.total()):
                 return shortage

@@ -98,6 +98,8 @@ class Evictor:
         if shortage:
             waited = now - self._waiting_since[shortage.claim.token]
             chosen = victims(shortage, self._holders(), self._draining, now=now, waited=waited)
+        if borrowers := self.budget.borrowers():  # A worker outlives the action for which it got its parent's GPU.
+            chosen = chosen.union(*(x.tokens & borrowers for x in self._holders() if x.serving_since <= now))
         self._draining = chosen
         for source in self.sources:
             source.evict(chosen)

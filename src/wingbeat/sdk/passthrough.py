@@ -7,6 +7,7 @@ get this file as `python -c SOURCE fserve ...`, so it imports nothing of Wingbea
 from __future__ import annotations
 
 import os
+import re
 import sys
 from importlib import import_module
 from typing import Any
@@ -21,7 +22,8 @@ def install() -> None:
     async def initialize_client(*args: Any, **options: Any) -> Any:
         own = os.environ.get("_U_EP_OVERRIDE", "")
         if options.get("auth_type") == "Passthrough" and options.get("endpoint") == own.replace("http://", "dns:///"):
-            options.update(endpoint=own, insecure=False)
+            # Without the app's own token, a call that has lost its caller, as in a thread pool, is refused.
+            options.update(endpoint=re.sub("/wbt_.*", "/wbc_none", own), insecure=False)
         return await original(*args, **options)
 
     sdk._initialize_client = initialize_client

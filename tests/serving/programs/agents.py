@@ -1,5 +1,6 @@
 """The SDK's apps that call the API as their caller, and two that use its middleware themselves."""
 
+import asyncio
 import contextlib
 
 import flyte
@@ -36,8 +37,10 @@ app.add_middleware(FastAPIPassthroughAuthMiddleware)
 
 
 @app.get("/")
-async def whoami(request: Request):
+async def whoami(request: Request, pool: bool = False):
     try:
+        if pool:
+            await asyncio.get_running_loop().run_in_executor(None, flyte.remote.User.get)
         return {"user": (await flyte.remote.User.get.aio()).subject(), "sent": request.headers.get("authorization")}
     except Exception as error:
         return {"error": str(error)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from wingbeat.control.workflow.feed import News
-from wingbeat.resources import ActionId, ActionType
+from wingbeat.resources import ActionId, ActionType, RunId
 
 SetWaiting = Callable[[ActionId, bool], None]
 
@@ -18,13 +18,23 @@ class Waiting:
         self._watches: dict[ActionId, set[Watch]] = {}
         self._waits: set[ActionId] = set()
 
-    def open(self, parent: ActionId) -> Watch:
+    def open(self, parent: ActionId, run: RunId | None = None) -> Watch:
+        """`run` is that of the watched actions, if not the parent's own."""
         watch = Watch(self, parent)
+        watch.run = run or watch.run
         self._watches.setdefault(parent, set()).add(watch)
         return watch
 
     def waits(self, parent: ActionId) -> bool:
         return parent in self._waits
+
+    def awaited_runs(self, runs: Iterable[str]) -> set[str]:
+        """These runs and those that their tasks wait for, also indirectly. Each is a `RunId` as text."""
+        watches = [watch for each in self._watches.values() for watch in each if watch.live]
+        found = set(runs)
+        while more := {str(watch.run) for watch in watches if str(watch.parent.run_id) in found} - found:
+            found |= more
+        return found
 
     def _close(self, watch: Watch) -> None:
         rest = self._watches.get(watch.parent, set())
@@ -46,6 +56,7 @@ class Watch:
 
     def __init__(self, waiting: Waiting, parent: ActionId) -> None:
         self.parent = parent
+        self.run = parent.run_id
         self.live: set[str] = set()
         self._waiting = waiting
 

@@ -86,7 +86,7 @@ class Watches:
 
     async def details(self, id: ActionId, watcher: ActionId | None = None) -> AsyncGenerator[Any, None]:
         """ActionDetails, as `record`. The task `watcher` waits for the action as a parent does for a child."""
-        with closing(self._waiting.open(watcher)) if watcher and watcher != id else nullcontext() as watch:
+        with closing(self._waiting.open(watcher, id.run_id)) if watcher and watcher != id else nullcontext() as watch:
             async with aclosing(self.record(id)) as records:
                 async for record in records:
                     if watch:

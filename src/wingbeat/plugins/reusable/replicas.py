@@ -230,6 +230,13 @@ class Replicas(WarmProcesses[End]):
         self._retiring.add(name)
         await self._machine.kill(name, why="idle", grace=1.0)
 
+    def runs_of(self, name: str) -> set[str]:
+        """The runs that have actions in this process or, if it is yet to start, that wait for it."""
+        for pool in self.pools.values():
+            if replica := pool.replicas.get(name):
+                return {str(self._actions[x].run_id) for x in replica.runs or pool.waiting if x in self._actions}
+        return set()
+
     def holders(self) -> Iterator[Holder]:
         for pool in self.pools.values():
             for token, replica in pool.replicas.items():

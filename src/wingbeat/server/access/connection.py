@@ -57,7 +57,7 @@ def read_client(scope: Scope, *, behind_proxy: bool, proxy_hops: int = 1) -> Cli
         elif name == b"x-forwarded-for" and behind_proxy:
             forwarded += value.decode().split(",")
     address = forwarded_address(forwarded, proxy_hops) if forwarded else peer
-    if scope["path"].startswith("/" + PREFIX):
+    if scope["path"].startswith((f"/{PREFIX}", f"/{NO_CALLER}/")):
         own, _, rest = scope["path"][1:].partition("/")
         # An app that passes on its caller's credentials must never fall back to its own role.
         if not any(name in (b"authorization", b"cookie") for name, _ in scope["headers"]):

@@ -37,7 +37,7 @@ from wingbeat.plugins.loading import Services, load_plugins
 from wingbeat.plugins.process import OnePlace, ProcessPlugin, ProcessSettings
 from wingbeat.plugins.reusable import ReusablePlugin
 from wingbeat.resources import DEFAULT_ORG, ActionId
-from wingbeat.scheduling.budget import Amount, Queue
+from wingbeat.scheduling.budget import Amount, Claim, Queue
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.config.limits import parse_quotas
 from wingbeat.server.config.settings import Settings, SettingsError
@@ -158,6 +158,7 @@ class Server(Assembly):
             confined=confined_containers(settings, self.folder, self._places),
         )
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
+        self.machine.budget.awaits = self._awaits
         services = Services(
             storage=storage, machine=self.machine, secrets=secrets, processes=processes, data_dir=data, wake=self._wake
         )
@@ -286,6 +287,10 @@ class Server(Assembly):
             return
         if hello.get("mode") == "spawn" and self.settings.mode != "spawn":
             log.warning("tasks are started as fresh processes, not forked", why=hello.get("why"))
+
+    def _awaits(self, blocked: Claim, queued: Claim) -> bool:
+        theirs, wanted = (self.reusable.replicas.runs_of(x.token) if x.shared else {x.run} for x in (blocked, queued))
+        return not wanted.isdisjoint(self.control.waiting.awaited_runs(theirs))
 
     def _set_waiting(self, id: ActionId, waiting: bool) -> None:
         """An action waits for its children, or no longer does."""
