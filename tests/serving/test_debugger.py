@@ -32,8 +32,8 @@ def page(tmp_path):
         page.screenshot(path=tmp_path / "page.png")
 
 
-def debug(server, run, **options):
-    arguments = ("--output-format", "table-simple", "run", "--debug", "--name", run, "jobs.py", "main")
+def debug(server, run, *more, **options):
+    arguments = ("--output-format", "table-simple", "run", "--debug", "--name", run, *more, "jobs.py", "main")
     printed = server.flyte(*arguments, **options).flat
     found = re.search(r"(?<=DebuggerURL:)http\S+/debugger", "".join(printed.split()))
     assert found, printed
@@ -77,16 +77,18 @@ def test_the_owner_opens_the_editor_after_a_login_and_others_are_refused(shared,
 
 
 def test_two_sessions_run_at_once_and_their_ports_need_a_password(laptop, page):
-    links = [debug(laptop, run) for run in ("first", "second")]
+    links = [debug(laptop, run, "--env", f"HOME={laptop.home}") for run in ("first", "second")]
     editors = [x for x in psutil.process_iter(["cwd"]) if str(laptop.data / "attempts") in str(x.info["cwd"])]
     addresses = {each.laddr for x in editors for each in x.net_connections() if each.status == "LISTEN"}
     assert [address.ip for address in addresses] == ["127.0.0.1"] * 2
-    assert httpx.get(links[0]).status_code == 200
+    page.goto(links[0])
+    page.wait_for_url(re.compile("folder=.*first-a0"))
     internal = int((laptop.data / "apps-internal-port").read_text())
     bypasses = [f"{internal}/_app/default/development/debug.first", *(address.port for address in addresses)]
     assert all("login" in httpx.get(f"http://127.0.0.1:{each}/").headers["location"] for each in bypasses)
     assert httpx.get(laptop.app("debug.first") + "/").status_code == 401
     page.goto(links[1])
+    page.wait_for_url(re.compile("folder=.*second-a0"))
     resume(page)
     assert laptop.finish("second")["outputs"] == [42]
     assert laptop.details("first")["phase"] == "RUNNING"

@@ -56,6 +56,7 @@ def _override_options(address: str, password: str) -> None:
     (config := folder / "config.yaml").write_text(json.dumps({"hashed-password": password}))
     options = ["--auth", "password", "--bind-addr", address, "--config", str(config)]
     options += ["--session-socket", str(folder / "socket"), "--disable-telemetry", "--disable-update-check"]
+    options.append("--ignore-last-opened")  # Or it opens the folder of an earlier session with the same home.
     (script := folder / PROGRAM).write_text(
         "#!/bin/sh\nunset PORT PASSWORD HASHED_PASSWORD CODE_SERVER_HOST CODE_SERVER_COOKIE_SUFFIX\n"
         f"PATH={shlex.quote(os.environ['PATH'])}\n"
