@@ -44,7 +44,7 @@ async def test_following_one_replica_ends_with_it(house: House) -> None:
         await house.plane.ask(path="/exit")
         async with asyncio.timeout(30):
             heard = [line.text async for line in backend.logs(HELLO, replica=name, follow=True)]
-        assert heard[-1] == "exited with code 3"
+        assert heard[-2:] == ["exited with code 3", "Crashed: its process exited with code 3"]
 
 
 async def test_a_flood_fills_neither_the_disk_nor_the_way_of_others(house: House) -> None:

@@ -1,0 +1,93 @@
+"""What a budget has, what is claimed from it, and what it decides."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Queue(msgspec.Struct, frozen=True):
+    """The settings of a named queue."""
+
+    limit: int = 0
+    """Concurrency limit; 0 is unlimited."""
+    priority: int = 0
+    """Higher priorities are admitted first."""
+
+
+NO_QUEUE = Queue()
+
+
+class Amount(msgspec.Struct, kw_only=True):
+    cpus: float = 0.0
+    memory: int = 0
+    gpus: int = 0
+
+    def add(self, claim: Claim, *, cpus: bool = True) -> None:
+        self.cpus += claim.cpus if cpus else 0.0
+        self.memory += claim.memory
+        self.gpus += claim.gpus
+
+
+class Capacity(msgspec.Struct, frozen=True, kw_only=True):
+    """What a budget can allocate. Without resources it enforces only the concurrency limits."""
+
+    cpus: float = 0.0
+    memory: int = 0
+    """Bytes."""
+    gpus: int = 0
+    startups: int = 0
+    """Concurrent process start-ups; 0 means one per CPU. A start-up with too little CPU hits the SDK's 5 s timeout."""
+    queues: dict[str, Queue] = {}
+    devices: tuple[str, ...] = ()
+    """The CUDA names of the GPUs; empty means their indexes."""
+    quotas: dict[str, Amount] = {}
+    """By project; `*` is for every project without its own."""
+
+    def quota(self, project: str) -> Amount | None:
+        """The server's own work, such as building an image that several projects use, has no quota."""
+        return self.quotas.get(project) or (self.quotas.get("*") if project not in ("", "system") else None)
+
+
+class Claim(msgspec.Struct, frozen=True, kw_only=True):
+    """A request for resources and a concurrency slot."""
+
+    token: str
+    name: str
+    """The run and action, for messages."""
+    run: str
+    """Unique across projects and domains."""
+    project: str = ""
+    user: str = ""
+    """Who started its run."""
+    cpus: float
+    memory: int
+    gpus: int = 0
+    depth: int = 0
+    """Nesting depth. A blocked claim may be waiting for any deeper claim of its run."""
+    queue: str = ""
+    run_limit: int = 0
+    """The concurrency limit of its run; 0 is unlimited."""
+    bodiless: bool = False
+    """It starts no process, so it needs no start-up slot: a concurrency slot or a CPU reservation."""
+    shared: bool = False
+    """Exempt from concurrency limits, because the actions that it runs have slots of their own."""
+    service: bool = False
+    """An app replica. It is blocked for as long as it lives, and never shares a GPU."""
+    urgent: bool = False
+    """It is ahead of every queue."""
+
+
+class Shortage(msgspec.Struct, frozen=True):
+    """`claim` can start once `gpus` more GPUs are free."""
+
+    claim: Claim
+    gpus: int
+    candidates: dict[str, int]
+    """The GPUs that evicting each token would free for it."""
+
+
+class Admission(msgspec.Struct, frozen=True):
+    claim: Claim
+    over_budget: bool = False
+    devices: tuple[str, ...] = ()
+    """The GPUs assigned to it."""
