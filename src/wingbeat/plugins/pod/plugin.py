@@ -43,6 +43,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
     kind = "pod"
     resource = PODS
     create_first = True
+    _editor_key: Callable[[], bytes] | None = None
 
     def __init__(
         self,
