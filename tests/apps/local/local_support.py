@@ -116,10 +116,10 @@ class House:
         self.machine: LocalMachine
         self.backend: LocalBackend
 
-    def with_envoy(self) -> int:
+    def with_envoy(self, kind: Any = EnvoyDataPlane) -> int:
         """Have real requests reach the apps; returns the port for them."""
         port, internal = unused_ports(2)
-        self.plane = EnvoyDataPlane(
+        self.plane = kind(
             Ingress(port=port, internal_port=internal),
             folder=self.root / "data-plane",
             runtime_dir=self.short,

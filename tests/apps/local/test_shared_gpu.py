@@ -1,4 +1,4 @@
-"""Apps and tasks on simulated GPUs, behind Envoy. A process locks its device's file, and exits if another has it."""
+"""Apps and tasks on simulated GPUs. A process locks its device's file, and exits if another has it."""
 
 import asyncio
 import contextlib
@@ -8,7 +8,9 @@ import pytest
 from local_support import SERVE, phase, revision, until
 from test_resources import running, task
 
-from wingbeat.apps.backend import AppId, Scale, Timeouts
+from wingbeat.apps.backend import AppId, Scale, Share, Timeouts
+from wingbeat.apps.local.envoy import EnvoyDataPlane
+from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 from wingbeat.machine import BudgetSettings
 from wingbeat.scheduling import eviction
 
@@ -38,8 +40,10 @@ class Models:
 
     async def deploy(self, name, number=1, source=MODEL, **fields):
         env = {"SAYS": f"{name}{number}", "DEVICES": f"{self.house.root}/"}
-        await self.house.backend.apply(revision(number, source, app(name), env=env, gpus=1, **fields))
+        made = revision(number, source, app(name), env=env, gpus=1, **fields)
+        await self.house.backend.apply(made)
         await self.house.seen(lambda seen: phase(seen, number) in ("ready", "failed"), app(name))
+        return made
 
     async def ask(self, name, path="/", **headers):
         response = await self.client.get(path, headers={"host": f"{name}-shop-development.localhost", **headers})
@@ -63,9 +67,9 @@ def serving(house, monkeypatch):
     monkeypatch.setattr(eviction, "TIME_SLICE", 0.3)
 
     @contextlib.asynccontextmanager
-    async def serving(gpus=1, **options):
+    async def serving(gpus=1, plane=EnvoyDataPlane, **options):
         budget = BudgetSettings(cpus=2, memory=1 << 32, startups=4, gpus=gpus)
-        client = httpx.AsyncClient(base_url=f"http://127.0.0.1:{house.with_envoy()}", timeout=60)
+        client = httpx.AsyncClient(base_url=f"http://127.0.0.1:{house.with_envoy(plane)}", timeout=60)
         async with client, house.open(budget=budget, **options):
             yield Models(house, client)
         assert not (house.root / "shared").exists()
@@ -82,8 +86,9 @@ async def test_the_least_recently_used_app_gives_way(serving, house):
         assert await models.replicas("ac") == [1, 1]
 
 
-async def test_busy_apps_take_turns_and_lose_no_request(serving):
-    async with serving() as models:
+@pytest.mark.parametrize("plane", [EnvoyDataPlane, ProxyDataPlane])
+async def test_busy_apps_take_turns_and_lose_no_request(serving, plane):
+    async with serving(plane=plane) as models:
         turns = [""]
 
         async def client(name):
@@ -96,8 +101,9 @@ async def test_busy_apps_take_turns_and_lose_no_request(serving):
         await asyncio.gather(*map(client, "abc" * 3))
 
 
-async def test_a_task_gets_the_gpu_after_a_stream_and_the_app_gets_it_back(serving, house):
-    async with serving() as models:
+@pytest.mark.parametrize("plane", [EnvoyDataPlane, ProxyDataPlane])
+async def test_a_task_gets_the_gpu_after_a_stream_and_the_app_gets_it_back(serving, house, plane):
+    async with serving(plane=plane) as models:
         await models.deploy("a", timeouts=Timeouts(request=60))
         stream = await models.hold("a")
         await task(house, "train", gpus=1)
@@ -167,3 +173,13 @@ async def test_after_a_failed_rollout_the_app_has_all_of_its_replicas_again(serv
         await models.deploy("a", 2, source=LOCK + "exit(3)", scale=Scale(minimum=2, maximum=2))
         await house.seen(lambda seen: [(x.revision, x.state) for x in seen.replicas] == [(1, "active")] * 2, app("a"))
         assert await models.ask("a") == "a1"
+
+
+async def test_a_traffic_split_is_evicted_whole_and_both_revisions_come_back(serving, house):
+    async with serving(gpus=2) as models:
+        first = await models.deploy("a")
+        await models.deploy("a", 2, others=(first,), shares=(Share(revision=1, percent=50),))
+        await models.deploy("b")
+        await house.seen(lambda seen: not seen.replicas, app("a"))
+        assert set(await asyncio.gather(*(models.ask("a") for _ in range(40)))) == {"a1", "a2"}
+        assert await models.ask("b") == "b1"

@@ -47,6 +47,7 @@ class Traffic:
         self.changed = asyncio.Condition()
         self.refused = ""
         self.refusals = 0
+        self.demanded = False
 
     def count(self, difference: int) -> None:
         now = time.monotonic()
@@ -108,6 +109,7 @@ class Directory:
         self._ports[app, revision] = tuple(ports)
         self.pool.set_ports({port for each in self._ports.values() for port in each})
         traffic = self.traffic[app]
+        traffic.demanded &= not ports
         async with traffic.changed:
             traffic.changed.notify_all()
         with contextlib.suppress(TimeoutError):
@@ -193,8 +195,9 @@ class Directory:
                             raise Refused("Too many requests are waiting for this app.")
                         waited = True
                         traffic.held += 1
-                        if not ports and traffic.held == 1:
-                            self._on_demand(app)
+                    if not ports and not traffic.demanded:  # Also if it was queued for a replica that has left since.
+                        traffic.demanded = True
+                        self._on_demand(app)
                     await traffic.changed.wait()
                     if traffic.refusals != refusals:
                         raise Refused(traffic.refused)
@@ -202,6 +205,7 @@ class Directory:
             raise Refused("The app did not start in time. `wingbeat apps logs` shows why.") from None
         finally:
             traffic.held -= waited
+            traffic.demanded &= traffic.held > 0
 
     def reached(self, port: int) -> None:
         self._connecting[port] -= 1
