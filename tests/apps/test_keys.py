@@ -45,3 +45,9 @@ async def test_an_app_that_requires_authentication_is_applied_with_its_keys(star
     await serving.serving.delete_key(serving.id("web"), "early")
     assert serving.backend.applied[-1].keys == {later: "later"}
     assert {revision.number for revision in serving.backend.applied} == {1}
+
+
+async def test_an_open_revision_carries_the_keys_for_a_protected_one_that_may_still_serve(serving):
+    key = await serving.serving.create_key(serving.id("web"), "phone")
+    await serving.deploy("web")
+    assert (serving.backend.applied[-1].requires_auth, serving.backend.applied[-1].keys) == (False, {key: "phone"})

@@ -222,7 +222,7 @@ class Keeper:
         if made.deployment_id != record.deployment_id:
             renewed = await self._db.write(lambda c: self._renew(c, record.id, made.deployment_id))
             record = renewed or record
-        keys = await self._keys.accepted(record.id) if made.requires_auth else {}
+        keys = await self._keys.accepted(record.id)  # Also for an open revision: a protected one may still serve.
         others = tuple([self._other(record, old) for old in await self._others(record)])
         made = _with_grant(made, record.meta)
         return msgspec.structs.replace(made, number=record.revision, keys=keys, shares=record.traffic, others=others)

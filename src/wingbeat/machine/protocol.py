@@ -15,7 +15,6 @@ import msgspec
 
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import LaunchError as LaunchError
-from wingbeat.scheduling.eviction import Evictor
 from wingbeat.scheduling.slots import ConcurrencySlots
 
 APP_TOKEN = "app."
@@ -168,10 +167,6 @@ class Machine(Protocol):
     @property
     def turns(self) -> ConcurrencySlots:
         """Concurrency slots for actions that are not launches of their own."""
-
-    @property
-    def evictor(self) -> Evictor:
-        """Frees GPUs. Whoever has launches that may be stopped for that adds itself to its `sources`."""
 
     async def start(self) -> None:
         """Take up what an earlier server left running; afterwards `observe` is right about every token."""

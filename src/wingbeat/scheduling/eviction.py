@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 import time
 from collections.abc import Callable, Collection, Iterable
 from typing import Protocol
 
 import msgspec
 
-from wingbeat.scheduling.budget import Budget, Claim, Shortage
+from wingbeat.scheduling.budget import Budget, Capacity, Claim, Shortage
 
 TIME_SLICE = 10.0
 """Seconds that a claim waits for a busy holder to become idle, and the least that a busy holder gets to serve."""
@@ -67,6 +68,8 @@ def victims(
 
 
 class Evictor:
+    """A component whose launches may be evicted adds itself to `sources`."""
+
     def __init__(self, budget: Budget, admit: Callable[[], None]) -> None:
         self.budget = budget
         self.sources: list[HolderSource] = []
@@ -110,3 +113,8 @@ class Evictor:
 
     def _evictable(self, claim: Claim) -> set[str]:
         return {token for holder in self._holders() if holder.needed_by != claim.run for token in holder.tokens}
+
+
+def evictor_of(machine: object) -> Evictor:
+    """`machine.evictor`. An implementation without one schedules GPUs itself, so nothing is evicted or capped."""
+    return getattr(machine, "evictor", None) or Evictor(Budget(Capacity(gpus=sys.maxsize)), lambda: None)

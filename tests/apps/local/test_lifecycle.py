@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from local_support import HELLO, SERVE, House, phase, revision, until
 
 from wingbeat.apps.backend import AppId, ReplicaState
+from wingbeat.apps.local.dataplane import Load
 from wingbeat.apps.local.ports import connections
+from wingbeat.machine import LocalMachine
 
 
 async def test_an_applied_revision_runs_and_its_requests_reach_it(house: House) -> None:
@@ -142,10 +145,31 @@ async def test_of_revisions_in_quick_succession_the_last_one_stays(house: House)
         assert (await house.plane.ask()).startswith("r5 ")
 
 
-async def test_a_change_of_keys_applies_at_once_and_to_a_revision_that_keeps_serving(house):
+@pytest.mark.parametrize("protected", [True, False])
+async def test_a_change_of_keys_applies_at_once_and_to_a_revision_that_keeps_serving(house, protected):
     async with house.open() as backend:
         await backend.apply(revision(requires_auth=True))
         await house.ready()
         for number, keys in ((1, {"wbk_1": "phone"}), (2, {"wbk_1": "phone"}), (2, {})):
-            await backend.apply(revision(number, "exit(1)", requires_auth=True, keys=keys))
+            await backend.apply(revision(number, "exit(1)", requires_auth=protected or number == 1, keys=keys))
             assert (house.plane.routes[HELLO].revision, house.plane.routes[HELLO].keys) == (1, keys)
+
+
+@pytest.mark.parametrize(("keep", "total"), [(True, 7), (False, 12)])
+async def test_a_restart_counts_no_request_twice(house, keep, total):
+    house.plane.loads[HELLO] = Load(requests=5)
+    async with house.open(keep=keep) as backend:
+        await backend.apply(revision())
+        await house.seen(lambda seen: seen.requests == 5)
+        await backend.apply(revision())
+    house.plane.loads[HELLO] = Load(requests=7)  # A data plane that was kept goes on counting.
+    async with house.open():
+        await house.plane.ask()
+        assert (await house.seen(lambda seen: seen.requests > 5)).requests == total
+
+
+async def test_a_machine_written_for_an_earlier_release_needs_no_evictor(house, monkeypatch):
+    monkeypatch.setattr(LocalMachine, "evictor", property(fset=lambda *_: None), raising=False)
+    async with house.open() as backend:
+        await backend.apply(revision())
+        assert (await house.plane.ask()).startswith("hello ")

@@ -21,6 +21,7 @@ from wingbeat.apps.local.state import AppState, Instance, folder_of, load_all
 from wingbeat.apps.local.supervisor import Supervisor
 from wingbeat.machine import APP_TOKEN, Machine
 from wingbeat.resources import ActionId
+from wingbeat.scheduling.eviction import evictor_of
 
 log = structlog.get_logger("wingbeat.apps")
 
@@ -39,7 +40,7 @@ class LocalBackend:
         self.data_plane = data_plane
         self.no_redirects: str | None = None
         """Why replicas cannot have ports of their own here; empty when they can, None before it is known."""
-        self.evictor = machine.evictor
+        self.evictor = evictor_of(machine)
         self._machine = machine
         self._settings = settings
         self._launcher = Launcher(machine, secrets, settings.launch)

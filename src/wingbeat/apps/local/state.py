@@ -48,6 +48,8 @@ class AppState(msgspec.Struct, kw_only=True):
     """Replicas that the load asked for last."""
     instances: list[Instance] = []
     requests: int = 0
+    counted: int = 0
+    """The data plane's own counter when `requests` was updated. A data plane can outlive the server."""
     last_wake: dt.datetime | None = None
 
 

@@ -19,7 +19,7 @@ from wingbeat.apps.local import logs
 from wingbeat.apps.local import state as files
 from wingbeat.apps.local.autoscaler import Autoscaler
 from wingbeat.apps.local.commands import is_fixed, is_function
-from wingbeat.apps.local.dataplane import DataPlane, Load, Route
+from wingbeat.apps.local.dataplane import DataPlane, Route
 from wingbeat.apps.local.gpus import AppGpus
 from wingbeat.apps.local.plan import Member, View, plan
 from wingbeat.apps.local.reach import parts, reached_like, route_of
@@ -28,7 +28,7 @@ from wingbeat.apps.local.sight import Sight, observation
 from wingbeat.apps.local.state import AppState, Instance
 from wingbeat.apps.local.troubles import Troubles
 from wingbeat.apps.local.wording import stopped_text
-from wingbeat.scheduling.eviction import Evictor
+from wingbeat.scheduling.eviction import evictor_of
 from wingbeat.supervisor import supervise
 
 SAMPLE_SECONDS, TICK_SECONDS = 1.0, 2.0
@@ -50,7 +50,6 @@ class House(Protocol):
     """What a supervisor needs of the back end that it works for."""
 
     data_plane: DataPlane
-    evictor: Evictor
     no_redirects: str | None
 
     async def prepare(self) -> None: ...
@@ -67,8 +66,9 @@ class Supervisor:
         self._house = house
         self._log = structlog.get_logger("wingbeat.apps").bind(app=str(state.app))
         self._replicas: dict[str, Replica] = {}
+        self._evictor = evictor_of(house)
         self._gpus = AppGpus(
-            state, self._replicas, house.evictor.budget, lambda: house.data_plane.load(state.app, fresh=True)
+            state, self._replicas, self._evictor.budget, lambda: house.data_plane.load(state.app, fresh=True)
         )
         self._demanded = False
         """A request has been held since the app last had an endpoint."""
@@ -77,7 +77,6 @@ class Supervisor:
         """What the data plane leads requests to."""
         self._endpoints: dict[int, tuple[int, ...]] = {}
         self._told: Observation | None = None
-        self._load = Load()
         self._scaler: Autoscaler | None = None
         self._scale = Scale()
         self._sampled_at = self._scaled_at = 0.0
@@ -97,7 +96,7 @@ class Supervisor:
             revision = revisions.get(instance.revision) or self.state.wanted
             if revision is not None:
                 self._add(revision, instance, launched=True)
-        self._house.evictor.sources.append(self._gpus)
+        self._evictor.sources.append(self._gpus)
         self._task = supervise("app autoscaler", self._run)
 
     def wake(self) -> None:
@@ -116,7 +115,7 @@ class Supervisor:
     async def apply(self, revision: Revision) -> None:
         state = self.state
         known = state.wanted is not None and state.wanted.number == revision.number
-        rekeyed = state.serving is not None and revision.requires_auth and state.serving.keys != revision.keys
+        rekeyed = state.serving is not None and state.serving.keys != revision.keys
         if state.serving is not None and rekeyed:  # Keys belong to the app, whichever revision serves.
             state.serving = msgspec.structs.replace(state.serving, keys=revision.keys)
         if known and state.wanted is not None:
@@ -153,7 +152,7 @@ class Supervisor:
     async def end(self) -> None:
         """End all replicas, since the server stops; the next one has the app as it is now."""
         await self._end_replicas("the server is shutting down")
-        self.state.instances = []
+        self.state.instances, self.state.counted = [], 0
         await self._save()
 
     async def _end_replicas(self, why: str) -> None:
@@ -167,7 +166,7 @@ class Supervisor:
     async def close(self) -> None:
         """Stop looking after it; replicas live on."""
         self._closing = True
-        if self._gpus in (sources := self._house.evictor.sources):
+        if self._gpus in (sources := self._evictor.sources):
             sources.remove(self._gpus)
         self.wake()
         if self._task is not None:
@@ -370,9 +369,9 @@ class Supervisor:
             return
         self._sampled_at = now
         load = await self._house.data_plane.load(self.state.app)
-        new = load.requests - self._load.requests
+        new = load.requests - self.state.counted
         self.state.requests += new if new >= 0 else load.requests
-        self._load = load
+        self.state.counted = load.requests
         self._scaler.record(now, load)
         self._gpus.record(load)
         waiting = bool(self._gpus.waiting())  # It stops waiting when nobody asks for it any more.

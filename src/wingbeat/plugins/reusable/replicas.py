@@ -23,7 +23,7 @@ from wingbeat.plugins.reusable.connection import Connection
 from wingbeat.plugins.reusable.pool import Policy, Pool, environment_of
 from wingbeat.plugins.reusable.warm import ACTION_VARIABLES, WarmProcesses
 from wingbeat.resources import ActionId
-from wingbeat.scheduling.eviction import Holder
+from wingbeat.scheduling.eviction import Holder, evictor_of
 from wingbeat.sdk import worker
 from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.supervisor import supervise
@@ -77,7 +77,7 @@ class Replicas(WarmProcesses[End]):
         """Find what an earlier server left, and begin to look after it. `wake` is told of actions with news."""
         self._wake = wake
         self._machine.on_change(self._changed)
-        self._machine.evictor.sources.append(self)
+        evictor_of(self._machine).sources.append(self)
         for token in {*await self._machine.tokens(), *await self._settings.places.held()}:
             if not token.startswith(PREFIX):
                 continue

@@ -29,6 +29,7 @@ from wingbeat.database import Database
 from wingbeat.execution import Contract
 from wingbeat.machine import BudgetSettings, Machine
 from wingbeat.plugins.process import Places
+from wingbeat.scheduling.eviction import evictor_of
 from wingbeat.server.config.fields import DEFAULT_APPS_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
@@ -192,7 +193,7 @@ def app_serving(
             own_names=tuple(sorted(machine_names(where))),
             custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
             requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and (remote or settings.auth)),
-            gpus=lambda project: machine.evictor.budget.total(project).gpus,
+            gpus=lambda project: evictor_of(machine).budget.total(project).gpus,
         ),
         grants=control.grants,
     )
