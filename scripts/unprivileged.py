@@ -17,6 +17,9 @@ from tool_cache import cached
 
 from wingbeat.machine.sandbox import kernel
 
+SDK_FOLDER = "/tmp/flyte"
+"""The SDK writes local runs there, and root owns it after any such run of its own."""
+
 
 def expose(paths: list[Path]) -> None:
     """Replace each folder above them that other users cannot enter with one that holds only these paths."""
@@ -40,6 +43,8 @@ def become_nobody() -> None:
     kernel.unshare(kernel.MOUNT)
     kernel.mount("none", "/", kernel.RECURSIVE | kernel.PRIVATE)
     expose([checkout, Path(sys.base_prefix).resolve(), *own])
+    Path(SDK_FOLDER).mkdir(exist_ok=True)
+    kernel.mount_new("tmpfs", SDK_FOLDER, "mode=1777")
     tun = Path("/dev/net/tun")
     device = tun.stat().st_rdev
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", tun.parent], check=True)
