@@ -97,3 +97,19 @@ async def test_an_edited_lease_is_kept_and_a_lost_one_is_reported(client, namesp
     await holding
     assert REGISTRY.get_sample_value("wingbeat_lease_foreign") == 1
     assert "flyte_x has taken over" in caplog.text
+
+
+async def test_a_renewal_that_arrives_during_the_release_does_not_prevent_it(client, namespace, monkeypatch):
+    leader, request = election(client, namespace, "one"), client.request
+    await leader.acquire()
+
+    async def overtaken(method, path, **options):
+        if method == "PUT":
+            monkeypatch.setattr(client, "request", request)
+            renewal = {"spec": {"renewTime": "2030-01-01T00:00:00.000000Z"}}
+            await request("PATCH", path, body=renewal, content_type=MERGE)
+        return await request(method, path, **options)
+
+    monkeypatch.setattr(client, "request", overtaken)
+    await leader.release()
+    assert await holder(client, namespace) == ""

@@ -126,15 +126,19 @@ class Election:
         if not self.leading or self._lease is None:
             return
         self.leading = False
-        try:
-            # A renewal that was cancelled may have been written all the same.
-            await self._look()
-            if self._spec().get("holderIdentity") == self._identity:
-                holder, seconds = (VACANT, PINNED) if self._pin else ("", 1)
-                self._spec().update(holderIdentity=holder, leaseDurationSeconds=seconds, renewTime=_now())
-                await self._write()
-        except (ApiError, Unreachable) as error:
-            log.warning("could not release the leader lease; it will expire: %s", error)
+        # A renewal that was cancelled may be written all the same, even between the read and the write.
+        for last_try in (False, True):
+            try:
+                await self._look()
+                if self._spec().get("holderIdentity") == self._identity:
+                    holder, seconds = (VACANT, PINNED) if self._pin else ("", 1)
+                    self._spec().update(holderIdentity=holder, leaseDurationSeconds=seconds, renewTime=_now())
+                    await self._write()
+            except (ApiError, Unreachable) as error:
+                if isinstance(error, ApiError) and error.status == 409 and not last_try:
+                    continue
+                log.warning("could not release the leader lease; it will expire: %s", error)
+            return
 
     def _spec(self) -> dict[str, Any]:
         assert self._lease is not None
