@@ -299,6 +299,19 @@ async def put(plane, value: bytes = b"s3cr3t-value", **scope) -> None:
     await plane.secrets.create_secret(CreateSecretRequest(id=secret_id(**scope), secret_spec=spec))
 
 
+@pytest.mark.parametrize(
+    ("scope", "arguments"),
+    [
+        ({}, "token"),
+        ({"domain": "development"}, "token --domain development"),
+        ({"project": "default", "domain": "development"}, "token --project default --domain development"),
+    ],
+)
+async def test_the_suggested_command_deletes_the_secret_of_the_same_scope(plane, scope, arguments):
+    await put(plane, **scope)
+    assert (await refused(put(plane, **scope))).message.endswith(f"flyte delete secret {arguments}")
+
+
 async def test_a_secret_is_kept_but_its_value_is_never_given_back(plane, tmp_path):
     await put(plane)
     got = await plane.secrets.get_secret(GetSecretRequest(id=secret_id()))

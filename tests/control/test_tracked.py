@@ -217,7 +217,7 @@ async def test_any_report_is_a_sign_of_life_of_the_run(plane, begin, update, tel
 async def test_an_aborted_run_is_over_here_and_its_program_is_told_so(plane, begin, update, tell):
     await begin("r1")
     await tell("r1", update("r1", "a0", P.RUNNING), update("r1", "c1", P.RUNNING))
-    with pytest.raises(ConnectError, match="flyte abort run r1") as refused:
+    with pytest.raises(ConnectError, match="flyte abort run r1 --project default --domain development") as refused:
         await plane.runs.abort_action(AbortActionRequest(action_id=plane.action_id("r1", "c1")))
     assert refused.value.code is Code.FAILED_PRECONDITION
     await plane.runs.abort_run(AbortRunRequest(run_id=plane.run_id("r1"), reason="enough"))

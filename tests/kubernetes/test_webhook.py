@@ -82,7 +82,7 @@ async def test_a_pod_whose_secret_does_not_exist_is_refused_with_its_name_and_wh
     assert refused.value.status == 400
     assert str(refused.value) == (
         "admission webhook \"secrets.wingbeat.dev\" denied the request: the task needs the secret 'token', which does "
-        "not exist in project p, domain d or globally; create it: flyte create secret token"
+        "not exist in project p, domain d or globally; create it: flyte create secret token --project p --domain d"
     )
 
 

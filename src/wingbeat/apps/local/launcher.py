@@ -24,7 +24,7 @@ from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
 from wingbeat.plugins import PermanentPluginError
-from wingbeat.plugins.common.secrets import secret_files
+from wingbeat.plugins.common.secrets import describe_missing, secret_files
 from wingbeat.plugins.process import Pending, Places
 from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.resources import ActionId
@@ -164,11 +164,7 @@ class Launcher:
             value = await self._secrets.value(revision.app, secret.group, secret.key)
             app = revision.app
             if value is None:
-                raise LaunchError(
-                    "SecretNotFound",
-                    f"it needs the secret {secret.key!r}, which does not exist in project {app.project}, domain "
-                    f"{app.domain} or globally; create it: flyte create secret {secret.key}",
-                )
+                raise LaunchError("SecretNotFound", f"it needs {describe_missing(secret.key, app.project, app.domain)}")
             if secret.as_file:
                 names = secret_files(secret.group, secret.key)
                 files.update(dict.fromkeys(names, base64.b64encode(value).decode()))

@@ -378,7 +378,8 @@ def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:
         raise missing_run(run)
     end = ends[run]
     if end is None:
-        raise NotNow(f"run {run.run!r} is still running; abort it first: flyte abort run {run.run}")
+        abort = f"flyte abort run {run.run} --project {run.project} --domain {run.domain}"
+        raise NotNow(f"run {run.run!r} is still running; abort it first: {abort}")
     return end
 
 

@@ -91,9 +91,10 @@ class Vault:
         try:
             return self._cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], "\0".join(key).encode())
         except InvalidTag:
+            secret = _arguments(key)
             raise KeyUnusable(
                 f"the secret {key[3]!r} cannot be decrypted: {self._key_file} is not the key it was encrypted with. "
-                f"Restore that key, or recreate the secret: flyte delete secret {key[3]}; flyte create secret ..."
+                f"Restore that key, or recreate the secret: flyte delete secret {secret}; flyte create secret {secret}"
             ) from None
 
     async def create(self, key: Key, value: bytes, type: int) -> bool:
@@ -154,7 +155,7 @@ class Vault:
                 return self._open(key, bytes(rows[0][0]))
         raise Missing(
             f"secret {name!r} not found in project {project}, domain {domain} or globally; create it with: flyte "
-            f"create secret {name}"
+            f"create secret {_arguments((org, project, domain, name))}"
         )
 
 
@@ -165,7 +166,7 @@ class SecretApi(SecretService):  # type: ignore[misc]
     async def create_secret(self, request: Any, ctx: Any) -> Any:
         key, value = _key(request.id), _value(request.secret_spec)
         if not await self._keeper.create(key, value, request.secret_spec.type):
-            raise Exists(f"secret {key[3]!r} already exists; delete it first: flyte delete secret {key[3]}")
+            raise Exists(f"secret {key[3]!r} already exists; delete it first: flyte delete secret {_arguments(key)}")
         return CreateSecretResponse()
 
     async def update_secret(self, request: Any, ctx: Any) -> Any:
@@ -205,6 +206,12 @@ def _key(id: Any) -> Key:
     if id.project and not id.domain:
         raise InvalidRequest("a project-scoped secret also needs a domain")
     return normalize_org(id.organization), id.project, id.domain, id.name
+
+
+def _arguments(key: Key) -> str:
+    """For `flyte create secret` and `flyte delete secret`, where a name alone means the global secret."""
+    _, project, domain, name = key
+    return name + (f" --project {project}" if project else "") + (f" --domain {domain}" if domain else "")
 
 
 def _value(spec: Any) -> bytes:

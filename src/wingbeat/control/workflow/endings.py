@@ -70,7 +70,8 @@ class Aborts:
         if record.tracked:
             raise NotNow(
                 f"action {id.action!r} of run {id.run!r} runs outside of this server, which cannot terminate it; stop "
-                f"the whole program where it runs (Ctrl-C). If it has already exited: flyte abort run {id.run}"
+                f"the whole program where it runs (Ctrl-C). If it has already exited: flyte abort run {id.run} "
+                f"--project {id.project} --domain {id.domain}"
             )
         doomed = _subtree(await self._of_run(id.run_id), id.action)
         # Together, so that they share a commit.

@@ -49,15 +49,19 @@ def placement(secret: Any) -> Placement:
     return Placement(variables=(default, old), told={"FLYTE_SECRETS_ENV_PREFIX": OLD_PREFIX})
 
 
+def describe_missing(name: str, project: str, domain: str) -> str:
+    """The suggested command has a scope, because a global secret is readable by every project."""
+    return (
+        f"the secret {name!r}, which does not exist in project {project}, domain {domain} or globally; "
+        f"create it: flyte create secret {name} --project {project} --domain {domain}"
+    )
+
+
 def usable(secret: Any, value: bytes | None, *, project: str, domain: str) -> bytes:
     """The value of a secret that a task asks for. Raises PermanentPluginError where there is none, and for a variable
     that no variable can hold."""
     if value is None:
-        raise PermanentPluginError(
-            "SecretNotFound",
-            f"the task needs the secret {secret.key!r}, which does not exist in project {project}, domain {domain} "
-            f"or globally; create it: flyte create secret {secret.key}",
-        )
+        raise PermanentPluginError("SecretNotFound", f"the task needs {describe_missing(secret.key, project, domain)}")
     if secret.mount_requirement != secret.FILE:
         try:
             value.decode()

@@ -33,7 +33,7 @@ from wingbeat.execution import ResourceManager, TaskExecutionContext, render
 from wingbeat.execution.flyte_state import CONNECTOR_META, read_web_state
 from wingbeat.execution.gob import BadGob
 from wingbeat.execution.variables import argument_variables
-from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.common.secrets import Secrets, describe_missing
 from wingbeat.plugins.connector.client import AWAY, Connector, Connectors
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, Reason
@@ -216,11 +216,8 @@ class ConnectorPlugin:
             group, key = (named[name].group, named[name].key) if name in named else ("", name)
             value = await self._secrets.value(context.id, group, key)
             if value is None:
-                raise PermanentPluginError(
-                    "SecretNotFound",
-                    f"the task needs the secret {key!r}, which does not exist in project {context.id.project}, domain "
-                    f"{context.id.domain} or globally; create it: flyte create secret {key}",
-                )
+                missing = describe_missing(key, context.id.project, context.id.domain)
+                raise PermanentPluginError("SecretNotFound", f"the task needs {missing}")
             values[argument] = value.decode()
         return Connection(task_type=context.template.type, secrets=values)
 
