@@ -1,5 +1,6 @@
 """Each check has a case in which it is not content, and says what to do."""
 
+import contextlib
 import datetime as dt
 import json
 import socket
@@ -8,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from wingbeat.apps.local.certificates import LEAF_DAYS, Authority
 from wingbeat.cli import checks
 from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.disk import file_system_type
@@ -97,6 +99,31 @@ def test_a_shared_server_as_root_without_sandboxes_gets_warnings(settings, monke
     monkeypatch.setattr("os.geteuid", lambda: 0)
     warned = {finding.check for finding in run_checks(load_settings()) if finding.level is Level.WARN and finding.todo}
     assert warned & {"isolation", "user"} == expected
+
+
+def warnings_of(cli):
+    findings = json.loads(cli("doctor", "-o", "json").out)
+    return {finding["check"]: finding["detail"] for finding in findings if finding["level"] == "WARN"}
+
+
+def test_the_options_of_the_running_server_are_checked(cli, tmp_path):
+    issued = dt.datetime.now(dt.UTC) - dt.timedelta(days=LEAF_DAYS - 5)
+    (tmp_path / "api.pem").write_text("".join(Authority(tmp_path).certificate(["localhost"], issued)))
+    with contextlib.chdir(tmp_path):
+        assert cli("up", "--detach", "--auth", "--isolation", "host", "--tls", "api.pem").code == 0
+    warnings = warnings_of(cli)
+    assert f"{tmp_path / 'api.pem'} expires on" in warnings["certificate"]
+    assert "sandboxes are off" in warnings["isolation"] and "settings" not in warnings
+
+    (cli.data / "wingbeat.yaml").write_text("isolation: sandbox\nauth: true")
+    warnings = warnings_of(cli)
+    assert "sandboxes are off" in warnings["isolation"]
+    assert warnings["settings"] == f"isolation is sandbox in {cli.data}/wingbeat.yaml, but the running server has host"
+
+
+def test_an_option_of_doctor_overrides_the_running_server(cli, tmp_path):
+    assert cli("up", "--detach").code == 0
+    assert cli("doctor", "--python", tmp_path / "missing").code == 1
 
 
 def test_a_running_server_is_found_and_its_port_is_no_problem(cli: Cli) -> None:

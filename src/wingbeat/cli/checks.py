@@ -26,6 +26,7 @@ from wingbeat.cli.expiry import expiry_of
 from wingbeat.cli.interpreter import look_at, package_version
 from wingbeat.cli.running import data_dir_option, readiness, try_rpc
 from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
+from wingbeat.cli.served_settings import as_served
 from wingbeat.installation import app_proxy, extra_command, install_command
 from wingbeat.sdk.internals import FEATURES
 from wingbeat.server.config.fields import DEFAULT_PORT
@@ -50,7 +51,10 @@ class Finding:
 
 
 def run_checks(settings: Settings) -> list[Finding]:
-    return [finding for check in CHECKS for finding in check(settings)]
+    settings, unused = as_served(settings)
+    todo = "restart the server, without an option or variable that overrides it"
+    findings = [finding for check in CHECKS for finding in check(settings)]
+    return findings + [Finding("settings", Level.WARN, detail, todo) for detail in unused]
 
 
 def _server(settings: Settings) -> Iterator[Finding]:
@@ -214,8 +218,7 @@ def _storage(settings: Settings) -> Iterator[Finding]:
 
 
 def _python(settings: Settings) -> Iterator[Finding]:
-    info = DataFolder(settings.data_dir).server()
-    python = look_at(Path(info.python) if info and settings.origins["python"] == "default" else settings.python)
+    python = look_at(settings.python)
     if python.problem:
         yield Finding("task Python", Level.FAIL, python.problem, python.remedy)
         return

@@ -27,6 +27,7 @@ from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
+from wingbeat.cli.served_settings import checked_values
 from wingbeat.installation import app_proxy, extra_command
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.fields import DEFAULT_PORT
@@ -79,6 +80,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         _warn_of_private_storage(settings)
         if settings.auth:
             warn_of_passwords(arguments)
+        configured = checked_values(settings)
         settings = _choose_isolation(settings, folder)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)
@@ -108,6 +110,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             client_url=settings.client_url if settings.auth else "",
             trust_boundary=_trust_boundary(settings) if settings.auth else "",
             isolation=settings.isolation,
+            settings=configured,
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)

@@ -89,6 +89,8 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     trust_boundary: str = ""
     isolation: str = "host"
     """The mode that is active."""
+    settings: dict[str, str | bool] = {}
+    """Those that `wingbeat doctor` checks."""
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""
