@@ -37,6 +37,20 @@ def test_failures_are_grouped_by_error(page):
     expect(row(page, "model.depth=")).to_have_count(6)
 
 
+def test_a_search_that_is_still_pending_does_not_undo_a_change_of_view(page):
+    page.clock.install()
+    page.goto(f"{LAB}/runs/sweep-deep")
+    failures = page.get_by_role("tab", name="Failures")
+    expect(failures).to_be_visible()
+    page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 60)
+    page.get_by_label("Find actions").fill("fit")
+    failures.click()
+    page.clock.run_for(1000)
+    page.clock.resume()
+    expect(page).to_have_url(re.compile("q=fit"))
+    expect(failures).to_have_attribute("aria-selected", "true")
+
+
 def test_usage_is_charted_while_an_attempt_runs_and_kept_afterwards(page, shop, tmp_path):
     page.goto(shop.lab("crunch", "crunch", "--gate", str(tmp_path / "gate")))
     tab(page, "Usage")

@@ -87,7 +87,23 @@ async def test_a_search_takes_other_spellings_of_a_value(served):
     await served.make.action(run, "s", parent="a0", input_uri=await served.make.inputs("s", **inputs))
     for search in ("lr=1e-5", "lr=0.00001", "one=1", "day=2026-01-02", "day=2026-01-02T09:00+09:00", "wait=PT30M"):
         assert (await get(served, "input-search", run=run.run, search=search))["actions"] == ["s"], search
+    for search in ("wait=30m", "wait=0.5h", "wait=29m60s"):
+        assert (await get(served, "input-search", run=run.run, search=search))["actions"] == ["s"], search
     assert not (await get(served, "input-search", run=run.run, search=f"big={2**53 + 1}"))["actions"]
+
+
+@pytest.mark.parametrize("padding", [40, 200])
+async def test_long_values_that_differ_only_in_the_middle_are_told_apart(served, padding):
+    def uri(region):
+        return f"s3://lake/{'x' * padding}/region={region}/{'y' * padding}/part-0.parquet"
+
+    run = (await served.make.root(phase=P.SUCCEEDED)).run_id
+    for name in ("eu", "us"):
+        await served.make.action(run, name, parent="a0", input_uri=await served.make.inputs(name, path=uri(name)))
+    labels = await get(served, "inputs", run=run.run, actions="eu,us")
+    assert labels["eu"] != labels["us"]
+    for region, expected in {"eu": ["eu"], "US": ["us"], "nowhere": []}.items():
+        assert (await get(served, "input-search", run=run.run, search=f"path={uri(region)}"))["actions"] == expected
 
 
 def test_a_log_search_goes_by_the_visible_text(tmp_path):
@@ -207,3 +223,9 @@ def test_a_log_line_keeps_only_its_colour_codes():
     assert line_text("1%\r\x1b[2K\x1b]0;title\x07\x1b[32mdone") == {"text": "done", "styled": "\x1b[32mdone"}
     assert line_text("plain") == {"text": "plain"}
     assert "styled" not in line_text("\x1b[32m" + "x" * 5000)
+
+
+async def test_reserved_disk_space_does_not_count_as_used(tmp_path, monkeypatch):
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=250, used=20, free=70))
+    status = await server_status.ServerMonitor(tmp_path, {}, {}).status()
+    assert (status["disk_total"] - status["disk_free"], status["disk_free"]) == (20, 70)

@@ -5,7 +5,7 @@ import { get } from "../api/http";
 import { resourceUrl } from "../api/queries";
 import type { Resources } from "../api/types";
 import { useNamed } from "../lib/location";
-import { differing, label, sample, type Inputs } from "./labels";
+import { labelsOf, sample, type Inputs } from "./labels";
 import type { Node, Tree } from "./tree";
 
 const PER_REQUEST = 100;
@@ -48,8 +48,8 @@ export function useLabels(tree: Tree, shown: Node[]): Map<string, string> {
   return useMemo(() => {
     const labels = new Map<string, string>();
     for (const calls of Map.groupBy(data ?? [], ([id]) => family(tree.nodes.get(id))).values()) {
-      const names = differing(calls.map(([, inputs]) => inputs));
-      for (const [id, inputs] of calls) labels.set(id, label(inputs, names));
+      const texts = labelsOf(calls.map(([, inputs]) => inputs));
+      calls.forEach(([id], index) => labels.set(id, texts[index] ?? ""));
     }
     return labels;
   }, [data, tree]);

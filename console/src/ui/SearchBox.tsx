@@ -36,6 +36,7 @@ export function SearchBox({ label, placeholder = label, value = "", onChange }: 
       placeholder={placeholder}
       leftSection={<Search size={14} />}
       value={text}
+      onBlur={() => send.flush()}
       onChange={({ target }) => {
         setText(target.value);
         send(target.value);

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
+import hashlib
 import json
 import re
 from collections.abc import Iterator, Sequence
@@ -23,6 +24,7 @@ from pydantic import TypeAdapter
 
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection, Database, DatabaseUnavailable
+from wingbeat.server.config.quantities import parse_seconds
 from wingbeat.server.console import literals
 from wingbeat.server.console.query import InputSearchQuery, InputsQuery
 from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
@@ -31,7 +33,7 @@ MAX_ACTIONS = 100
 MAX_BYTES = 2**20
 """Larger inputs get no summary."""
 MAX_FIELDS = 32
-MAX_VALUE = 60
+MAX_VALUE, KEPT_ENDS = 250, 100
 MAX_MATCHES = 5000
 READS_PER_SEARCH = 2000
 CONCURRENT_READS = 16
@@ -111,7 +113,15 @@ def _spellings(value: str) -> Iterator[str]:
         time = dt.datetime.fromisoformat(value)
         yield (time.astimezone(dt.UTC) if time.tzinfo else time).replace(tzinfo=None).isoformat() + "Z"
     with contextlib.suppress(ValueError):
-        yield str(TypeAdapter(dt.timedelta).validate_python(value).total_seconds()).removesuffix(".0") + "s"
+        yield str(_seconds(value)).removesuffix(".0") + "s"
+
+
+def _seconds(duration: str) -> float:
+    """Of `1h30m`, `PT1H30M` or `1:30:00`. Raises ValueError."""
+    try:
+        return float(parse_seconds(duration))
+    except ValueError:
+        return TypeAdapter(dt.timedelta).validate_python(duration).total_seconds()
 
 
 async def _by_name(db: Database, source: str, run: Sequence[str], names: list[str]) -> dict[str, str]:
@@ -184,7 +194,9 @@ def _fields(name: str, value: Any) -> Iterator[str]:
 
 
 def _shorten(text: str) -> str:
-    """Keeps both ends, since paths differ at the end. PostgreSQL cannot store NUL."""
-    if len(text) > MAX_VALUE:
-        text = f"{text[: MAX_VALUE // 2 - 1]}…{text[-MAX_VALUE // 2 :]}"
-    return text.replace("\n", " ").replace("\0", "\ufffd")
+    """A digest replaces the middle of a long text, so that different texts stay different. PostgreSQL has no NUL."""
+    text = text.replace("\n", " ").replace("\0", "\ufffd")
+    if len(text) <= MAX_VALUE:
+        return text
+    digest = hashlib.sha256(text.casefold().encode()).hexdigest()[:12]
+    return f"{text[:KEPT_ENDS]}…{digest}…{text[-KEPT_ENDS:]}"

@@ -57,7 +57,8 @@ class ServerMonitor:
                 verb = "expired" if expires < now() else "expires"
                 problems.append(f"{name} certificate {verb} on {expires.date()}. Renew it.")
         disk = await asyncio.to_thread(shutil.disk_usage, self.data_dir)
-        return {"disk_free": disk.free, "disk_total": disk.total, "certificates": expiries, "problems": problems}
+        usable = disk.used + disk.free  # Without reserved blocks, as in the percentage that `df` shows.
+        return {"disk_free": disk.free, "disk_total": usable, "certificates": expiries, "problems": problems}
 
 
 def certificate_files(settings: Settings, api: Path | None) -> dict[str, ReadCertificate]:
