@@ -37,3 +37,10 @@ def test_a_public_url_with_a_path_is_refused(team, tmp_path):
     options = ("--auth", "--tls", "proxy", "--public-url", "https://example.com/flyte", "--data-dir", tmp_path)
     result = team.run("wingbeat", "up", *options, check=False)
     assert result.code == 2 and "https://example.com/flyte has a path" in result.flat
+
+
+@pytest.mark.parametrize(("role", "warned"), [("viewer", True), ("none", True), ("runner", False), ("admin", False)])
+def test_a_project_role_below_the_role_in_all_projects_gets_a_warning(team, role, warned):
+    name, _ = team.user({"*": "runner"})
+    report = team.wingbeat("users", "set-role", name, f"default={role}").flat
+    assert (f"{name} is still runner in default" in report) == warned

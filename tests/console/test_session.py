@@ -109,6 +109,18 @@ def test_an_admin_manages_users_and_their_keys(page, team):
     audit(page, "role")
     button(dialog, "Set role").click()
     expect(user).to_contain_text("viewer in all projects")
+
+    button(user, "Set role").click()
+    expect(dialog.get_by_label("Project")).to_have_value("*")
+    expect(dialog.get_by_label("Role")).to_have_value("viewer")
+    dialog.get_by_label("Project").select_option("default")
+    expect(dialog.get_by_label("Role")).to_have_value("runner")
+    expect(dialog.locator(".notice")).to_have_count(0)
+    dialog.get_by_label("Role").select_option("none")
+    expect(dialog.locator(".notice")).to_contain_text("analyst stays viewer in default")
+    audit(page, "role-warning")
+    button(dialog, "Cancel").click()
+
     confirm(page, "Revoke", within=user)
     second = new_key(page, "Add key", within=user, inspect=lambda: audit(page, "key"))
     assert (roles(first), roles(second)) == (401, {"*": "viewer", "default": "runner"})

@@ -31,12 +31,12 @@ function Users() {
   const [{ q }, update] = useUrlState();
   const [issued, setIssued] = useState<Issued>();
   const [removed, setRemoved] = useState("");
-  const operations = ({ name }: User) =>
+  const operations = ({ name, roles }: User) =>
     isExternal(name) ? (
       <span className="dim">Managed by the identity provider</span>
     ) : (
       <Group gap="xs" wrap="nowrap">
-        <SetRole name={name} />
+        <SetRole name={name} roles={roles} />
         <AddKey name={name} onIssued={setIssued} />
         <Remove name={name} onRemoved={(result) => setRemoved(removal(name, result))} />
       </Group>

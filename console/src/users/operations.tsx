@@ -1,15 +1,19 @@
 import { NativeSelect, Text, TextInput } from "@mantine/core";
+import { useState } from "react";
 import { post } from "../api/http";
 import { useProjects } from "../api/projects";
 import { useSession } from "../api/session";
-import type { IssuedKey, Key, Offboarded } from "../api/types";
+import type { IssuedKey, Key, Offboarded, User } from "../api/types";
 import { Confirm } from "../ui/Dialog";
 import { Notice } from "../ui/states";
 
 export const users = <T,>(verb: string, request: object = {}) => post<T>(`/wingbeat/users/${verb}`, request);
 
 export type Issued = IssuedKey & { name: string };
+type Access = Pick<User, "name" | "roles">;
 type Fields = Partial<Record<string, string>>;
+
+const ROLES = ["none", "viewer", "runner", "admin"];
 
 const roles = ({ project = "", role }: Fields) => ({ [project]: role });
 const lifetime = ({ days }: Fields) => (days ? Number(days) * 86_400 : null);
@@ -42,14 +46,15 @@ export function AddKey({ name, onIssued }: { name: string; onIssued: (issued: Is
   );
 }
 
-export function SetRole({ name }: { name: string }) {
+export function SetRole(user: Access) {
+  const { name } = user;
   return (
     <Confirm
       label="Set role"
       title={`Change the access of ${name}`}
       perform={(fields) => users("set-role", { name, roles: roles(fields) })}
     >
-      <RoleFields removable />
+      <RoleFields user={user} />
       <OwnAccount name={name} />
     </Confirm>
   );
@@ -87,9 +92,16 @@ function OwnAccount({ name }: { name: string }) {
   return useSession()?.user === name && <Notice state="waiting">This is your own account. You may lose access.</Notice>;
 }
 
-function RoleFields({ removable }: { removable?: boolean }) {
+/** For an existing user, the fields start at a role that they have. */
+function RoleFields({ user }: { user?: Access }) {
   const preferred = useSession()?.project ?? "";
-  const projects = new Set([preferred, ...useProjects().map(({ id = "" }) => id)]);
+  const held = new Map(Object.entries(user?.roles ?? {}));
+  const projects = new Set([preferred, ...useProjects().map(({ id = "" }) => id), ...held.keys()]);
+  projects.delete("*");
+  const everywhere = held.get("*") ?? "none";
+  const roleIn = (project: string) => held.get(project) ?? everywhere;
+  const [project, setProject] = useState(["*", preferred, ...held.keys()].find((id) => held.has(id)) ?? preferred);
+  const [role, setRole] = useState(held.get(project) ?? "runner");
   return (
     <>
       <NativeSelect
@@ -97,15 +109,27 @@ function RoleFields({ removable }: { removable?: boolean }) {
         size="sm"
         label="Project"
         data={[...projects, { value: "*", label: "All projects" }]}
+        value={project}
+        onChange={({ target }) => {
+          setProject(target.value);
+          if (user) setRole(roleIn(target.value));
+        }}
       />
       <NativeSelect
         name="role"
         size="sm"
         label="Role"
         description="Viewers look, runners also start and stop work, and admins also manage secrets and keys."
-        defaultValue="runner"
-        data={["viewer", "runner", "admin", ...(removable ? ["none"] : [])]}
+        data={user ? ROLES : ROLES.slice(1)}
+        value={role}
+        onChange={({ target }) => setRole(target.value)}
       />
+      {project !== "*" && ROLES.indexOf(role) < ROLES.indexOf(everywhere) && (
+        <Notice state="waiting">
+          {user?.name} stays {everywhere} in {project}, because the higher role counts. Lower their role in all projects
+          too.
+        </Notice>
+      )}
     </>
   );
 }

@@ -186,6 +186,18 @@ def set_role(server: Server, name: str, roles: dict[str, str]) -> None:
     for user in _ask(server, "list"):
         if user["name"] == name:
             click.echo(f"{name}: {_describe(user['roles'])}")
+            _warn_of_wider_role(name, roles, user["roles"].get("*", "none"))
+
+
+def _warn_of_wider_role(name: str, given: dict[str, str], everywhere: str) -> None:
+    rank = ("none", "viewer", "runner", "admin").index
+    for project, role in given.items():
+        if rank(role) < rank(everywhere):
+            click.echo(
+                f"Warning: {name} is still {everywhere} in {project}, because the higher role counts. To remove "
+                f"the role in all projects: wingbeat users set-role {shlex.quote(name)} none",
+                err=True,
+            )
 
 
 @users.command()
