@@ -48,7 +48,9 @@ def main(folder):
         return " ".join(set(server.go("probing", "shell", "--script", script)["outputs"][0].split()))
 
     def routers():
-        return {each for each in psutil.Process(server.pid).children(recursive=True) if each.name() == "slirp4netns"}
+        """`process_iter` skips a process that exits before its name is read."""
+        named = {each for each in psutil.process_iter(["name"]) if each.info["name"] == "slirp4netns"}
+        return named & set(psutil.Process(server.pid).children(recursive=True))
 
     server.up()
     try:
