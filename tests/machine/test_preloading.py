@@ -160,6 +160,12 @@ async def test_zygotes_are_evicted_for_each_other_and_for_tasks(lab, machine, mo
     await until(lambda: lab.zygotes() == 1)
 
 
+async def test_preloading_needs_no_function_that_condas_python_lacks(lab, machine):
+    missing = "[vars(os).pop(name, None) for name in ('memfd_create', 'pidfd_open')]"
+    (lab.site / "conda.pth").write_text(f"import os; exec({missing!r}, {{'os': os}})")
+    assert await lab.run(machine, 2) == ["None cold", "None warm"]
+
+
 async def test_an_idle_zygote_exits(lab, folders):
     async with folders.running(mode="zygote", zygote_idle=1, interpreter=lab.spec().interpreter) as machine:
         await machine.launch(parent := lab.spec(task="wait"))

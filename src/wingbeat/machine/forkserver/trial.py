@@ -29,11 +29,18 @@ from .stamps import content_stamp
 _THREAD_EXIT_SECONDS = 1.0
 
 
+def _unnamed_file(folder: str) -> int:
+    """Conda's Python has no `os.memfd_create`."""
+    descriptor, path = tempfile.mkstemp(dir=folder)
+    os.unlink(path)
+    return descriptor
+
+
 class Trial:
     def __init__(self, steps: list[Step], run: Callable[[Step], object]) -> None:
         """Starts it. `run` performs one step."""
         self._folder = tempfile.mkdtemp()
-        self._report = os.memfd_create("trial")
+        self._report = _unnamed_file(self._folder)
         self._pid = os.fork()
         if self._pid == 0:
             try:
@@ -68,7 +75,7 @@ class _Observer:
             os.mkdir(f"{folder}/{name}")
         os.chdir(f"{folder}/work")
         os.environ["TMPDIR"] = tempfile.tempdir = f"{folder}/tmp"
-        self._report, self._output = report, os.memfd_create("output")
+        self._report, self._output = report, _unnamed_file(folder)
         for stream in (1, 2):
             os.dup2(self._output, stream)
         self._stack: list[str] = []
