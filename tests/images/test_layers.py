@@ -28,6 +28,7 @@ from uv import find_uv_bin
 
 from wingbeat.images import sandbox, steps
 from wingbeat.images.failures import BadSpec, BuildFailed
+from wingbeat.images.protection import writable
 
 PROJECTS = Path(__file__).parent / "projects"
 needs_sandbox = pytest.mark.skipif(bool(sandbox.works()), reason=sandbox.works() or "there is one")
@@ -58,7 +59,9 @@ def test_of_pip_packages__a_replaced_module_does_not_run_the_earlier_bytecode(bu
         wheel(tmp_path, "finch", number)
     first, second = pip(tmp_path, "finch==1.0"), pip(tmp_path, "finch==2.0")
     unchecked = "invalidation_mode=c.PycInvalidationMode.UNCHECKED_HASH"
-    run(builds.build(spec(first)), f"import finch, py_compile as c; c.compile(finch.__file__, {unchecked})")
+    earlier = builds.build(spec(first))
+    with writable(Path(run(earlier, "import finch; print(finch.__cached__)")).parent):
+        run(earlier, f"import finch, py_compile as c; c.compile(finch.__file__, {unchecked})")
     assert run(builds.build(spec(first, second)), "import finch; print(finch.VERSION)") == "2.0"
 
 
