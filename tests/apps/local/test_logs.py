@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from contextlib import aclosing
 
 from local_support import HELLO, SERVE, House, revision
@@ -57,7 +58,11 @@ async def test_a_flood_fills_neither_the_disk_nor_the_way_of_others(house: House
             while len(list(folder.glob(f"{name}.log.*"))) < 2:
                 await asyncio.sleep(0.01)
         assert (await house.plane.ask()).startswith("hello ")
-        assert sum(file.stat().st_size for file in folder.iterdir()) < 400_000
+        size = 0
+        for file in folder.iterdir():
+            with contextlib.suppress(FileNotFoundError):  # Rotation goes on, and deletes old segments.
+                size += file.stat().st_size
+        assert size < 400_000
 
 
 def test_the_oldest_logs_are_removed(tmp_path) -> None:
