@@ -45,6 +45,7 @@ def library_options() -> dict[str, str]:
     for name, read in _READERS.items():
         package = sys.modules.get(top := name.partition(".")[0])
         with contextlib.suppress(Exception):  # not loaded, or another version
-            if not is_lazy(package) and not getattr(vars(package)["__spec__"], "_initializing", False):
+            spec = object.__getattribute__(package, "__spec__")  # A stand-in would wait for another thread's import.
+            if not is_lazy(package) and not getattr(spec, "_initializing", False):
                 found[f"an option of {top}"] = repr(read(sys.modules[name]))
     return found

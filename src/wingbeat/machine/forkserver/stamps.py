@@ -25,7 +25,10 @@ def module_file(module: object) -> str:
 
 def is_lazy(module: object) -> bool:
     """Whether it is a stand-in that is imported on first use, such as the SDK's for pandas."""
-    return type(module).__name__ == "_LazyModule" and type(module).__module__ == "importlib.util"
+    if type(module).__name__ != "_LazyModule" or type(module).__module__ != "importlib.util":
+        return False
+    # Newer Pythons change its class after the import, and older ones before.
+    return not object.__getattribute__(module, "__spec__").loader_state.get("is_loading")
 
 
 def stamp(path: str) -> int:
