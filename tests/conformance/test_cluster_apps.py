@@ -162,6 +162,12 @@ class Echo(http.server.BaseHTTPRequestHandler):
         self.rfile.read(1)
     def do_POST(self):
         time.sleep(float(self.headers.get("sleep", 0)))
+        if "early" in self.headers:
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(b"reading\\n")
+            self.wfile.write(self.rfile.read(int(self.headers["content-length"])))
+            return
         size = len(self.rfile.read(int(self.headers.get("content-length", 0))))
         seen = {name.lower(): value for name, value in self.headers.items()}
         self.send_response(200)
@@ -232,6 +238,20 @@ def test_the_gateway_enforces_keys_on_every_public_name_and_finds_a_long_name(se
         call(server, "wingbeat/apps/remove-key", key="phone")
         assert post(gateway, own, **bearer).status_code == 401
     until(lambda: is_unrouted(gateway, "shop.example.org"))
+
+
+def test_an_app_that_responds_before_the_upload_ends_gets_the_whole_body(server, gateway):
+    lines = [b"line %d\n" % number for number in range(10)]
+
+    def slowly():
+        for line in lines:
+            yield line
+            time.sleep(0.1)
+
+    with echo(server, "filter", securityContext={"allowAnonymous": True}) as host:
+        headers = {"early": "1", "content-length": str(sum(map(len, lines)))}
+        for _ in range(3):
+            assert post(gateway, host, slowly(), **headers).content == b"".join([b"reading\n", *lines])
 
 
 def test_a_websocket_outlives_the_request_timeout(server, gateway):

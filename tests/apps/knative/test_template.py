@@ -290,6 +290,13 @@ def test_the_service_carries_flytes_labels_and_annotations_a17_11(convert):
     assert owner(metadata["annotations"]) == APP
 
 
+@pytest.mark.parametrize(("protocol", "expected"), [("", "Enabled"), ("http1", "Enabled"), ("h2c", None)])
+def test_full_duplex_is_enabled_for_http1(convert, protocol, expected):
+    made = convert(container=container(ports=[ContainerPort(container_port=8080, name=protocol)]))
+    annotations = service(made, "flyte", [])["spec"]["template"]["metadata"].get("annotations", {})
+    assert annotations.get("features.knative.dev/http-full-duplex") == expected
+
+
 def test_a_private_app_has_no_address_outside(convert):
     labels = service(convert(ingress=IngressConfig(private=True)), "flyte", [])["metadata"]["labels"]
     assert labels["networking.knative.dev/visibility"] == "cluster-local"

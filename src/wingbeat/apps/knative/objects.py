@@ -45,6 +45,9 @@ GRACE = "wingbeat.dev/grace-period"
 """On a pod: the seconds that it has to terminate."""
 STARTED = "wingbeat.dev/started"
 """On a template. It changes at a start, to make Knative create a revision if the stop left the template as it was."""
+FULL_DUPLEX = "features.knative.dev/http-full-duplex"
+"""On a template. Without it, Knative's proxies close an HTTP/1 request's body when the response starts, which truncates
+both. HTTP/2 is always full duplex, and Knative logs an error for each such request if the annotation is set."""
 MAX_SPEC = 200 * 1024
 """Bytes of text; all annotations together may have 256 KiB."""
 
@@ -77,6 +80,8 @@ def service(revision: Revision, namespace: str, traffic: list[Json], *, gateway:
         annotations[SPEC] = text
     metadata = revision.template.get("metadata") or {}
     marked = {**metadata, "labels": {**(metadata.get("labels") or {}), NUMBER: str(revision.number)}}
+    if not revision.h2c:
+        marked["annotations"] = {FULL_DUPLEX: "Enabled", **(metadata.get("annotations") or {})}
     spec: Json = {"template": {**revision.template, "metadata": marked}}
     if traffic:
         spec["traffic"] = traffic
