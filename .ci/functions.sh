@@ -17,15 +17,20 @@ isolated() {
 # unprivileged COMMAND...: runs it as `nobody` if this user is root.
 unprivileged() { python scripts/unprivileged.py bash -c '. .ci/functions.sh && "$@"' unprivileged "$@"; }
 
-# unlocked RESOLUTION: tests with the dependencies that uv picks by that strategy.
+# conda_python VERSION: prints the path of conda-forge's interpreter, which it installs into the tool cache.
+conda_python() { PYTHONPATH=scripts python -c "from tool_cache import conda_program; print(conda_program('python=$1', 'python'))"; }
+
+# unlocked RESOLUTION [PYTHON]: tests with the dependencies that uv picks by that strategy. With another interpreter it
+# adds the preloading tests, because preloading depends on details of the import system.
 unlocked() {
 	local venv=$STAGE_TMP/venv
-	python -m venv "$venv" &&
-		python -m uv pip compile pyproject.toml --all-extras --resolution "$1" --no-header --no-annotate -o "$venv/pins" &&
+	"${2:-python}" -m venv "$venv" &&
+		python -m uv pip compile pyproject.toml --python "$venv" --all-extras --resolution "$1" --no-header --no-annotate -o "$venv/pins" &&
 		python -m uv pip install -q --python "$venv" -r "$venv/pins" --group dev -e . &&
 		"$venv/bin/python" scripts/tests.py --dependencies &&
 		"$venv/bin/python" -m pytest tests/stores/test_{postgresql,kubernetes_store}.py &&
-		"$venv/bin/python" -m pytest tests/dataplane/test_{framing,streams,tls}.py -m slow
+		"$venv/bin/python" -m pytest tests/dataplane/test_{framing,streams,tls}.py -m slow &&
+		{ [ -z "${2:-}" ] || "$venv/bin/python" -m pytest tests/machine/test_{preloading,untested_libraries}.py; }
 }
 
 # Ignores our upper bound on the SDK, to show whether the bound can be raised.
