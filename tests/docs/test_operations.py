@@ -43,3 +43,14 @@ def test_every_tested_claim_of_the_support_matrix_names_its_stages() -> None:
         named = re.search(r" \(`([^()]+)`\)$", claim)
         assert named, f"end this with its stages in parentheses: {claim}"
         assert set(named[1].split("`, `")) <= set(stages), claim
+
+
+def test_commands_for_a_shared_server_use_the_data_folder_and_user_of_the_system_unit():
+    unit = dict(re.findall(r"^(\w+)=(.+)", (ROOT / "deploy/systemd/wingbeat.service").read_text(), re.M))
+    program, data_dir = unit["ExecStart"].split(" up ")
+    for page in ("hosts", "production", "upgrade"):
+        commands = re.findall(rf"(sudo.*) {program} (\w+) (.*)", (DOCS / f"operations/{page}.md").read_text())
+        assert commands, page
+        for sudo, name, options in commands:
+            assert data_dir in options, (page, name)
+            assert sudo == ("sudo" if name in ("users", "backup") else f"sudo -u {unit['User']}"), (page, name)
