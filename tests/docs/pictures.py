@@ -22,6 +22,9 @@ def views(page: Page) -> Iterator[str]:
     page.goto(f"{PROJECT}/runs/second?tab=logs")
     expect(rows.filter(has_text="cached")).to_have_count(3, timeout=TIMEOUT)
     expect(page.get_by_role("log")).to_contain_text("best of 4 trials", timeout=TIMEOUT)
+    rows.filter(has_text="gamma=0.1, cached").click()
+    page.get_by_role("tab", name="Overview").click()
+    expect(page.get_by_role("link", name="first", exact=True)).to_be_visible(timeout=TIMEOUT)
     yield "cache"
 
     page.goto(f"{PROJECT}/apps/wine")
@@ -33,7 +36,7 @@ def take_pictures(url: str, folder: Path) -> list[str]:
     names = []
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=find(), args=FLAGS)
-        page = browser.new_page(base_url=url, viewport={"width": 1280, "height": 600}, timezone_id="UTC")
+        page = browser.new_page(base_url=url, viewport={"width": 1600, "height": 600}, timezone_id="UTC")
         for view in views(page):
             names.append(f"tutorial-{view}.png")
             page.screenshot(path=folder / names[-1], animations="disabled")
