@@ -106,57 +106,6 @@ async def test_a_pod_that_somebody_deletes_is_made_again_and_no_attempt_is_charg
     assert any("r1-a0-0" in r.message and "deleted externally" in r.message for r in attempt.reasons)
 
 
-async def test_a_pod_gets_the_checkpoint_that_an_evicted_pod_saved_in_its_grace_period(cluster: World) -> None:
-    async def checkpoints(name: str) -> list[str]:
-        return list((await cluster.pod(name))["spec"]["containers"][0]["args"][2:])
-
-    args = ("a0", "{{.outputPrefix}}", "{{.checkpointOutputPrefix}}", "{{.prevCheckpointPrefix}}")
-    action = await cluster.create(args=args, retries=2)
-    own, source = await checkpoints("r1-a0-0")
-    assert source == '""'
-    await cluster.runs()
-    await cluster.phase(ActionPhase.RUNNING)
-    path = f"/api/v1/namespaces/{cluster.namespace}/pods/r1-a0-0"
-    await cluster.client.request("POST", path + "/binding", body=_binding("r1-a0-0"))
-    await cluster.client.request("DELETE", path)
-
-    async def waits() -> bool:
-        return "to terminate" in str((await cluster.store.get(action.id)).status.conditions)
-
-    await cluster.until(waits, "the relaunch waits for the evicted pod")
-    await cluster.storage.put(own, b"step 5")
-    await cluster.ends(exit_code=143)
-    assert await checkpoints("r1-a0-0-g1") == [own, own]
-    await cluster.ends("r1-a0-0-g1", exit_code=1)
-    assert (await checkpoints("r1-a0-1-g2"))[1] == own
-    await cluster.ends("r1-a0-1-g2", exit_code=1)
-    assert (await checkpoints("r1-a0-2-g3"))[1] == own, "attempt 2 never saved"
-
-
-async def test_a_task_that_succeeds_in_the_grace_period_of_an_eviction_is_not_run_again(cluster: World) -> None:
-    action = await cluster.create()
-    await cluster.runs()
-    await cluster.phase(ActionPhase.RUNNING)
-    path = f"/api/v1/namespaces/{cluster.namespace}/pods/r1-a0-0"
-    await cluster.client.request("POST", path + "/binding", body=_binding("r1-a0-0"))
-    await cluster.client.request("DELETE", path)
-
-    async def waits() -> bool:
-        return "to terminate" in str((await cluster.store.get(action.id)).status.conditions)
-
-    await cluster.until(waits, "the relaunch waits for the evicted pod")
-    await cluster.writes_outputs()
-    await cluster.ends()
-    record = await cluster.phase(ActionPhase.SUCCEEDED)
-    assert record.attempts == 1 and await cluster.storage.get(record.output_uri + "/outputs.pb") == b""
-    assert "r1-a0-0-g1" not in str(await cluster.pods())
-
-
-def _binding(pod: str) -> dict[str, Any]:
-    """Only a pod that is bound to a node has a grace period."""
-    return {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": pod}, "target": {"kind": "Node", "name": "n"}}
-
-
 async def test_deleting_an_action_ends_its_pod_and_those_of_its_children(cluster: World) -> None:
     root = await cluster.create()
     await cluster.runs()

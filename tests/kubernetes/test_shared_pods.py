@@ -431,3 +431,27 @@ async def test_an_action_in_a_shared_pod_resumes_from_its_own_checkpoint(cluster
     record = await cluster.phase(ActionPhase.SUCCEEDED, RUN.action("a"))
     assert record.attempts == 1
     assert len(cluster.begun()) == 2
+
+
+async def test_a_retry_gets_the_checkpoint_saved_while_the_shared_pod_terminated(cluster, monkeypatch):
+    handle, saved, sources = cluster.shared.handle, [], []
+
+    async def terminated():
+        return not cluster.shared.workers.still_in(action.metadata.uid)
+
+    async def delayed(context):
+        if context.attempt == 2 and not saved:
+            saved.append(context.paths.checkpoint_of(1))
+            await cluster.storage.put(saved[0], b"half")
+            await cluster.until(terminated, "the shared pod has terminated")
+        elif context.attempt == 2:
+            sources.append(context.paths.previous_checkpoint)
+        return await handle(context)
+
+    monkeypatch.setattr(cluster.shared, "handle", delayed)
+    action = await cluster.begin("a", "stubborn", timeout=1, retries=1)
+
+    async def launched():
+        return sources
+
+    assert set(await cluster.until(launched, "the retry is launched")) == set(saved)

@@ -19,10 +19,8 @@ RETRY_SECONDS = 5.0
 
 
 def needs_lookup(action: TaskAction, state: EngineState) -> bool:
-    """Whether a relaunch is due. This holds until the plugin commits to the launch, because the previous pod may still
-    save while the plugin waits for it to terminate. Flyte's executor counts relaunches only in `system_failures`."""
-    relaunch = bool(state.generation or action.status.system_failures)
-    return relaunch and state.plugin is None and state.started_at is None
+    """Whether a relaunch has yet to start. Flyte's executor counts relaunches only in `system_failures`."""
+    return bool(state.generation or action.status.system_failures) and state.started_at is None
 
 
 async def newest_checkpoint(storage: Storage, context: TaskExecutionContext) -> int | None:

@@ -32,7 +32,7 @@ from wingbeat.engine.steps import Step, next_step
 from wingbeat.engine.timeouts import overdue
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import ContextBuilder, Workload, Workloads
-from wingbeat.execution import BadOutputBase
+from wingbeat.execution import AttemptPaths, BadOutputBase
 from wingbeat.execution.fields import Mode, review_template
 from wingbeat.plugins import PluginRegistry, Transition
 from wingbeat.resources import ActionId, ActionPhase, CacheStatus, PluginPhase, Reason, TaskAction
@@ -219,16 +219,23 @@ class Controller:
 
     async def _find_checkpoint(self, r: _Reconcile, workload: Workload) -> Decision | None:
         """A decision to wait while the storage is unavailable: starting without the checkpoint would overwrite it."""
-        if self._storage is None or not checkpoints.needs_lookup(r.action, r.state):
+        if (storage := self._storage) is None or not checkpoints.needs_lookup(r.action, r.state):
             return None
+
+        async def refresh_paths() -> AttemptPaths:
+            found = await self._workloads.find_checkpoint(workload, storage)
+            if found and found != r.state.checkpoint:
+                r.events += (Reason(f"resuming from the checkpoint of attempt {found}", r.now),)
+            r.state = msgspec.structs.replace(r.state, checkpoint=found)
+            return workload.context.paths
+
+        workload.context = msgspec.structs.replace(workload.context, refresh_paths=refresh_paths)
         try:
-            found = await self._workloads.find_checkpoint(workload, self._storage)
+            if r.state.plugin is None:
+                await refresh_paths()
         except StorageUnavailable as error:
             log.warning("checkpoint lookup failed", run=r.action.id.run, action=r.action.id.action, error=str(error))
             return self._decide(r, checkpoints.wait_for_storage(workload.context))
-        if found and found != r.state.checkpoint:
-            r.events += (Reason(f"resuming from the checkpoint of attempt {found}", r.now),)
-        r.state = msgspec.structs.replace(r.state, checkpoint=found)
         return None
 
     async def _call_plugin(self, r: _Reconcile, workload: Workload) -> Decision:

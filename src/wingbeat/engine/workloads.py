@@ -98,8 +98,9 @@ class Workloads:
     async def find_checkpoint(self, workload: Workload, storage: Storage) -> int | None:
         """Point the workload at the newest checkpoint, and return its attempt. Raises StorageUnavailable."""
         try:
-            found = await self._with_timeout(newest_checkpoint(storage, workload.context))
-        except OutOfPatience:
+            async with asyncio.timeout(self._timeout.seconds):
+                found = await newest_checkpoint(storage, workload.context)
+        except TimeoutError:
             raise StorageUnavailable(f"no response within {self._timeout.seconds:g} s") from None
         workload.context = resuming_from(workload.context, found)
         return found

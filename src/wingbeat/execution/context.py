@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
@@ -30,6 +31,9 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     """Variables of the contract and of the run; the plugin adds what is its own."""
     state: dict[str, Any] | None = None
     now: dt.datetime
+    refresh_paths: Callable[[], Awaitable[AttemptPaths]] | None = None
+    """Before a relaunch, returns `paths` with the checkpoint that is the newest now. A plugin whose `abort` returns
+    while the task can still save must call it once the task has ended. Raises StorageUnavailable."""
 
     @property
     def id(self) -> ActionId:

@@ -203,11 +203,9 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         before = self._still_going(context.action.metadata.uid)
         if before is not None:
             return self._wait_for(before)
-        if context.generation:
-            if context.generation >= context.attempt and (finished := await self._finished_meanwhile(context)):
-                return finished
-            for uri in (context.paths.error, context.paths.outputs, context.paths.report):
-                await self._storage.delete_prefix(uri)
+        if context.generation >= context.attempt and (finished := await self._finished_meanwhile(context)):
+            return finished
+        context = await self._prepare_launch(context)
         template = await self._pod_template(context.template.metadata.pod_template_name)
         try:
             body = await self._build(context, template)
@@ -233,6 +231,15 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             can_wait=True,
             check_after=self._settings.pod_pending_timeout or None,
         )
+
+    async def _prepare_launch(self, context: TaskExecutionContext) -> TaskExecutionContext:
+        """Discard the results of earlier launches and pick up their last checkpoint. Their pods must have ended."""
+        if context.generation:
+            for uri in (context.paths.error, context.paths.outputs, context.paths.report):
+                await self._storage.delete_prefix(uri)
+        if context.refresh_paths is None:
+            return context
+        return msgspec.structs.replace(context, paths=await context.refresh_paths())
 
     async def _finished_meanwhile(self, context: TaskExecutionContext) -> Transition | None:
         """The result of an evicted launch that succeeded within its grace period. Running it again would repeat its

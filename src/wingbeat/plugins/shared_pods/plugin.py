@@ -76,9 +76,7 @@ class SharedPodPlugin(PodPlugin):
             if before := self.workers.still_in(uid):
                 return self._wait_for(before)
             token = launch_token(context)
-            if context.generation:
-                for uri in (context.paths.error, context.paths.outputs, context.paths.report):
-                    await self._storage.delete_prefix(uri)
+            context = await self._prepare_launch(context)
         pool = self.workers.pool(context, token)
         if (end := self.workers.ends.get(token)) is not None:
             return await self._pod_ended(context, end)
