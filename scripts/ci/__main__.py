@@ -118,6 +118,8 @@ def main() -> int:
     state = OK if all(row.state == OK for row in rows) else FAILED
     tests, skipped = sum(row.tests for row in rows), sum(row.skipped for row in rows)
     total = Result(state, time.monotonic() - begin, tests, skipped, "prepared" if options.prepare else f"at {commit}")
+    for stage, result in results.items():
+        sys.stdout.writelines(f"failed in {stage.name}: {failure}\n" for failure in result.failures[:10])
     _print_table([*((stage.name, result) for stage, result in results.items()), ("total", total)])
     return int(state != OK)
 

@@ -16,6 +16,8 @@ class Case:
     seconds: float
     skipped: str | None
     """The reason."""
+    failure: str | None
+    """The first line of the message."""
 
     @property
     def id(self) -> str:
@@ -27,7 +29,9 @@ def read(folder: Path) -> Iterator[Case]:
         for case in ElementTree.parse(path).iter("testcase"):
             skip = case.find("skipped")
             reason = None if skip is None else skip.get("message", "")
-            yield Case(case.get("file", ""), case.get("name", ""), float(case.get("time", 0)), reason)
+            problems = (each.get("message", "") for each in case if each.tag in ("failure", "error"))
+            failure = next((message.partition("\n")[0] for message in problems), None)
+            yield Case(case.get("file", ""), case.get("name", ""), float(case.get("time", 0)), reason, failure)
 
 
 def slowest_files(cases: Iterable[Case], count: int = 5) -> list[tuple[str, float]]:

@@ -24,6 +24,7 @@ class Result:
     tests: int = 0
     skipped: int = 0
     note: str = ""
+    failures: tuple[str, ...] = ()
 
 
 class Runner:
@@ -83,7 +84,8 @@ class Runner:
                 write(f"unlisted skip: {case.id}: {case.skipped}")
         notes = [f"exit code {process.returncode}"] if process.returncode else []
         notes += [f"skips not listed in .ci/stages.toml: {len(unlisted)}"] if unlisted else []
-        return Result(FAILED if notes else OK, seconds, len(cases), len(skipped), "; ".join(notes))
+        failures = tuple(f"{case.id}: {case.failure[:200]}" for case in cases if case.failure is not None)
+        return Result(FAILED if notes else OK, seconds, len(cases), len(skipped), "; ".join(notes), failures)
 
     def _may_skip(self, case: reports.Case) -> bool:
         return any(skip.covers(case.id) and self._host.problem(skip.without) for skip in self._skips)

@@ -140,3 +140,13 @@ def test_a_wrong_table_is_explained(project, table, words):
     project.define(table)
     done = project.run("--list")
     assert done.returncode == 2 and words in done.stderr
+
+
+def test_failed_tests_are_named_above_the_table(project):
+    project.write(
+        "tests/test_x.py", "def test_a(): raise OSError('no\\nmore')\ndef test_b(): pass\ndef test_c(x): pass"
+    )
+    project.define(stage("one", "pytest tests"))
+    first, second = project.run("one").stdout.splitlines()[-5:-3]
+    assert first == "failed in one: tests/test_x.py::test_a: OSError: no"
+    assert second.startswith("failed in one: tests/test_x.py::test_c: failed on setup")
