@@ -148,3 +148,13 @@ def test_logs_have_colours(page):
     expect(log.get_by_text("failed", exact=True)).to_have_css("font-weight", "700")
     words = ("failed", "<b>plain</b>", "yellow")
     assert len({log.get_by_text(each, exact=True).evaluate("e => getComputedStyle(e).color") for each in words}) == 3
+
+
+def test_a_truncated_label_leaves_room_for_the_cached_mark(page, shop):
+    shop.finish_in_lab("sweep-again", "sweep", "--depths", "[2]", "--year", "2025")
+    page.set_viewport_size({"width": 360, "height": 900})
+    page.goto(f"{LAB}/runs/sweep-again")
+    note = row(page, "city=Lima").get_by_title("city=Lima, cached")
+    note.scroll_into_view_if_needed()
+    assert note.get_by_text("city=Lima").evaluate("label => label.scrollWidth > label.clientWidth")
+    expect(note.get_by_text("cached")).to_be_in_viewport(ratio=0.99)

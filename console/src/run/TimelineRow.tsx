@@ -41,9 +41,8 @@ export const TimelineRow = memo(function TimelineRow(props: Props) {
   const { node, depth, open } = row;
   const Chevron = open ? ChevronDown : ChevronRight;
   const expandable = node.children.length > 0;
-  const note =
-    [visible(label), remark(node)].filter(Boolean).join(", ") ||
-    (node.parent && !node.parent.action ? node.id.slice(0, 6) : "");
+  const notes = [visible(label), remark(node)].filter(Boolean);
+  const note = notes[0] ?? (node.parent && !node.parent.action ? node.id.slice(0, 6) : "");
   return (
     <div
       id={`row-${index}`}
@@ -72,8 +71,9 @@ export const TimelineRow = memo(function TimelineRow(props: Props) {
         <span className="truncate" title={node.name}>
           {visible(node.name)}
         </span>{" "}
-        <span className="truncate dim" title={note}>
-          {note}
+        <span className="truncate dim" title={notes.join(", ") || note}>
+          <span className="truncate">{note}</span>
+          {notes[1] && <span>, {notes[1]}</span>}
         </span>
       </span>
       <Bars node={node} critical={critical} from={from} until={until} />
