@@ -62,7 +62,7 @@ def open_editor(cluster, keys, release, run):
     options = f"--debug --name {run} --env _F_CS_RP={release}"
     printed = cluster.shell(f"COLUMNS=200 flyte --output-format table-simple run {options} programs/hook.py double")
     link = re.search(r"(?<=DebuggerURL:)https\S+/debugger", "".join(printed.split()))
-    assert link, printed
+    assert link, printed + cluster.shell(f"flyte get logs {run}")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=find(), args=["--disable-gpu"])
         page = browser.new_context(ignore_https_errors=True).new_page()

@@ -5,6 +5,7 @@ import hashlib
 import http.server
 import json
 import threading
+from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 COMMIT = "a" * 40
@@ -26,11 +27,22 @@ class Handler(http.server.BaseHTTPRequestHandler):
                 self.server.downloads += [file] * (self.command == "GET")
                 return (folder / name / file).read_bytes()
             case [file]:
-                return (folder / file).read_bytes()
+                return folder / file
+
+    def stream(self, path):
+        """Responds before reading the file: the SDK's download of code-server has a read timeout of 5 s."""
+        with path.open("rb") as file:
+            self.send_response(200)
+            self.send_header("content-length", path.stat().st_size)
+            self.end_headers()
+            if self.command != "HEAD":
+                self.connection.sendfile(file)
 
     def do_GET(self):
         if (body := self.content()) is None:
             return self.send_error(404)
+        if isinstance(body, Path):
+            return self.stream(body)
         body = body if isinstance(body, bytes) else json.dumps(body).encode()
         self.send_response(200)
         headers = {"content-length": len(body), "etag": hashlib.sha256(body).hexdigest(), "x-repo-commit": COMMIT}
