@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import urllib.request
 
 import pytest
 from faults_support import check_nothing_left, overlaps, stamps, starts, until
@@ -127,3 +128,16 @@ def test_a_terminated_server_ends_like_a_stopped_one(server, folder):
     server.up("--cpus", "4")
     assert server.summary(run)["phases"] == {"SUCCEEDED": 2}
     check_nothing_left(server)
+
+
+def test_a_tasks_deeply_nested_folders_are_removed_and_the_server_starts_again(server):
+    server.up()
+    assert server.go("nesting", "nest", "--depth", "1500")["phase"] == "SUCCEEDED"
+    attempts = server.data / "attempts"
+    until(lambda: not [*attempts.glob("*/work")], 30, "the removal of the working folder")
+    server.stop()
+    server.up()
+    with urllib.request.urlopen(f"{server.url}/readyz") as response:
+        assert response.status == 200
+    assert "RecursionError" not in server.log()
+    assert "could not remove" not in server.log()

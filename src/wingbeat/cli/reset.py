@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-from pathlib import Path
 from typing import Any
 
 import click
@@ -11,9 +9,9 @@ import click
 from wingbeat.cli.errors import CliError, command, explained
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.sdk.removal import remove_tree
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.local.folder import DataFolder
-from wingbeat.storage.readonly import set_tree_writable
 
 KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation", "preloading"})
 """Settings, and what clients know the server by."""
@@ -47,18 +45,9 @@ def reset(yes: bool, **values: Any) -> None:
             names = ", ".join(path.name for path in doomed)
             click.confirm(f"Remove all runs and data in {folder.path} ({names})?", abort=True)
         end_leftovers(folder)
-        for path in doomed:
-            _remove(path)
+        if left := [str(path) for path in doomed if not remove_tree(path)]:
+            raise CliError(f"could not remove {', '.join(left)}; delete the remaining files as their owner", "")
     click.echo(f"Removed {len(doomed)} entries from {folder.path}.")
     for name, place in (("database", settings.database), ("storage", settings.storage)):
         if place:
             click.echo(f"The {name} is outside the data folder and was not touched: {settings.shown()[name]}")
-
-
-def _remove(path: Path) -> None:
-    """Links are removed, never what they lead to."""
-    if path.is_dir() and not path.is_symlink():
-        set_tree_writable(path, True, files=False)
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)

@@ -13,12 +13,11 @@ import contextlib
 import errno
 import fcntl
 import os
-import shutil
-import stat
 import time
 from collections.abc import Iterator
 
 from . import trees
+from .removal import remove_tree
 from .visibility import INCOMING as INCOMING
 from .visibility import writable_mount
 
@@ -59,7 +58,7 @@ def new_folder(root: str, target: str = "") -> Iterator[str]:
     try:
         yield path
     finally:
-        shutil.rmtree(path, ignore_errors=True)
+        remove_tree(path)
         os.close(descriptor)
 
 
@@ -138,8 +137,4 @@ def remove_abandoned(folder: int, name: str) -> bool:
             return False
     finally:
         os.close(descriptor)
-    if stat.S_ISDIR(found.st_mode):
-        shutil.rmtree(name, dir_fd=folder)
-    else:
-        os.unlink(name, dir_fd=folder)
-    return True
+    return remove_tree(name, dir_fd=folder)

@@ -19,7 +19,7 @@ def sweep_projects(root: str) -> None:
         for project in list(Path(root, staging.INCOMING, staging.PROJECTS).iterdir()):
             with contextlib.suppress(OSError), open_folder(project, ()) as links:
                 for name in os.listdir(links):  # noqa: PTH208
-                    with contextlib.suppress(OSError, RecursionError):
+                    with contextlib.suppress(OSError):
                         _sweep_link(root, links, name)
 
 

@@ -11,12 +11,12 @@ from __future__ import annotations
 import datetime as dt
 import hashlib
 import os
-import shutil
 from pathlib import Path
 
 import msgspec
 
 from wingbeat.apps.backend import AppId, Revision
+from wingbeat.sdk.removal import remove_tree
 
 
 class Instance(msgspec.Struct, kw_only=True):
@@ -84,4 +84,4 @@ def load_all(root: Path) -> list[tuple[Path, AppState]]:
 
 
 def remove(folder: Path) -> None:
-    shutil.rmtree(folder, ignore_errors=True)
+    remove_tree(folder)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import builtins
 import json
 import os
-import shutil
 import signal
 import sys
 import tempfile
@@ -19,6 +18,7 @@ import time
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from ...sdk.removal import remove_tree
 from ..system import host
 from . import libraries, state
 from .loading import Step, enclosing, transparent
@@ -56,7 +56,7 @@ class Trial:
         os.waitid(os.P_PID, self._pid, os.WEXITED | os.WNOWAIT)
         os.killpg(self._pid, signal.SIGKILL)
         os.waitpid(self._pid, 0)
-        shutil.rmtree(self._folder, ignore_errors=True)
+        remove_tree(self._folder)
         with open(self._report, "rb") as report:
             report.seek(0)
             if not (lines := report.readlines()):

@@ -7,10 +7,11 @@ import errno
 import fcntl
 import hashlib
 import os
-import stat
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path
+
+from wingbeat.sdk.removal import remove_tree as remove_tree
 
 MAX_TMPDIR = 39
 """Bytes. Socket paths are limited to 107, and Ray puts its sockets 68 bytes below TMPDIR."""
@@ -90,39 +91,3 @@ def _digest(text: str) -> str:
 def _check_owner(path: Path) -> None:
     if path.lstat().st_uid != os.geteuid():
         raise PermissionError(errno.EACCES, f"{path} belongs to another user; ask its owner to remove it")
-
-
-def remove_tree(path: Path) -> None:
-    """Also with read-only folders in it. Links are not followed."""
-    with contextlib.suppress(OSError):
-        try:
-            path.rmdir()
-        except NotADirectoryError:
-            if path.is_symlink():
-                path.unlink()
-        except OSError:
-            _remove_folder(None, str(path))
-
-
-def _remove_folder(parent: int | None, name: str) -> None:
-    """One pass, relative to descriptors. An entry that cannot be removed does not stop the others."""
-    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-    try:
-        folder = os.open(name, flags, dir_fd=parent)
-    except PermissionError:
-        os.chmod(name, stat.S_IRWXU, dir_fd=parent)
-        folder = os.open(name, flags, dir_fd=parent)
-    try:
-        if ~os.fstat(folder).st_mode & stat.S_IRWXU:
-            os.fchmod(folder, stat.S_IRWXU)
-        for entry in list(os.scandir(folder)):
-            try:
-                if entry.is_dir(follow_symlinks=False):
-                    _remove_folder(folder, entry.name)
-                else:
-                    os.unlink(entry.name, dir_fd=folder)
-            except OSError:
-                continue
-    finally:
-        os.close(folder)
-    os.rmdir(name, dir_fd=parent)
