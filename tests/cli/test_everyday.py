@@ -13,6 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.support.commands import run_command
+from tests.support.server import Server
 
 from wingbeat.apps.local.ports import free_port
 from wingbeat.server.local.folder import process_start
@@ -66,8 +67,6 @@ def check_tasks(cli, python):
 
 
 def test_tasks_behave_as_in_a_pod(cli):
-    cli.data.mkdir(parents=True, exist_ok=True)
-    (cli.data / "layout").write_text("1\n")  # as an earlier release left it, so only tested libraries are preloaded
     check_tasks(cli, sys.executable)
     why = cli("why", "everyday").out
     assert why.count("imported numpy; later attempts can have them preloaded") == 1, why
@@ -98,3 +97,18 @@ def test_tasks_apps_and_commands_work_without_linux_interfaces(cli, tmp_path, re
     assert "Stopped the server" in wingbeat("stop")
     log = cli.folder.log_file.read_text()
     assert "spawn" in log and "Traceback" not in log
+
+
+@pytest.mark.parametrize("remembered", [False, True], ids=["flag", "folder of 0.2.0"])
+def test_untested_libraries_are_preloaded_where_that_was_chosen(tmp_path, remembered):
+    server = Server(tmp_path / "data", tmp_path / "home")
+    if remembered:
+        server.data.mkdir()
+        (server.data / "layout").write_text("1\n")
+        (server.data / "preloading").write_text("all\n")
+    server.up(*(() if remembered else ("--preload-libraries", "all")))
+    try:
+        runs = [server.go("preloaded", "main") for _ in range(2)]
+        assert "preloaded jmespath, numpy" in server.wingbeat("why", runs[1]["run"]).flat
+    finally:
+        server.stop()

@@ -46,7 +46,7 @@ def test_prune_says_what_would_go_and_changes_nothing(server, outcome):
     assert why(server, "to-explain").code == 0 and outcome.logs()
 
 
-def test_a_new_data_folder_preloads_an_untested_library(server):
+def test_a_new_data_folder_preloads_only_tested_libraries(server):
     runs = [server.go("preloaded", "main") for _ in range(2)]
     assert [run["outputs"] for run in runs] == [[2]] * 2
-    assert "preloaded jmespath, numpy" in why(server, runs[1]["run"]).flat
+    assert "preloaded numpy; imported by each attempt: jmespath (not tested" in why(server, runs[1]["run"]).flat

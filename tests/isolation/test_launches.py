@@ -6,6 +6,7 @@ import shutil
 import signal
 import socket
 import sys
+import sysconfig
 import tempfile
 import uuid
 import venv
@@ -14,7 +15,7 @@ from pathlib import Path
 import msgspec
 import psutil
 import pytest
-from tests.machine.machine_support import GIB, Folders, ended, reached, until
+from tests.machine.machine_support import GIB, Folders, a0, ended, pack, reached, until
 
 import wingbeat
 from wingbeat.machine import BudgetSettings, LaunchError, Mount, ProcessState
@@ -158,3 +159,48 @@ def test_a_worker_opens_logs_only_in_its_folder(tmp_path):
         log.feed(f"\x1et open {number} {line.format(tmp_path)}\n".encode())
     log.close()
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["1.log", "logs", "own.log"]
+
+
+COUNTS_GPUS = """import ctypes
+GPU = ctypes.pythonapi.access({node!r}, 0) == 0  # Like a CUDA library: once, and unseen by Python.
+"""
+GPU_TASK = """import flyte, networkx
+env = flyte.TaskEnvironment(name="e")
+
+@env.task
+def show() -> None:
+    print("GPU found:", networkx.GPU)
+"""
+
+
+@pytest.mark.parametrize("preload", [[], ["networkx"]], ids=["automatic", "explicit"])
+async def test_a_library_that_looks_for_a_gpu_at_import_finds_it_in_every_launch(
+    folders, tmp_path, monkeypatch, preload
+):
+    (devices := tmp_path / "host/dev").mkdir(parents=True)
+    for name in ("nvidia0", "nvidiactl"):
+        (devices / name).touch()
+    isolate = gpus.isolate
+    monkeypatch.setattr(gpus, "isolate", lambda assigned: isolate(assigned, devices.parent))
+    venv.create(environment := tmp_path / "environment", symlinks=True)
+    (site,) = environment.glob("lib/*/site-packages")
+    (site / "ours.pth").write_text(f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})")
+    (site / "networkx").mkdir()
+    (site / "networkx/__init__.py").write_text(COUNTS_GPUS.format(node=bytes(devices / "nvidiactl")))
+    (data := tmp_path / "data").mkdir()
+    bundle = pack(data, {"tiny_tasks.py": GPU_TASK})
+    fields = {"interpreter": str(environment / "bin/python"), "mounts": (Mount(str(data), str(data), True),)}
+    budget = BudgetSettings(cpus=4, memory=8 * GIB, gpus=1, devices=("0",), startups=4)
+    found, notes = [], []
+    async with folders.running(
+        mode="zygote", sandboxes=sandboxes(environment), budget=budget, preload=preload
+    ) as machine:
+        for number, count in enumerate((1, 1, 1, 0, 0)):
+            spec = msgspec.structs.replace(a0(folders, bundle, f"t{number}", "show"), gpus=count, **fields)
+            await machine.launch(spec)
+            notes.append((await ended(machine, spec.token, 60)).imports)
+            found += [line.split()[-1] for line in folders.output(spec.token) if line.startswith("GPU found:")]
+    assert found == ["True"] * 3 + ["False"] * 2, folders.log("t0")
+    assert all(note.startswith("libraries not preloaded: in a sandbox") for note in notes[:3]), notes
+    assert [token for token in ("t0", "t3") if "fresh interpreter" in str(folders.log(token))] == ["t0"] * len(preload)
+    assert preload or notes[-1].startswith("preloaded networkx")

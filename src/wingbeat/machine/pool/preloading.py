@@ -90,6 +90,10 @@ class Preloading:
         key = _key(launch.spec, env, sandbox) if self._enabled else None
         if key is None:
             return None, None
+        if sandbox is not None and launch.spec.gpus:
+            # A sandbox's template has no device nodes, and native code may keep a count of zero from its import.
+            launch.imports = "libraries not preloaded: in a sandbox, they would not find the GPU"
+            return None, None
         token = launch.spec.token
         self._keys[token] = key
         if key not in self._profiles and (saved := self._learned.take_profile(key.name)):

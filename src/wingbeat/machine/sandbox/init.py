@@ -33,6 +33,8 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
         os.close(output)
         runtime.environment.carry(request["token"])
         host.set_process_name(host.SANDBOX_INIT)
+        if request["devices"] and runtime.configuration["forced"]:
+            no_fork = "the modules of --preload were imported without the GPU"
         start = runtime.plan(request["argv"], request["env"], no_fork)
         kernel.unshare(kernel.NET)
         network = os.open("/proc/self/ns/net", os.O_RDONLY)

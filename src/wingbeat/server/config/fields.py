@@ -297,7 +297,7 @@ class MachineFields:
     preload_libraries: Literal["auto", "all", "tested"] = Field(
         "auto",
         description="Which libraries `auto_preload` covers: `all` that pass a trial import, or only those `tested` "
-        "with Wingbeat. `auto` is `all`, except in a data folder created before this setting existed.",
+        "with Wingbeat. `auto` is `tested`, except in a data folder created by release 0.2.0.",
     )
     pass_env: Names = Field(
         (),

@@ -7,7 +7,7 @@ port          the port to take again, because live tasks and clients know it
 apps-port     the same for apps, and apps-internal-port for those who call them from this computer
 server.json   who holds the lock; stale when nobody does
 isolation     `sandbox` if that is the default under --auth
-preloading    `all` if that is the default of --preload-libraries
+preloading    `all` if that is the default of --preload-libraries; only release 0.2.0 wrote it
 caches/       downloads that the sandboxes of a project share
 flyte.yaml    the clients' configuration
 auth/         with --auth: the owner's token, the TLS certificate and the local CA
@@ -136,8 +136,6 @@ class DataFolder:
                 trial.write(bytes(1 << 20))
                 trial.flush()
                 os.fsync(trial.fileno())
-            if not layout:  # New, and not restored from a backup.
-                self._write("preloading", "all\n")
             if layout != str(LAYOUT):
                 self._write("layout", f"{LAYOUT}\n")
             if not self._read("id"):
