@@ -3,9 +3,10 @@
 ARG WINGBEAT
 FROM ${WINGBEAT}
 USER 0
+# Buildah needs netavark even with chroot isolation, but Debian only recommends it.
 RUN export PATH="$PATH:/usr/sbin:/sbin" \
     && apt-get update \
-    && apt-get install -y --no-install-recommends buildah ca-certificates \
+    && apt-get install -y --no-install-recommends buildah netavark ca-certificates \
     && rm -rf /var/lib/apt/lists
 RUN mkdir -p /etc/containers/registries.conf.d \
     && echo 'unqualified-search-registries = ["docker.io"]' > /etc/containers/registries.conf.d/search.conf \
