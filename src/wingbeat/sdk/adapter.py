@@ -59,9 +59,9 @@ def main(argv: list[str]) -> None:
     found = [point for point in entry_points(group="console_scripts") if point.name == name]
     if not found:
         sys.exit(f"wingbeat: {sys.executable} has no command {name!r}; install the SDK there: pip install flyte")
+    sys.argv = argv
     require()
     extend_to_children(os.environ)
-    sys.argv = argv
     sys.exit(found[0].load()())
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 from typing import NamedTuple
 
+from . import unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .modules import LOADERS, PROGRAMS
 from .needs import resolve as resolve
@@ -56,6 +57,9 @@ FEATURES = {
     "data frame errors": Feature(
         ("flyte.io._dataframe.dataframe:get_credentials_error(uri,protocol)",),
         "the error for a missing data frame may not name it",
+    ),
+    "unpickling errors": Feature(
+        tuple(unpickling.NEEDS.values()), "the error of a notebook's task or app that does not load names no versions"
     ),
     "secret masking": Feature(
         (

@@ -6,7 +6,7 @@ LOADERS = {
     "a0": ("flyte._internal.runtime.entrypoints", ("load_task", "load_pkl_task")),
     "fserve": ("flyte._bin.serve", ("load_app_env", "load_pkl_app_env")),
 }
-"""The SDK's functions that import the user's file."""
+"""The SDK's functions that import the user's file, and that unpickle a notebook's code."""
 PRELOAD = (
     "flyte",
     "flyte.errors",

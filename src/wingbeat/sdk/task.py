@@ -9,7 +9,7 @@ import sys
 from importlib import import_module
 from importlib.metadata import entry_points
 
-from . import editor, internals, masking, passthrough, storage
+from . import editor, internals, masking, passthrough, storage, unpickling
 from .roots import STORAGE_VARIABLE
 
 REFUSED = 78
@@ -43,6 +43,8 @@ def require(*, main: bool = True) -> None:
     """Install, and exit if this launch needs a patch that does not fit."""
     if main:
         editor.install()
+        if "--pkl" in sys.argv:
+            unpickling.install(sys.argv[0].rpartition("/")[2])
     risks = {
         storage.FEATURE: os.environ.get(STORAGE_VARIABLE) and "files could be lost",
         masking.FEATURE: json.loads(os.environ.get(masking.SOURCES_VARIABLE, "[]")) and "errors could reveal secrets",

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
-_POD_MODULES = ("needs", "reusable.output", "reusable.execution", "reusable.server")
+_POD_MODULES = ("needs", "modules", "unpickling", "reusable.output", "reusable.execution", "reusable.server")
 """In import order."""
 _POD_PROGRAM = """\
 import importlib.machinery, importlib.util, sys

@@ -10,6 +10,7 @@ import importlib
 import os
 from typing import Any
 
+from ..unpickling import install as explain_unpickling
 from .output import current
 
 KINDS = 1000
@@ -176,6 +177,7 @@ class TaskRunner:
         """Have the SDK say in its own words why the task cannot be loaded: it writes the error file."""
         models = importlib.import_module("flyte.models")
         entrypoints = importlib.import_module("flyte._internal.runtime.entrypoints")
+        explain_unpickling("a0")
         bundle = None
         if given["tgz"] or given["pkl"]:
             bundle = models.CodeBundle(
