@@ -68,6 +68,7 @@ class Builds:
         secrets: dict[str, str] | None = None,
         limits: Limits = DEFAULTS,
         force: bool = False,
+        options: dict[str, Any] | None = None,
         **environ: str,
     ) -> Environment:
         self.said = io.StringIO()
@@ -84,6 +85,7 @@ class Builds:
             environ={**kept, **environ},
             secrets=values,
             limits=limits,
+            **(options or {}),
         )
         return builder.build(recipe, Context(context) if context else None, force=force)
 

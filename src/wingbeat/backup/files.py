@@ -16,6 +16,7 @@ _EXCLUDED = (
     *("apps/replicas/*/app.json*", "apps/data-plane/*", "auth/owner.token", "auth/server.*"),
     # Environments hold absolute paths, and are rebuilt from their recipes.
     *("images/envs", "images/leases", "images/locks"),
+    *("images/files", "images/work", "images/homes", "images/sizes"),
     # These have their own sections.
     *("wingbeat.db*", "storage"),
     *("server.log*", "transfer/incoming", "lost+found", STAGING),

@@ -46,13 +46,16 @@ def list_images(output: str, **values: Any) -> None:
             info.names[0] if info.names else "(shared base)",
             info.environment.python_version,
             info.environment.sdk_version,
+            size_text(info.total_size),
             size_text(info.environment.size),
             _ago(info.last_used),
             "in use" if info.leases else "",
         )
         for info in found
     ]
-    _table(("DIGEST", "NAME", "PYTHON", "FLYTE", "SIZE", "USED", ""), rows)
+    _table(("DIGEST", "NAME", "PYTHON", "FLYTE", "SIZE", "EXCLUSIVE", "USED", ""), rows)
+    total = EnvironmentStore(settings.data_dir / "images").measure()[1].total
+    click.echo(f"Total: {size_text(total)}. Environments share files; removing one frees its exclusive size.")
 
 
 @images.command("show")
@@ -72,7 +75,7 @@ def show_image(image: str, output: str, **values: Any) -> None:
         ("names", ", ".join(info.names) or "none: it is a base of other images"),
         ("Python", f"{environment.python_version}  {environment.interpreter}"),
         ("flyte", environment.sdk_version),
-        ("size", f"{size_text(environment.size)} exclusive; the rest is shared with other images"),
+        ("size", f"{size_text(info.total_size)}, of which {size_text(environment.size)} is not shared"),
         (
             "made",
             f"{_ago(environment.created_at)}" + (f", by run {environment.build_run}" * bool(environment.build_run)),
@@ -189,6 +192,7 @@ def _facts(info: EnvironmentInfo) -> dict[str, Any]:
         "interpreter": environment.interpreter,
         "flyte": environment.sdk_version,
         "bytes": environment.size,
+        "total_bytes": info.total_size,
         "created_at": environment.created_at.isoformat(),
         "last_used": info.last_used.isoformat(),
         "in_use_by": list(info.leases),

@@ -38,7 +38,7 @@ def built_environments(data_dir: Path) -> dict[str, str]:
         return {}
     from wingbeat.images import EnvironmentStore
 
-    infos = EnvironmentStore(data_dir / "images").list()
+    infos = EnvironmentStore(data_dir / "images").list(measure=False)
     parents = {info.environment.parent for info in infos}
     return {
         it.interpreter: f"environment {it.digest[:12]} (flyte {it.sdk_version})"

@@ -4,35 +4,30 @@ image with the same beginning shares. A build starts from the longest beginning 
 
 from __future__ import annotations
 
-import contextlib
 import datetime as dt
 import errno
-import filecmp
-import os
 import platform
-import shutil
-import stat
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from pathlib import Path
 
 import msgspec
 
-from wingbeat.images import sandbox
+from wingbeat.images import bytecode, protection, sandbox, trees
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BuildFailed, DiskFull
+from wingbeat.images.file_store import FileStore, NewFile
 from wingbeat.images.isolation import StepIsolation
-from wingbeat.images.limits import DEFAULTS, Limits
-from wingbeat.images.protection import make_folders_writable, remove_tree
-from wingbeat.images.pythons import Python, choose, links
+from wingbeat.images.limits import DEFAULTS, Limits, size_text
+from wingbeat.images.pythons import Python, choose, installation
 from wingbeat.images.recipe import AnyLayer, Commands, Recipe, base_digest, digest_of, layer_digest
 from wingbeat.images.running import Log
-from wingbeat.images.site import Site, disk_size, too_large
+from wingbeat.images.site import Site, size_problem
 from wingbeat.images.steps import Steps
 from wingbeat.images.store import READY, SETTLED, Environment, EnvironmentStore, Stage
 from wingbeat.images.tools import Tools
-from wingbeat.machine.launch.copying import copy_file
+from wingbeat.sdk.removal import remove_tree
 
 _MACHINES = {"x86_64": "amd64", "aarch64": "arm64"}
 
@@ -53,6 +48,10 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     def installs(self) -> bool:
         """Otherwise its layers only add files and settings, and execute nothing."""
         return any(layer.installs for layer in self.layers)
+
+    @property
+    def runs_commands(self) -> bool:
+        return any(isinstance(layer, Commands) and layer.installs for layer in self.layers)
 
 
 def nodes_of(recipe: Recipe, context: Context | None, python: Python, project: str = "") -> list[Node]:
@@ -127,7 +126,7 @@ class Builder:
         scratch = Path(tempfile.mkdtemp(prefix="wingbeat-build-"))
         isolation = self._isolation and msgspec.structs.replace(
             self._isolation,
-            pythons=tuple(link.parent.parent for link in links(Path(python.path))),
+            pythons=installation(python.path),
             sources=(scratch, *([context.folder] if context else [])),
         )
         tools = Tools(
@@ -167,12 +166,11 @@ class Builder:
                 assert ready is not None
                 return ready
             begin = time.monotonic()
-            if index == 0:
-                site = Site(directory=stage.directory, sdk=recipe.sdk)
-                steps.make_base(site, python.path)
-                parent = ""
-            else:
-                site, parent = self._clone(nodes, index, recipe, python, context, steps, stage)
+            site, parent, inherited = self._begin(nodes, index, recipe, python, context, steps, stage)
+            project = self._project if parent else ""
+            files = self._store.files(project)
+            if node.runs_commands:
+                bytecode.link_stored(site.directory, files)
             for layer in node.layers:
                 try:
                     steps.apply(site, layer, context)
@@ -180,17 +178,15 @@ class Builder:
                     if layer.title() not in error.message:
                         error.message = f"{layer.title()}: {error.message}"
                     raise
-            if node.installs or not parent:
-                steps.finish(site)
-            if self._isolation and node.installs:
-                share_files(stage.directory, self._store.directory(parent))
-            environment = self._commit(stage, site, node, parent, python)
-            if not self._isolation:
-                self._store.protect(node.digest)
+            size = self._store_files(site, node, files, inherited)
+            # Intermediate environments get theirs if they are ever used.
+            if node is nodes[-1] and (missing := bytecode.link_stored(site.directory, files)):
+                self._log.say(f"{len(missing):,} modules will be compiled in the background")
+            environment = self._commit(stage, site, node, parent, python, size)
             self._log.say(f"environment {node.digest[:12]} is ready ({time.monotonic() - begin:.1f} s)")
             return environment
 
-    def _clone(
+    def _begin(
         self,
         nodes: list[Node],
         index: int,
@@ -199,20 +195,24 @@ class Builder:
         context: Context | None,
         steps: Steps,
         stage: Stage,
-    ) -> tuple[Site, str]:
+    ) -> tuple[Site, str, Set[trees.Identity]]:
+        """The environment before a node's layers, its parent, and the files that it has from that."""
+        heading = f"step {index + 1} of {len(nodes)}: environment {nodes[index].digest[:12]}"
+        if index == 0:
+            self._log.say(heading)
+            site = Site(directory=stage.directory, sdk=recipe.sdk)
+            steps.make_base(site, python.path)
+            return site, "", set()
         before = nodes[index - 1].digest
-        # Commands may write into files in place, which would write into those of the environment before as well.
-        copies = any(isinstance(layer, Commands) and not layer.of_sdk for layer in nodes[index].layers)
-        # So may build backends, and the .pth files of installed packages.
-        copies |= self._isolation is not None and nodes[index].installs
         while True:
             parent = self._ready(nodes, index - 1, recipe, python, context, steps)
             with self._store.hold(before) as held:
                 if held is None:
                     continue  # removed since
+                self._log.say(f"{heading}, from {before[:12]}")
                 if not self._isolation:
                     self._store.protect(before)  # If an earlier release built it.
-                clone_tree(self._store.directory(before), stage.directory, copy=copies)
+                inherited = trees.clone(self._store.directory(before), stage.directory, _is_not_inherited)
             break
         site = Site(
             directory=stage.directory,
@@ -220,12 +220,36 @@ class Builder:
             variables=dict(parent.variables),
             workdir=parent.workdir,
             titles=parent.layers,
+            work=stage.work,
         )
-        return site, before
+        return site, before, inherited
 
-    def _commit(self, stage: Stage, site: Site, node: Node, parent: str, python: Python) -> Environment:
-        if why := too_large(stage.directory, self._limits):
+    def _store_files(self, site: Site, node: Node, files: FileStore, inherited: Set[trees.Identity]) -> int:
+        """Returns the bytes that the environment adds to the disk."""
+        cache = self._isolation.cache(base=not node.layers) if self._isolation else None
+        by_uv = not node.layers or (node.installs and not node.runs_commands)
+        found = protection.scan(site.directory, inherited, read_only=not self._isolation, follow=by_uv, within=cache)
+        if why := size_problem(found.size, self._limits):
             raise BuildFailed(why, "EnvironmentTooLarge")
+        if not found.new:
+            return found.folder_size
+        total = sum(file.info.st_size for file in found.new)
+        self._log.say(f"storing {len(found.new):,} files, {size_text(total)}")
+        stored = 0
+
+        def done(file: NewFile) -> None:
+            nonlocal stored
+            stored += file.info.st_size
+            self._log.progress(lambda: f"stored {size_text(stored)} of {size_text(total)}")
+
+        def waiting() -> None:
+            self._log.say("  waiting for another build to store its files")
+
+        added = files.add(site.directory, found.new, within=cache, waiting=waiting, done=done)
+        self._log.say(f"  {size_text(added)} of them were new")
+        return added + found.folder_size
+
+    def _commit(self, stage: Stage, site: Site, node: Node, parent: str, python: Python, size: int) -> Environment:
         tree = site.tree
         if tree.is_dir() and not any(tree.iterdir()):
             tree.rmdir()
@@ -239,13 +263,13 @@ class Builder:
             workdir=site.workdir,
             has_tree=tree.is_dir(),
             layers=site.titles,
-            size=disk_size(stage.directory, shared=False),
+            size=size,
             created_at=dt.datetime.now(dt.UTC),
             build_run=self._build_run,
             project=self._project if parent else "",
             sandboxed=self._isolation is not None,
         )
-        stage.commit(environment)
+        stage.commit(environment, read_only=not self._isolation)
         return environment
 
 
@@ -258,41 +282,10 @@ def sdk_version(directory: Path) -> str:
 
 def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
     """The same files in the (empty) folder `target`: hard links to them, or copies."""
-
-    def link(src: str, dst: str) -> str:
-        try:
-            os.link(src, dst, follow_symlinks=False)
-        except OSError as error:
-            if error.errno not in (errno.EXDEV, errno.EPERM, errno.EMLINK):
-                raise
-            copy_file(Path(src), Path(dst))
-        return dst
-
-    def left_out(folder: str, names: list[str]) -> list[str]:
-        # uv keeps the bytecode of a top-level module that it replaces, and Python may take that for current.
-        if Path(folder).name == "site-packages":
-            return ["__pycache__"]
-        return [READY, SETTLED] if Path(folder) == source else []
-
-    shutil.copytree(
-        source,
-        target,
-        symlinks=True,
-        dirs_exist_ok=True,
-        copy_function=(lambda src, dst: copy_file(Path(src), Path(dst))) if copy else link,
-        ignore=left_out,
-    )
-    make_folders_writable(target)
+    trees.clone(source, target, _is_not_inherited)
+    if copy:
+        trees.copy_shared_files(target)
 
 
-def share_files(directory: Path, parent: Path) -> None:
-    """Replace the copies that a finished layer has left unchanged with hard links to its parent's files."""
-    for folder, _, names in os.walk(directory):
-        originals = parent.resolve() / Path(folder).relative_to(directory)
-        for name in names if Path(os.path.realpath(originals)) == originals else ():
-            ours, theirs, link = Path(folder, name), originals / name, Path(folder, ".wingbeat-link")
-            with contextlib.suppress(OSError):
-                before, now = ((x.st_mode, x.st_mtime_ns) for x in (theirs.lstat(), ours.lstat()))
-                if before == now and stat.S_ISREG(now[0]) and filecmp.cmp(ours, theirs, shallow=False):
-                    link.hardlink_to(theirs)
-                    link.replace(ours)
+def _is_not_inherited(folder: str, name: str) -> bool:
+    return bytecode.is_bytecode(folder, name) if folder else name in (READY, SETTLED)

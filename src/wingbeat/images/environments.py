@@ -20,6 +20,7 @@ import msgspec
 from flyteidl2.core.tasks_pb2 import RuntimeMetadata, TaskTemplate
 from packaging.version import InvalidVersion, Version
 
+from wingbeat.images.compiler import Compiler
 from wingbeat.images.containers import Containers
 from wingbeat.images.isolation import BuildIsolation, is_builder
 from wingbeat.images.layout import files_and_view
@@ -98,10 +99,12 @@ class Environments:
         private: dict[str, str],
         containers: Containers | None = None,
         isolation: BuildIsolation | None = None,
+        compiler: Compiler | None = None,
     ) -> None:
         """`private` are the variables that builds get and no launch writes down. With `containers` tasks run in those
         of their images."""
         self._containers = containers
+        self._compiler = compiler
         self._engine = containers.engine if containers else ""
         self._store = store
         self._here = here
@@ -126,7 +129,8 @@ class Environments:
             return ""
         if isinstance(rule, Base):
             return await asyncio.to_thread(self._jobs.python_problem, rule)
-        if await asyncio.to_thread(self._known, rule) is not None:
+        if (found := await asyncio.to_thread(self._known, rule)) is not None:
+            await asyncio.to_thread(self._compile, found)
             return ""
         if await asyncio.to_thread(self._jobs.again, rule, rule.digest) is not None:
             return ""
@@ -243,7 +247,7 @@ class Environments:
     # -- in threads --------------------------------------------------------------------------------------------------
 
     def _held(self) -> list[str]:
-        return sorted({token for info in self._store.list() for token in info.leases})
+        return sorted({token for info in self._store.list(measure=False) for token in info.leases})
 
     def _known(self, rule: Named | Base | Overlay) -> Environment | None:
         """The ready environment of a rule. A name stands for what the image says, so another digest of the same name
@@ -266,7 +270,14 @@ class Environments:
             return None  # removed since
         if found is not None and not found.engine and self._isolation is None:
             self._store.protect(found.digest)  # If an earlier release built it.
+        if found is not None:
+            self._compile(found)
         return found
+
+    def _compile(self, environment: Environment) -> None:
+        """Not before it is protected, which replaces its files."""
+        if self._compiler is not None and (self._isolation or self._store.is_protected(environment.digest)):
+            self._compiler.request(environment)
 
     def _job(self, rule: Named | Base) -> Job | None:
         return self._jobs.base(rule) if isinstance(rule, Base) else self._jobs.again(rule, rule.digest)

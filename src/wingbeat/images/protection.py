@@ -1,76 +1,103 @@
-"""Write protection of built environments under `--isolation host`. A sandbox mounts them read-only instead."""
+"""What happens to an environment after its last step: its new files go to the file store, and under `--isolation host`
+it loses its write permissions. A sandbox mounts it read-only instead."""
 
 from __future__ import annotations
 
-import contextlib
 import os
-import shutil
+import re
 import stat
-import subprocess
-from collections.abc import Iterator
+from collections.abc import Set
 from pathlib import Path
 
+import msgspec
+
+from wingbeat.images.bytecode import is_bytecode
+from wingbeat.images.file_store import FileStore, NewFile
+from wingbeat.images.trees import WRITE, Identity, identity, restore_access, walk
+from wingbeat.images.trees import writable as writable
 from wingbeat.machine.system.processes import DATA_VARIABLE
 
-_WRITE = stat.S_IWUSR | stat.S_IWGRP | stat.S_IWOTH
 _ROOT_HOOK = "_wingbeat_read_only"
-_COMPILE_SECONDS = 600
+_PACKAGES = re.compile(r"lib/python3[^/]*/site-packages/")
+_INTERPRETER = re.compile(r"bin/python[\d.]*t?")
 
 
-def compile_command(directory: Path) -> list[str]:
-    """Compiles an environment's modules, because its tasks cannot store bytecode."""
-    return [str(directory / "bin" / "python"), "-I", "-S", "-m", "compileall", "-qq", "-j0", str(directory / "lib")]
+class Scan(msgspec.Struct):
+    new: list[NewFile] = []
+    size: int = 0
+    """Bytes on the disk of all of its files and folders."""
+    folder_size: int = 0
+
+
+def scan(
+    directory: Path,
+    inherited: Set[Identity] = frozenset(),
+    *,
+    read_only: bool,
+    follow: bool = False,
+    within: Path | None = None,
+) -> Scan:
+    """Find the files that are not `inherited`. With `follow`, new absolute links to files were made by uv and stand
+    for those files, if they lead `within` that folder.
+
+    Bytecode is removed, because it may be older than its source, and so is uv's lock, which must not be shared."""
+    found = Scan()
+    restore_access(directory)
+    (directory / ".lock").unlink(missing_ok=True)
+    for folder, entries in walk(directory):
+        if _PACKAGES.fullmatch(folder) and _add_root_hook(directory / folder):
+            entries[:] = os.scandir(directory / folder)
+        for entry in entries:
+            place, info = folder + entry.name, entry.stat(follow_symlinks=False)
+            if stat.S_ISDIR(info.st_mode):
+                restore_access(entry.path)
+                found.folder_size += info.st_blocks * 512
+            elif is_bytecode(folder, entry.name):
+                os.unlink(entry)
+                continue
+            elif identity(info) not in inherited:
+                is_link = follow and stat.S_ISLNK(info.st_mode) and _is_uv_link(entry, place, within)
+                if is_link:
+                    info = entry.stat()
+                elif stat.S_ISREG(info.st_mode) and not info.st_mode & stat.S_IRUSR:
+                    os.chmod(entry, info.st_mode | stat.S_IRUSR)
+                    info = os.lstat(entry)
+                if stat.S_ISREG(info.st_mode):
+                    found.new.append(NewFile(place, info, info.st_mode & 0o777 & ~(WRITE * read_only), is_link))
+            found.size += info.st_blocks * 512
+    return found
+
+
+def _is_uv_link(entry: os.DirEntry[str], place: str, within: Path | None) -> bool:
+    target = os.readlink(entry)
+    if not target.startswith(f"{within or ''}/") or _INTERPRETER.fullmatch(place):
+        return False
+    entry.stat()  # Raises if the cache was cleaned meanwhile.
+    return entry.is_file()
+
+
+def _add_root_hook(packages: Path) -> bool:
+    """Returns whether it was missing."""
+    if os.path.lexists(packages / f"{_ROOT_HOOK}.pth"):
+        return False
+    hook = f"import os; os.geteuid() or {DATA_VARIABLE!r} not in os.environ or __import__({_ROOT_HOOK!r})\n"
+    for suffix, text in ((".py", Path(__file__).with_name("root_hook.py").read_text()), (".pth", hook)):
+        (file := packages / f"{_ROOT_HOOK}{suffix}").unlink(missing_ok=True)
+        file.write_text(text)
+    return True
 
 
 def is_protected(directory: Path) -> bool:
-    return not directory.stat().st_mode & _WRITE
+    return not directory.stat().st_mode & WRITE
 
 
-def protect(directory: Path) -> None:
-    """Remove all write permissions. It executes the environment's Python. Safe to repeat after a crash."""
-    make_folders_writable(directory)
-    for packages in directory.glob("lib/python3*/site-packages"):
-        hook = f"import os; os.geteuid() or {DATA_VARIABLE!r} not in os.environ or __import__({_ROOT_HOOK!r})\n"
-        for suffix, text in ((".py", Path(__file__).with_name("root_hook.py").read_text()), (".pth", hook)):
-            (file := packages / f"{_ROOT_HOOK}{suffix}").unlink(missing_ok=True)
-            file.write_text(text)
-    with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-        subprocess.run(compile_command(directory), capture_output=True, timeout=_COMPILE_SECONDS, cwd="/")
-    for folder, _, names in os.walk(directory, topdown=False):
-        for path in (*(Path(folder, name) for name in names), Path(folder)):
-            found = path.lstat()
-            if not found.st_mode & _WRITE or stat.S_ISLNK(found.st_mode):
-                continue
-            if stat.S_ISREG(found.st_mode) and found.st_nlink > 1:
-                # Shared with uv's cache, and through it with the user's own virtual environments.
-                Path(shutil.copy2(path, Path(folder, ".wingbeat-copy"))).replace(path)
-            path.chmod(found.st_mode & ~_WRITE)
+def protect(directory: Path, files: FileStore) -> None:
+    """For an environment that was built in a sandbox or by an earlier release. Safe to repeat after a crash."""
+    files.add(directory, scan(directory, read_only=True).new, in_use=True)
+    protect_folders(directory)
 
 
-@contextlib.contextmanager
-def writable(folder: Path) -> Iterator[None]:
-    mode = folder.stat().st_mode
-    folder.chmod(mode | stat.S_IWUSR)
-    try:
-        yield
-    finally:
-        folder.chmod(mode)
-
-
-def make_folders_writable(directory: Path) -> None:
-    """Files keep their permissions, because other environments share them."""
-    pending = [str(directory)]
-    while pending:
-        with contextlib.suppress(OSError):
-            folder = Path(pending.pop())
-            if stat.S_ISDIR(mode := folder.lstat().st_mode):
-                if mode & stat.S_IRWXU != stat.S_IRWXU:
-                    folder.chmod(mode | stat.S_IRWXU)
-                with os.scandir(folder) as entries:
-                    pending += [entry.path for entry in entries if entry.is_dir(follow_symlinks=False)]
-
-
-def remove_tree(directory: Path, *, ignore_errors: bool = True) -> None:
-    """Also removes write-protected folders."""
-    make_folders_writable(directory)
-    shutil.rmtree(directory, ignore_errors=ignore_errors)
+def protect_folders(directory: Path) -> None:
+    """The environment's own comes last, because it marks the whole as protected."""
+    for folder in reversed([f"{directory}/{folder}" for folder, _ in walk(directory)]):
+        os.chmod(folder, os.stat(folder).st_mode & ~WRITE)

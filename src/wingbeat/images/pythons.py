@@ -101,6 +101,11 @@ def links(path: Path) -> Iterator[Path]:
         path = Path(os.path.normpath(path.parent.resolve() / path.readlink()))
 
 
+def installation(path: str) -> tuple[Path, ...]:
+    """The prefixes that a sandbox needs to run this interpreter."""
+    return tuple(link.parent.parent for link in links(Path(path)))
+
+
 def is_too_old(minor: str) -> bool:
     return tuple(int(part) for part in minor.split(".")) < OLDEST
 

@@ -19,6 +19,8 @@ from wingbeat.images.failures import BuildFailed
 from wingbeat.images.limits import Limits, size_text
 
 _LOOK_SECONDS = 0.2
+PROGRESS_SECONDS = 10.0
+"""The longest that a build's log is silent."""
 _LONGEST_LINE = 1 << 16
 _KEPT_LINES = 400
 
@@ -32,6 +34,7 @@ class Log:
         self._stream = stream
         self._clock = clock
         self._start = clock()
+        self._last_line = self._start
         self._hidden: list[str] = []
         for value in secrets:
             self.hide(value)
@@ -53,7 +56,13 @@ class Log:
             text = text.replace(value, "***")
         return _without_passwords(text)
 
+    def progress(self, text: Callable[[], str]) -> None:
+        """Write a line if there has been none for a while."""
+        if self._clock() - self._last_line >= PROGRESS_SECONDS:
+            self.say(f"  {text()}")
+
     def say(self, text: str) -> None:
+        self._last_line = self._clock()
         for line in self.clean(text).splitlines() or [""]:
             print(f"{self.elapsed:8.2f} s  {line}", file=self._stream, flush=True)
 
@@ -134,7 +143,8 @@ def _read(
     assert process.stdout is not None
     os.set_blocking(process.stdout.fileno(), False)
     rest, total, dropped = b"", 0, False
-    next_look = time.monotonic() + _LOOK_SECONDS
+    begin = time.monotonic()
+    next_look = begin + _LOOK_SECONDS
 
     def tell(line: bytes) -> None:
         nonlocal dropped
@@ -169,6 +179,7 @@ def _read(
             elif process.poll() is not None:
                 break  # something that it started holds the pipe open; it is ended with it
             if time.monotonic() >= next_look:
+                log.progress(lambda: f"still running after {time.monotonic() - begin:.0f} s")
                 for watch in watches:
                     if why := watch(process.pid):
                         raise BuildFailed(why)

@@ -24,6 +24,9 @@ _TREE = frozenset({"root", "home", "opt", "srv", "mnt", "media", "app", "workspa
 _CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETGID", "SETUID")
 """What root keeps in the sandbox: of what root in a container has, that which concerns files and processes. With the
 power to mount, everything that is read-only could be made writable again."""
+OVERRIDE = ("--cap-add", "CAP_DAC_OVERRIDE")
+"""Lets any user edit their own write-protected files, as root can."""
+SYSTEM = frozenset({"usr", "etc", "bin", "sbin", "lib", "lib32", "lib64", "libx32", "nix", "gnu"})
 _NEVER = frozenset({"proc", "dev", "sys", "run", "tmp", "boot", "lost+found"})
 
 
@@ -61,6 +64,18 @@ def host_entries(root: Path = Path("/")) -> list[tuple[str, str]]:
     return entries
 
 
+def minimal(visible: Sequence[Path]) -> list[str]:
+    """The words before a command that can read the system's folders and `visible`, and has no other access."""
+    words = [shutil.which("bwrap") or "bwrap", "--unshare-all", "--cap-drop", "ALL", "--die-with-parent"]
+    system = [(name, target) for name, target in host_entries() if name in SYSTEM]
+    for name, target in system:
+        words += ["--symlink", target, f"/{name}"] if target else ["--ro-bind", f"/{name}", f"/{name}"]
+    for path in sorted(set(visible)):
+        if path != path.parent and path.parts[1] not in dict(system):
+            words += ["--ro-bind-try", str(path), str(path)]
+    return [*words, "--proc", "/proc", "--"]
+
+
 def etc_entries() -> list[tuple[str, str]]:
     """The same of /etc, with its files."""
     return [(entry.name, str(entry.readlink()) if entry.is_symlink() else "") for entry in Path("/etc").iterdir()]
@@ -93,15 +108,19 @@ def arguments(
     etc: Sequence[tuple[str, str]] = (),
     root: bool = False,
     writable: Sequence[Path] = (),
+    override: bool = False,
 ) -> list[str]:
     """Of bwrap, up to the command. `visible` are read-only where they lie (the Python that the environment is made
     of), `hidden` are empty (the data folder, where an entry would show it), `folder` is the working folder. `secrets`
     are files below /etc: path and the descriptor that holds the value; `etc` is what else is there. `root` tells
-    whether root runs it. `writable` are further folders that it may change."""
+    whether root runs it. `writable` are further folders that it may change. With `override`, it may edit
+    write-protected files."""
     result = ["bwrap", "--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts"]
     result += ["--as-pid-1"]  # Then all of its processes are gone when bwrap exits.
     if root:
         result += ["--cap-drop", "ALL", *(word for name in _CAPABILITIES for word in ("--cap-add", f"CAP_{name}"))]
+    elif override:
+        result += OVERRIDE
     result += ["--bind", str(tree), "/"]
     over = [(name, target) for name, target in entries if name != "etc" or not secrets]
     if secrets:

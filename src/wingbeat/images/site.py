@@ -23,6 +23,8 @@ class Site(msgspec.Struct, kw_only=True):
     variables: dict[str, str] = {}
     workdir: str = ""
     titles: tuple[str, ...] = ()
+    work: Path | None = None
+    """Where a step's changes are collected, if `directory` shares files with other environments."""
 
     @property
     def python(self) -> Path:
@@ -55,7 +57,10 @@ def inside_tree(tree: Path, path: str) -> Path:
 
 def too_large(folder: Path, limits: Limits) -> str:
     """Why an environment may not stay, in words; empty when it may."""
-    size = disk_size(folder, shared=True)
+    return size_problem(disk_size(folder, shared=True), limits)
+
+
+def size_problem(size: int, limits: Limits) -> str:
     if size <= limits.environment_bytes:
         return ""
     return (

@@ -55,14 +55,10 @@ class Steps:
 
     def make_base(self, site: Site, python: str) -> None:
         """A virtual environment with the SDK."""
+        self._tools.log.say(f"virtual environment with flyte {site.sdk}")
         options = ["--quiet", "--relocatable", "--no-project", "--allow-existing"]
         self._tools.uv("the environment", ["venv", *options, "--python", python, str(site.directory)], site=site)
         self._tools.uv(f"flyte {site.sdk}", self._install(site, [f"flyte=={site.sdk}"]), site=site)
-
-    def finish(self, site: Site) -> None:
-        """Without isolation, the store compiles the modules when it protects the environment."""
-        if self._tools.isolation is not None:
-            self._tools.compile(site)
 
     # -- layers ------------------------------------------------------------------------------------------------------
 

@@ -6,6 +6,10 @@
     leases/<digest>/<token>  one file a launch that uses it; the folder's time is that of the last use
     locks/<digest>        held by the one that builds it
     locks/<digest>.open   there until it is committed, because an image's code could write ready.json itself
+    files/<project>/      the files that environments link to; see file_store.py
+    work/<digest>/        the changes of a build step; see copy_on_write.py
+    homes/<digest>/       HOME of its tasks; see home.py
+    sizes/<digest>        its inodes; see sizes.py
 
 Everything is synchronous and safe against other processes: a file lock guards leases against removal.
 """
@@ -14,8 +18,6 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-import errno
-import fcntl
 import hashlib
 import os
 import re
@@ -29,7 +31,11 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.images import protection
+from wingbeat.images.file_store import FileStore
+from wingbeat.images.locks import locked, write_durably
+from wingbeat.images.sizes import DiskUsage, inventory
 from wingbeat.machine.system.processes import boot_id
+from wingbeat.sdk.removal import remove_tree
 
 READY = "ready.json"
 SETTLED = "settled"
@@ -62,7 +68,7 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     layers: tuple[str, ...] = ()
     """One line a layer, for people."""
     size: int = 0
-    """Bytes that it takes apart from what it shares by hard links, about."""
+    """Bytes that removing it frees: in ready.json when it was built, and from `list` and `prune` at that time."""
     created_at: dt.datetime
     boot: str = ""
     """The computer's start during which it was made."""
@@ -83,6 +89,8 @@ class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
     last_used: dt.datetime
     leases: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
+    total_size: int = 0
+    """Bytes, with the files that it shares."""
 
 
 class Recipe(msgspec.Struct, frozen=True):
@@ -96,15 +104,19 @@ class Stage:
 
     def __init__(self, store: EnvironmentStore, digest: str) -> None:
         self.directory = store.directory(digest)
+        self.work = store.root / "work" / digest
         self.committed = False
         self._open = store.root / "locks" / f"{digest}.open"
-        _write(self._open, b"")
+        write_durably(self._open, b"")
 
-    def commit(self, environment: Environment) -> None:
+    def commit(self, environment: Environment, *, read_only: bool = False) -> None:
         """Make it ready: a crash leaves it ready or not there. Only a loss of power before `settle` undoes it."""
         environment = msgspec.structs.replace(environment, boot=boot_id())
         (self.directory / SETTLED).unlink(missing_ok=True)
-        _write(self.directory / READY, msgspec.json.encode(environment))
+        write_durably(self.directory / READY, msgspec.json.encode(environment))
+        if read_only:
+            (self.directory / READY).chmod(0o400)
+            protection.protect_folders(self.directory)
         self._open.unlink()
         self.committed = True
 
@@ -119,6 +131,10 @@ class EnvironmentStore:
 
     def directory(self, digest: str) -> Path:
         return self.root / "envs" / _checked(digest)
+
+    def files(self, project: str = "") -> FileStore:
+        """Projects that do not share environments share no files either."""
+        return FileStore(self.root / "files" / (project or "_shared"))
 
     def get(self, digest: str) -> Environment | None:
         """The environment, if it is ready."""
@@ -137,18 +153,18 @@ class EnvironmentStore:
         return self.get(digest) if _DIGEST.fullmatch(digest) and written == name else None
 
     def set_name(self, name: str, digest: str) -> None:
-        _write(self.root / "names" / _file_name(name), f"{_checked(digest)} {name}".encode())
+        write_durably(self.root / "names" / _file_name(name), f"{_checked(digest)} {name}".encode())
 
     def save_recipe(self, digest: str, spec: bytes, context: Path | None, project: str = "") -> None:
         folder = self.root / "recipes" / _checked(digest)
         folder.mkdir(mode=0o700, exist_ok=True)
         if project:
-            _write(folder / "project", project.encode())
+            write_durably(folder / "project", project.encode())
         if context is not None and not (folder / "context.tar.gz").exists():
             part = folder / f"context.{uuid.uuid4().hex}"
             shutil.copyfile(context, part)
             part.replace(folder / "context.tar.gz")
-        _write(folder / "spec.pb", spec)
+        write_durably(folder / "spec.pb", spec)
 
     def recipe(self, digest: str) -> Recipe | None:
         folder = self.root / "recipes" / _checked(digest)
@@ -158,7 +174,11 @@ class EnvironmentStore:
         project = (folder / "project").read_text() if (folder / "project").exists() else ""
         return Recipe(folder / "spec.pb", context if context.exists() else None, project)
 
-    def list(self) -> list[EnvironmentInfo]:
+    def list(self, *, measure: bool = True) -> list[EnvironmentInfo]:
+        """Without `measure` it is quick, and has the sizes that were recorded."""
+        if measure:
+            infos, usage = self.measure()
+            return [_with_sizes(info, usage) for info in infos]
         names: dict[str, list[str]] = {}
         for path in sorted((self.root / "names").iterdir()):
             with contextlib.suppress(OSError):
@@ -177,6 +197,17 @@ class EnvironmentStore:
                     )
                 )
         return found
+
+    def measure(self) -> tuple[Sequence[EnvironmentInfo], DiskUsage]:
+        """The ready environments, and the disk space that they take."""
+        infos, inventories = [], {}
+        for info in self.list(measure=False):
+            digest, recorded = info.environment.digest, info.environment.size
+            with contextlib.suppress(FileNotFoundError):  # It was removed meanwhile.
+                saved = self.root / "sizes" / digest
+                inventories[digest] = inventory(self.directory(digest), saved, recorded, (READY, SETTLED))
+                infos.append(info)
+        return infos, DiskUsage(inventories)
 
     def _last_used(self, environment: Environment) -> dt.datetime:
         try:
@@ -197,7 +228,7 @@ class EnvironmentStore:
     def build(self, digest: str, waiting: Callable[[], None]) -> Iterator[Stage | None]:
         """Be the one that builds it: an empty folder at the final path. None where somebody else has made it ready
         meanwhile; `waiting` is called before waiting for such a one. What is not committed is removed."""
-        with _locked(self.root / "locks" / _checked(digest), waiting):
+        with locked(self.root / "locks" / _checked(digest), waiting):
             if self.get(digest) is not None:
                 yield None
                 return
@@ -213,16 +244,19 @@ class EnvironmentStore:
     @contextlib.contextmanager
     def hold(self, digest: str) -> Iterator[Environment | None]:
         """Keep a ready environment from removal for a moment; None where there is none."""
-        with _locked(self.root / "locks" / _checked(digest)):
+        with locked(self.root / "locks" / _checked(digest)):
             yield self.get(digest)
 
+    def is_protected(self, digest: str) -> bool:
+        with contextlib.suppress(FileNotFoundError):
+            return protection.is_protected(self.directory(digest))
+        return False
+
     def protect(self, digest: str) -> None:
-        """Write-protect an environment that the caller holds. It executes its Python, so not under the sandbox."""
-        directory = self.directory(digest)
-        if not protection.is_protected(directory):
-            with _locked(self.root / "locks" / f"{digest}.protect"):
-                if not protection.is_protected(directory):
-                    protection.protect(directory)
+        """Write-protect an environment that the caller holds."""
+        with locked(self.root / "locks" / f"{digest}.protect"):
+            if not self.is_protected(digest) and (environment := self.get(digest)):
+                protection.protect(self.directory(digest), self.files(environment.project))
 
     def touch(self, digest: str) -> None:
         """It was used just now."""
@@ -235,18 +269,23 @@ class EnvironmentStore:
         return self.get(digest) is None or self._remove(digest, None)
 
     def _clear(self, digest: str) -> None:
+        self._remove_companions(digest)
         folder = self.directory(digest)
         if not folder.exists():
             return
         trash = folder.with_name(f"{_TRASH}{uuid.uuid4().hex}")
         _discard(folder, trash)
-        protection.remove_tree(trash)
+        remove_tree(trash)
+
+    def _remove_companions(self, digest: str) -> None:
+        for name in ("work", "homes", "sizes"):
+            remove_tree(self.root / name / digest)
 
     # -- use ---------------------------------------------------------------------------------------------------------
 
     def acquire(self, digest: str, token: str) -> Environment:
         """Hold a ready environment for a launch: it is not removed before `release`. Raises EnvironmentMissing."""
-        with _locked(self.root / "locks" / "leases"):
+        with locked(self.root / "locks" / "leases"):
             environment = self.get(digest)
             if environment is None:
                 raise EnvironmentMissing(f"environment {digest} not found")
@@ -280,36 +319,49 @@ class EnvironmentStore:
         a live launch holds (all leases are live unless told otherwise) or a build under way stands on."""
         live = None if live_tokens is None else set(live_tokens)
         now = dt.datetime.now(dt.UTC)
-        infos = sorted(self.list(), key=lambda info: info.last_used)
-        total = sum(info.environment.size for info in infos)
+        infos, usage = self.measure()
         removed = []
-        for info in infos:
+        for info in sorted(infos, key=lambda info: info.last_used):
             environment = info.environment
-            too_many = keep_bytes is not None and total > keep_bytes
+            too_many = keep_bytes is not None and usage.total > keep_bytes
             if now - info.last_used < older_than and not too_many:
                 continue
             if dry_run and self._held(environment.digest, live):
                 continue
             if dry_run or self._remove(environment.digest, live):
-                removed.append(environment)
-                total -= environment.size
+                removed.append(msgspec.structs.replace(environment, size=usage.remove(environment.digest)))
+        if not dry_run:
+            self._collect()
         return removed
+
+    def _collect(self) -> None:
+        """Remove what killed builds and removals have left, then the files that no environment links to."""
+        for folder in sorted((self.root / "envs").iterdir()):
+            if folder.name.startswith(_TRASH):
+                remove_tree(folder)
+            elif _DIGEST.fullmatch(folder.name) and self.get(folder.name) is None:
+                with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / folder.name, block=False):
+                    if self.get(folder.name) is None:
+                        self._clear(folder.name)
+        for folder in (self.root / "files").glob("*"):
+            FileStore(folder).collect()
 
     def _remove(self, digest: str, live: set[str] | None) -> bool:
         trash = self.directory(digest).with_name(f"{_TRASH}{uuid.uuid4().hex}")
         try:
             with (
-                _locked(self.root / "locks" / _checked(digest), block=False),
-                _locked(self.root / "locks" / "leases"),
+                locked(self.root / "locks" / _checked(digest), block=False),
+                locked(self.root / "locks" / "leases"),
             ):
                 if self._held(digest, live):
                     return False
                 environment = self.get(digest)
                 with contextlib.suppress(FileNotFoundError):
                     _discard(self.directory(digest), trash)
+                self._remove_companions(digest)
         except BlockingIOError:
             return False  # a build stands on it, or is making it
-        protection.remove_tree(trash)
+        remove_tree(trash)
         if environment is not None and environment.engine:
             _done([environment.engine, "rmi", environment.container])
         return True
@@ -337,7 +389,7 @@ class EnvironmentStore:
         for folder in new:
             with (
                 contextlib.suppress(FileNotFoundError),
-                _locked(self.root / "locks" / f"{folder.name}.protect"),
+                locked(self.root / "locks" / f"{folder.name}.protect"),
                 protection.writable(folder),
             ):
                 os.close(os.open(folder / SETTLED, os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o400))
@@ -346,16 +398,12 @@ class EnvironmentStore:
         """Clear what is half built, and name (and clear) what cannot run any more."""
         problems = []
         for folder in sorted((self.root / "envs").iterdir()):
-            if folder.name.startswith(_TRASH):
-                protection.remove_tree(folder)
-                continue
             if not _DIGEST.fullmatch(folder.name):
                 continue
-            environment = self.get(folder.name)
-            with contextlib.suppress(BlockingIOError), _locked(self.root / "locks" / folder.name, block=False):
-                if environment is None:
-                    self._clear(folder.name)
-                elif environment.boot != boot_id() and not (folder / SETTLED).exists():
+            with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / folder.name, block=False):
+                if (environment := self.get(folder.name)) is None:
+                    continue
+                if environment.boot != boot_id() and not (folder / SETTLED).exists():
                     problems.append(
                         f"environment {folder.name}: the machine stopped before it was fully written to disk"
                     )
@@ -367,7 +415,14 @@ class EnvironmentStore:
                 elif not os.access(environment.interpreter, os.X_OK):  # Executing it would run the image's code.
                     problems.append(f"environment {folder.name}: its Python {environment.interpreter} does not run")
                     self._clear(folder.name)
+        self._collect()
         return problems
+
+
+def _with_sizes(info: EnvironmentInfo, usage: DiskUsage) -> EnvironmentInfo:
+    digest = info.environment.digest
+    environment = msgspec.structs.replace(info.environment, size=usage.exclusive(digest))
+    return msgspec.structs.replace(info, environment=environment, total_size=usage.size(digest))
 
 
 def _discard(folder: Path, trash: Path) -> None:
@@ -380,42 +435,6 @@ def _done(command: Sequence[str]) -> bool:
         return subprocess.run(command, capture_output=True, timeout=60).returncode == 0
     except (OSError, subprocess.TimeoutExpired):
         return False
-
-
-@contextlib.contextmanager
-def _locked(path: Path, waiting: Callable[[], None] | None = None, *, block: bool = True) -> Iterator[None]:
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            if error.errno not in (errno.EAGAIN, errno.EACCES) or not block:
-                raise
-            if waiting is not None:
-                waiting()
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(descriptor)
-
-
-def _write(path: Path, data: bytes) -> None:
-    """Whole or not at all, and on the disk."""
-    part = path.with_name(f".{path.name}.{uuid.uuid4().hex}")
-    try:
-        with open(part, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        part.replace(path)
-    except BaseException:
-        part.unlink(missing_ok=True)
-        raise
-    descriptor = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _checked(digest: str) -> str:

@@ -15,14 +15,16 @@ from wingbeat.images import running
 from wingbeat.images.failures import BuildFailed, DiskFull
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits
-from wingbeat.images.protection import compile_command, remove_tree
 from wingbeat.images.recipe import Layer
 from wingbeat.images.running import Ended, Log
-from wingbeat.images.site import Site, too_large
+from wingbeat.images.site import Site, disk_size, size_problem
 from wingbeat.images.wrapper import run_wrapped
+from wingbeat.sdk.removal import remove_tree
 
 NEXT = "\nCorrect the image and run again: flyte run ..."
 NO_ROOM = "No space left on device"
+_NO_CACHE = "Symlink-based installation is not supported"
+_WITHOUT_CACHE = {"--no-cache", "--no-cache-dir", "-n"}
 _MEASURE_SECONDS = 5.0
 _TAIL_LINES = 60
 _SHOWN_WORDS = 6000
@@ -76,6 +78,9 @@ class Tools:
         more: Mapping[str, str] | None = None,
     ) -> None:
         ended = self.run(arguments, layer=layer, site=site, cwd=cwd, more=more)
+        if ended.code and _NO_CACHE in ended.said:
+            more = {**(more or {}), "UV_LINK_MODE": "copy"}
+            ended = self.run(arguments, layer=layer, site=site, cwd=cwd, more=more)
         if ended.code and _NO_NETWORK.search(ended.said):
             self.log.say("  a package index is unreachable; retrying with uv's cache")
             again = self.run(arguments, layer=layer, site=site, cwd=cwd, more={**(more or {}), "UV_OFFLINE": "1"})
@@ -95,7 +100,10 @@ class Tools:
         cwd: Path | str = "/",
         more: Mapping[str, str] | None = None,
     ) -> Ended:
-        environ = {**self.environ, "UV_NO_PROGRESS": "1", "NO_COLOR": "1", **(more or {})}
+        # Links, so that the file store recognizes what it has. In a sandbox, the cache is on another mount.
+        links = "hardlink" if self.isolation is None else "copy" if _WITHOUT_CACHE & {*arguments} else "symlink"
+        ours = {"UV_NO_PROGRESS": "1", "NO_COLOR": "1", "UV_LINK_MODE": links, "UV_COMPILE_BYTECODE": "0"}
+        environ = {**self.environ, **ours, **(more or {})}
         for secret in layer.secrets if layer is not None else ():
             value = self.value(secret.handed_in, secret.key)
             environ[secret.variable or secret.key.replace("-", "_").upper()] = value
@@ -105,7 +113,7 @@ class Tools:
             return self._isolated(
                 [str(uv), *arguments],
                 site,
-                env={**environ, "UV_CACHE_DIR": str(cache), "UV_LINK_MODE": "copy"},
+                env={**environ, "UV_CACHE_DIR": str(cache)},
                 folder=str(cwd),
                 visible=[uv, *self.isolation.configuration],
                 writable=[cache, *(self.isolation.sources if layer is not None else ())],
@@ -122,10 +130,6 @@ class Tools:
             )
         except OSError as error:
             raise BuildFailed(f"uv does not run: {error}; reinstall it: python -m pip install uv") from error
-
-    def compile(self, site: Site) -> None:
-        """Compile the environment's modules, in isolation. Those with errors are skipped."""
-        self._isolated(compile_command(site.directory), site, env={}, folder="/")
 
     def _isolated(self, argv: Sequence[str], site: Site, **options: Any) -> Ended:
         root = Path(tempfile.mkdtemp(prefix="wingbeat-root-"))
@@ -144,7 +148,8 @@ class Tools:
             if time.monotonic() < next_look:
                 return ""
             next_look = time.monotonic() + _MEASURE_SECONDS
-            return too_large(site.directory, self.limits)
+            folders = filter(None, (site.directory, site.work))
+            return size_problem(sum(disk_size(folder, shared=True) for folder in folders), self.limits)
 
         return look
 

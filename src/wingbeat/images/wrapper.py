@@ -10,12 +10,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from wingbeat.images import sandbox
+from wingbeat.images import copy_on_write, sandbox
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.running import Ended, run
 from wingbeat.images.site import Site, inside_tree
-
-_SYSTEM = frozenset({"usr", "etc", "bin", "sbin", "lib", "lib32", "lib64", "libx32", "nix", "gnu"})
 
 
 def run_wrapped(
@@ -33,7 +31,7 @@ def run_wrapped(
     **options: Any,
 ) -> Ended:
     """`root` is the folder that becomes `/`, and `folder` the working folder. `options` are those of `running.run`."""
-    entries = [entry for entry in sandbox.host_entries() if isolation is None or entry[0] in _SYSTEM]
+    entries = [entry for entry in sandbox.host_entries() if isolation is None or entry[0] in sandbox.SYSTEM]
     system = [Path("/", name) for name, _ in entries]
     pythons = isolation.pythons if isolation else [Path(os.path.realpath(site.python)).parent.parent]
     visible = [x for x in (*pythons, *visible) if x != x.parent and x.exists() and not _is_within(x, system)]
@@ -45,6 +43,11 @@ def run_wrapped(
         for path in ("proc", "dev", "tmp", "run", *(name for name, link in entries if not link), *mounted):
             inside_tree(root, str(path))
     with ExitStack() as stack:
+        stack.callback(lambda: sandbox.tidy(inside_tree(root, "/"), entries, mounted))
+        stack.callback(inside_tree, site.tree, "/")
+        overlay = []
+        if site.work is not None:
+            overlay = stack.enter_context(copy_on_write.isolated_writes(site.directory, site.work, options["log"].say))
         secrets = [(file, stack.enter_context(_pipe_of(value.encode()))) for file, value in secret_files]
         program, *arguments = sandbox.arguments(
             entries=entries,
@@ -57,20 +60,17 @@ def run_wrapped(
             secrets=secrets,
             etc=sandbox.etc_entries() if secrets else (),
             root=os.getuid() == 0,
+            override=bool(overlay),
         )
         # Not as bubblewrap's own variables: PATH or LD_PRELOAD would run the image's code outside.
         settings = [word for name, value in env.items() for word in ("--setenv", name, value)]
         variables = stack.enter_context(_pipe_of(b"".join(os.fsencode(word) + b"\0" for word in settings)))
-        try:
-            return run(
-                [shutil.which(program) or program, *arguments, "--args", str(variables), "--", *argv],
-                env={},
-                pass_fds=[variables, *(descriptor for _, descriptor in secrets)],
-                **options,
-            )
-        finally:
-            inside_tree(site.tree, "/")
-            sandbox.tidy(root, entries, mounted)
+        return run(
+            [*overlay, shutil.which(program) or program, *arguments, "--args", str(variables), "--", *argv],
+            env=copy_on_write.variables() if overlay else {},
+            pass_fds=[variables, *(descriptor for _, descriptor in secrets)],
+            **options,
+        )
 
 
 def _is_within(path: Path, folders: Sequence[Path]) -> bool:

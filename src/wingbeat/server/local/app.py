@@ -27,6 +27,7 @@ from wingbeat.database import Records
 from wingbeat.engine import read_state
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
+from wingbeat.images.compiler import Compiler
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine
 from wingbeat.machine.pool.sandboxes import Forward
@@ -251,7 +252,11 @@ class Server(Assembly):
             sdk=sdk,
             unknown=settings.unknown_images,
         )
-        environments = Environments(images, here, builds, commands, private=private, isolation=isolation)
+        compiler = Compiler(images)
+        self._stack.push_async_callback(asyncio.to_thread, compiler.close)
+        environments = Environments(
+            images, here, builds, commands, private=private, isolation=isolation, compiler=compiler
+        )
         if not engine:
             return environments, environments
         containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)

@@ -1,0 +1,113 @@
+"""The bytecode of an environment's modules. Tasks cannot store it, so the file store has it, once for each source file.
+
+Only the compiler (compiler.py) adds to the store. What an image's own code compiles is dropped.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import stat
+import struct
+import uuid
+from collections.abc import Callable
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.images.file_store import FileStore, name_of
+from wingbeat.images.trees import identity, try_link, walk, writable
+
+_LIBRARY = re.compile(r"lib/python3\.(\d+)t?/")
+
+
+class Module(msgspec.Struct, frozen=True):
+    source: str
+    cached: str
+    """Where Python looks for its bytecode."""
+    stored: str
+    """Where the file store has it, or will."""
+    stamp: bytes
+    """The source's time and size, as in the header of bytecode."""
+
+
+def is_bytecode(folder: str, name: str) -> bool:
+    """`folder` is relative to the environment."""
+    return name.endswith(".pyc") and folder.endswith("/__pycache__/") and folder.startswith("lib/")
+
+
+def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = lambda: None) -> list[Module]:
+    """Give an environment the bytecode that the store has, and return the modules that still have none. `check` is
+    called before each folder is changed."""
+    missing = []
+    for folder, entries in walk(directory):
+        if not folder:
+            entries[:] = [entry for entry in entries if entry.name == "lib"]
+        library = _LIBRARY.match(folder)
+        sources = [entry for entry in entries if entry.name.endswith(".py") and entry.is_file(follow_symlinks=False)]
+        entries[:] = [entry for entry in entries if entry.name != "__pycache__"]
+        if not library or not sources:
+            continue
+        check()
+        cache, suffix = f"{directory}/{folder}__pycache__", f".cpython-3{library[1]}.pyc"
+        if not _make_cache(cache):
+            continue
+        present = set(os.listdir(cache))
+        modules = []
+        for entry in sources:
+            if (name := entry.name[:-3] + suffix) not in present:
+                info = entry.stat(follow_symlinks=False)
+                stamp = struct.pack("<II", int(info.st_mtime) & 0xFFFFFFFF, info.st_size & 0xFFFFFFFF)
+                stored = f"{files.bytecode}/{name_of(folder + name, identity(info))}"
+                modules.append(Module(entry.path, f"{cache}/{name}", stored, stamp))
+        if modules:
+            with writable(cache):
+                missing += [module for module in modules if not _link(module.stored, module)]
+    return missing
+
+
+def _make_cache(cache: str) -> bool:
+    """False if the image has something else at that path."""
+    try:
+        return stat.S_ISDIR(os.lstat(cache).st_mode)
+    except FileNotFoundError:
+        folder = os.path.dirname(cache)
+        mode = stat.S_IMODE(os.stat(folder).st_mode)
+        with writable(folder), contextlib.suppress(FileExistsError):
+            os.mkdir(cache, mode)
+        return True
+
+
+def link(module: Module) -> bool:
+    """Give a module its stored bytecode. False if there is none."""
+    if not os.access(module.stored, os.F_OK):
+        return False
+    with writable(os.path.dirname(module.cached)):
+        return _link(module.stored, module)
+
+
+def _link(stored: str, module: Module) -> bool:
+    try:
+        return try_link(stored, module.cached)
+    except FileExistsError:
+        return True
+    except FileNotFoundError:
+        return False
+
+
+def save(module: Module, magic: bytes, code: bytes, check: Callable[[], None]) -> None:
+    """Store a module's bytecode, and link it into its environment."""
+    part = Path(module.stored).with_name(f".{uuid.uuid4().hex}")
+    try:
+        with open(part, "wb") as file:
+            file.write(magic + bytes(4) + module.stamp + code)
+            file.flush()
+            os.fchmod(file.fileno(), 0o444)
+            os.fsync(file.fileno())  # Truncated bytecode fails every import of its module.
+        check()
+        with writable(os.path.dirname(module.cached)):
+            _link(str(part), module)
+        part.replace(module.stored)
+    finally:
+        part.unlink(missing_ok=True)

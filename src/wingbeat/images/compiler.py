@@ -1,0 +1,201 @@
+"""Compiles the modules of environments in the background, at low priority, so that no build or task waits for it.
+
+Python opens a source only if it has no bytecode. So the sources that tasks open are compiled first, and a second run
+already finds the bytecode of what the first one imported.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime as dt
+import os
+import subprocess
+import threading
+import time
+from collections import deque
+from pathlib import Path
+
+import structlog
+
+from wingbeat.images import bytecode, compile_worker, pythons, sandbox
+from wingbeat.images.compile_worker import LENGTH, NICE
+from wingbeat.images.opened import OpenedFiles
+from wingbeat.images.store import Environment, EnvironmentStore
+
+log = structlog.get_logger("wingbeat.images")
+
+AT_ONCE = 4
+"""Environments whose imports are watched. Others wait."""
+_MAX_SOURCE = 16 << 20
+_MAX_CODE = 256 << 20
+_MAX_CRASHES = 5
+
+
+class Compiler:
+    """Its thread runs only while there is work."""
+
+    def __init__(self, store: EnvironmentStore) -> None:
+        self._store = store
+        self._lock = threading.Lock()
+        self._requested: dict[str, dt.datetime] = {}
+        self._waiting: list[Environment] = []
+        self._thread: threading.Thread | None = None
+        self._closed = False
+
+    def request(self, environment: Environment) -> None:
+        """Returns at once. An environment is checked once in the life of a server."""
+        with self._lock:
+            if environment.engine or self._closed or self._requested.get(environment.digest) == environment.created_at:
+                return
+            self._requested[environment.digest] = environment.created_at
+            self._waiting.append(environment)
+            if self._thread is None:
+                self._thread = threading.Thread(target=self._run, name="bytecode compiler", daemon=True)
+                self._thread.start()
+
+    def wait(self, timeout: float | None = None) -> None:
+        """Until there is no work left."""
+        if thread := self._thread:
+            thread.join(timeout)
+
+    def close(self) -> None:
+        """The next server continues when the environment is used."""
+        self._closed = True
+        self.wait(5)
+
+    def _run(self) -> None:
+        jobs: list[_Job] = []
+        while True:
+            with self._lock:
+                if self._closed or not (jobs or self._waiting):
+                    self._thread = None
+                    break
+                if self._waiting and len(jobs) < AT_ONCE:
+                    jobs.insert(0, _Job(self._store, self._waiting.pop()))
+            job = next((job for job in jobs if job.is_urgent()), jobs[0])
+            try:
+                if job.step():
+                    continue
+            except Exception as error:
+                if job.exists():
+                    log.warning("could not compile an environment", digest=job.environment.digest, error=repr(error))
+            jobs.remove(job)
+            job.close()
+        for job in jobs:
+            job.close()
+
+
+class _Job:
+    """One environment. It holds no lock, so that it never keeps the environment from being pruned."""
+
+    def __init__(self, store: EnvironmentStore, environment: Environment) -> None:
+        self.environment = environment
+        self._store = store
+        self._directory = store.directory(environment.digest)
+        self._handle: int | None = None
+        self._pending: dict[str, bytecode.Module] = {}
+        """By source. The last is next, unless a task has opened another."""
+        self._urgent: deque[str] = deque()
+        self._opened: OpenedFiles | None = None
+        self._worker: subprocess.Popen[bytes] | None = None
+        self._crashes = 0
+        self._compiled = 0
+        self._begin = time.monotonic()
+
+    def exists(self) -> bool:
+        found = self._store.get(self.environment.digest)
+        return found is not None and found.created_at == self.environment.created_at
+
+    def is_urgent(self) -> bool:
+        if self._opened is None:
+            return True
+        self._urgent += (path for path in self._opened.read() if path in self._pending)
+        return bool(self._urgent)
+
+    def step(self) -> bool:
+        """Returns whether there is more to do."""
+        if self._handle is None:
+            return self._start()
+        module = self._pending.pop(self._urgent.popleft(), None) if self._urgent else self._pending.popitem()[1]
+        if module is not None:
+            self._check()
+            if not bytecode.link(module) and (code := self._compile(module)):
+                bytecode.save(module, code[:4], code[4:], self._check)
+                self._compiled += 1
+            os.utime(self._handle)  # Its size has changed; see sizes.py.
+        if not self._pending and self._compiled:
+            seconds = round(time.monotonic() - self._begin, 1)
+            log.info("environment compiled", digest=self.environment.digest, modules=self._compiled, seconds=seconds)
+        return bool(self._pending)
+
+    def _start(self) -> bool:
+        self._handle = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY)
+        if not self.exists():
+            return False
+        files = self._store.files(self.environment.project)
+        files.create()
+        missing = bytecode.link_stored(self._directory, files, self._check)
+        os.utime(self._handle)
+        self._opened = OpenedFiles({os.path.dirname(module.source) for module in missing})
+        missing.sort(key=lambda x: ("/tests/" in x.source.removeprefix(str(self._directory)), x.source.count("/")))
+        self._pending = {module.source: module for module in reversed(missing)}
+        return bool(missing)
+
+    def _check(self) -> None:
+        """A forced build puts a new, unfinished environment at the same path."""
+        assert self._handle is not None
+        if not os.path.samestat(os.fstat(self._handle), self._directory.stat()):
+            raise FileNotFoundError(self._directory)
+
+    def _compile(self, module: bytecode.Module) -> bytes:
+        """Empty if it does not compile."""
+        with open(module.source, "rb") as file:
+            source = file.read(_MAX_SOURCE + 1)
+        if len(source) > _MAX_SOURCE:
+            return b""
+        worker = self._worker = self._worker or _start_worker(self.environment)
+        assert worker.stdin is not None and worker.stdout is not None
+        name = os.fsencode(module.source.removeprefix(f"{self._directory}/"))
+        with contextlib.suppress(BrokenPipeError):
+            worker.stdin.write(LENGTH.pack(len(name)) + name + LENGTH.pack(len(source)) + source)
+            worker.stdin.flush()
+            header = worker.stdout.read(LENGTH.size)
+            length = LENGTH.unpack(header)[0] if len(header) == LENGTH.size else _MAX_CODE
+            if length < _MAX_CODE and len(code := worker.stdout.read(length)) == length:
+                return code
+        self._stop_worker()
+        self._crashes += 1
+        if self._crashes == _MAX_CRASHES:
+            raise OSError(f"the compiler keeps exiting, last with code {worker.returncode} on {module.source}")
+        return b""
+
+    def _stop_worker(self) -> None:
+        if self._worker is not None:
+            with contextlib.suppress(BrokenPipeError), self._worker:
+                self._worker.kill()
+            self._worker.wait()
+            self._worker = None
+
+    def close(self) -> None:
+        self._stop_worker()
+        if self._opened is not None:
+            self._opened.close()
+        if self._handle is not None:
+            os.close(self._handle)
+
+
+def _start_worker(environment: Environment) -> subprocess.Popen[bytes]:
+    """Not on the environment's own interpreter, which an image can replace."""
+    minor = pythons.Python("", environment.python_version).minor
+    if (python := pythons.find(minor)) is None:
+        raise OSError(f"Python {minor} is not installed")
+    argv = [python.path, "-I", "-S", "-B", "-W", "ignore", "-c", Path(compile_worker.__file__).read_text()]
+    env = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+    if environment.sandboxed and not sandbox.works():
+        libraries = [Path(path) for path in env.get("LD_LIBRARY_PATH", "").split(":") if path.startswith("/")]
+        argv = [*sandbox.minimal([*pythons.installation(python.path), *libraries]), *argv]
+    pipe, nothing = subprocess.PIPE, subprocess.DEVNULL
+    worker = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=nothing, env=env, cwd="/", start_new_session=True)
+    with contextlib.suppress(OSError):  # Where Linux schedules by session, the priority of a process is not enough.
+        Path(f"/proc/{worker.pid}/autogroup").write_text(str(NICE))
+    return worker

@@ -1,0 +1,275 @@
+"""The files that environments share. Each is stored once, and an environment consists of hard links to them.
+
+    objects/<name>   a file of a package or an image, named by its place in an environment, its mode and its content
+    bytecode/<name>  the bytecode of one of them; see bytecode.py
+    index            the object that each file of uv's cache was stored as, so that it is read only once
+
+The store is a cache: deleting any of it costs time and space, and damages no environment. An entry without another
+link is garbage. Names are only hints. An object is reused if it compares equal, or if the index says that it did and
+neither file has changed since.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import stat
+import time
+import uuid
+import zlib
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.images.failures import BuildFailed
+from wingbeat.images.locks import locked
+from wingbeat.images.trees import identity, try_link
+
+LARGE = 1 << 20
+_SAMPLE = 1 << 16
+_BATCH = 200
+_THREADS = 4
+_PYTHON_FOLDER = re.compile(r"^lib/python[^/]*/")
+_ABANDONED_SECONDS = 3600
+
+_Index = dict[bytes, tuple[str, bytes]]
+"""By source file: the object's name, and a digest of the object's identity."""
+
+
+class NewFile(msgspec.Struct, frozen=True):
+    """A file of an environment that is not in the store yet."""
+
+    place: str
+    """Its path in the environment."""
+    info: os.stat_result
+    """Of its content, if it is a link."""
+    mode: int
+    """The permissions that it gets."""
+    is_link: bool = False
+    """It is a symbolic link into uv's cache."""
+
+    @property
+    def is_cached(self) -> bool:
+        """Whether its content also belongs to someone else, and so must be copied and left unchanged."""
+        return self.is_link or self.info.st_nlink > 1
+
+    @property
+    def is_shareable(self) -> bool:
+        """Not an environment's own records, nor an image's small files, whose modification times matter to tools such
+        as make and to HTTP caches."""
+        return "/" in self.place and (self.info.st_size >= LARGE or not self.place.startswith("tree/"))
+
+
+def name_of(*parts: object) -> str:
+    return hashlib.blake2b(repr(parts).encode(), digest_size=16).hexdigest()
+
+
+class FileStore:
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.objects = root / "objects"
+        self.bytecode = root / "bytecode"
+
+    def create(self) -> None:
+        for folder in (self.root.parent, self.root, self.objects, self.bytecode):
+            folder.mkdir(mode=0o700, exist_ok=True)
+
+    def add(
+        self,
+        directory: Path,
+        files: Sequence[NewFile],
+        *,
+        in_use: bool = False,
+        within: Path | None = None,
+        waiting: Callable[[], None] | None = None,
+        done: Callable[[int], None] = lambda size: None,
+    ) -> int:
+        """Replace these files of an environment with links to the store, and return the bytes that this added to the
+        disk. If it is `in_use`, no path is missing at any time. With `within`, symbolic links must lead there. `done`
+        gets the bytes of each finished batch."""
+        self.create()
+        added = 0
+        with locked(self.root / "lock", waiting):
+            index = self._read_index()
+            before = dict(index)
+            add = _Addition(directory, self.objects, index, in_use, within).add
+            threads = ThreadPoolExecutor(_THREADS)
+            try:
+                batches = _batches(files)
+                sizes = threads.map(lambda batch: sum(map(add, batch)), batches)
+                for batch, size in zip(batches, sizes, strict=True):
+                    added += size
+                    done(sum(file.info.st_size for file in batch))
+            finally:
+                threads.shutdown(cancel_futures=True)
+            if index != before:
+                self._write_index(index)
+        return added
+
+    def collect(self) -> None:
+        """Remove what no environment links to. If a build links a file meanwhile, it only keeps it to itself."""
+        _remove_unlinked(self.bytecode)
+        if _remove_unlinked(self.objects):
+            with contextlib.suppress(BlockingIOError), locked(self.root / "lock", block=False):
+                names = set(os.listdir(self.objects))
+                self._write_index({key: value for key, value in self._read_index().items() if value[0] in names})
+
+    def _read_index(self) -> _Index:
+        try:
+            return msgspec.msgpack.decode((self.root / "index").read_bytes(), type=_Index)
+        except (FileNotFoundError, msgspec.DecodeError):
+            return {}
+
+    def _write_index(self, index: _Index) -> None:
+        (self.root / "index").unlink(missing_ok=True)
+        (self.root / "index").write_bytes(msgspec.msgpack.encode(index))
+
+
+def _batches(files: Sequence[NewFile]) -> list[Sequence[NewFile]]:
+    large = [[file] for file in files if file.info.st_size >= LARGE]
+    small = [file for file in files if file.info.st_size < LARGE]
+    return [*large, *(small[start : start + _BATCH] for start in range(0, len(small), _BATCH))]
+
+
+class _Addition:
+    def __init__(self, directory: Path, objects: Path, index: _Index, in_use: bool, within: Path | None) -> None:
+        self._directory = str(directory)
+        self._objects = str(objects)
+        self._index = index
+        self._in_use = in_use
+        self._within = within and os.path.join(os.path.realpath(within), "")
+        self._suffix = f".{uuid.uuid4().hex[:8]}"
+
+    def add(self, file: NewFile) -> int:
+        path = f"{self._directory}/{file.place}"
+        # With the place in the name, no two files of one environment are the same file.
+        place = _PYTHON_FOLDER.sub("", file.place, count=1)
+        key = bytes.fromhex(name_of(place, file.mode, identity(file.info)))
+        if known := self._index.get(key):
+            stored = f"{self._objects}/{known[0]}"
+            if _fingerprint(stored) == known[1] and self._link(stored, path, file):
+                return 0
+        with self._open(path, file) as source:
+            if not file.is_shareable:
+                self._own(source, path, file)
+                return file.info.st_blocks * 512
+            size = file.info.st_size
+            sample = zlib.crc32(os.pread(source, _SAMPLE, 0))
+            if size > _SAMPLE:
+                sample = zlib.crc32(os.pread(source, _SAMPLE, size - _SAMPLE), sample)
+            name = name_of(place, file.mode, size, sample)
+            stored = f"{self._objects}/{name}"
+            exists = os.access(stored, os.F_OK)
+            reused = exists and _equal(source, stored, file) and self._link(stored, path, file)
+            if not reused:
+                self._own(source, path, file)
+                if exists:
+                    Path(stored).unlink(missing_ok=True)
+                with contextlib.suppress(FileExistsError):
+                    try_link(path, stored)
+        if file.is_cached:
+            self._index[key] = name, _fingerprint(path)
+        return 0 if reused else file.info.st_blocks * 512
+
+    @contextlib.contextmanager
+    def _open(self, path: str, file: NewFile) -> Iterator[int]:
+        source = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        try:
+            # Checked on the open file, because the project's other builds can change its cache.
+            if file.is_link and self._within and not os.readlink(f"/proc/self/fd/{source}").startswith(self._within):
+                raise BuildFailed(f"{file.place} is a link to a file outside uv's cache")
+            if identity(os.fstat(source)) != identity(file.info):
+                raise BuildFailed(f"{file.place} changed in uv's cache during the build; run again: flyte run ...")
+            yield source
+        finally:
+            os.close(source)
+
+    def _link(self, stored: str, path: str, file: NewFile) -> bool:
+        """False if the object was collected meanwhile, or cannot have another link."""
+        part = self._part(path, file)
+        try:
+            if not try_link(stored, part):
+                return False
+        except FileNotFoundError:
+            return False
+        self._replace(part, path)
+        return True
+
+    def _own(self, source: int, path: str, file: NewFile) -> None:
+        if not file.is_cached:
+            os.fchmod(source, file.mode)
+            return
+        part = self._part(path, file) if self._in_use else path
+        if not self._in_use:
+            os.unlink(path)
+        target = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            _copy(source, target, file.info.st_size)
+            os.fchmod(target, file.mode)
+            os.utime(target, ns=(file.info.st_atime_ns, file.info.st_mtime_ns))
+        finally:
+            os.close(target)
+        if self._in_use:
+            self._replace(part, path)
+
+    def _part(self, path: str, file: NewFile) -> str:
+        return f"{path.rpartition('/')[0]}/{self._suffix}{id(file):x}"
+
+    def _replace(self, part: str, path: str) -> None:
+        if not self._in_use:
+            os.unlink(path)  # Renaming over it would make ext4 write the new file out at once.
+        os.rename(part, path)
+        if self._in_use:
+            Path(part).unlink(missing_ok=True)  # Renaming a file over another of its links does nothing.
+
+
+def _fingerprint(path: str) -> bytes:
+    try:
+        return bytes.fromhex(name_of(identity(os.lstat(path))))
+    except FileNotFoundError:
+        return b""
+
+
+def _equal(source: int, stored: str, file: NewFile) -> bool:
+    try:
+        other = os.open(stored, os.O_RDONLY)
+    except (FileNotFoundError, PermissionError):
+        return False
+    try:
+        info = os.fstat(other)
+        return (info.st_size, stat.S_IMODE(info.st_mode)) == (file.info.st_size, file.mode) and all(
+            os.pread(source, LARGE, offset) == os.pread(other, LARGE, offset)
+            for offset in range(0, info.st_size, LARGE)
+        )
+    finally:
+        os.close(other)
+
+
+def _copy(source: int, target: int, size: int) -> None:
+    offset = 0
+    # It shares blocks on Btrfs and XFS. Where it is unsupported or fails, the plain copy goes on or reports why.
+    with contextlib.suppress(OSError, AttributeError):
+        while offset < size and (count := os.copy_file_range(source, target, size - offset, offset, offset)):
+            offset += count
+    while offset < size and (chunk := os.pread(source, LARGE, offset)):
+        offset += os.pwrite(target, chunk, offset)
+
+
+def _remove_unlinked(folder: Path) -> bool:
+    """Names that start with a dot are still being written. Returns whether anything was removed."""
+    removed = False
+    with contextlib.suppress(FileNotFoundError), os.scandir(folder) as entries:
+        for entry in entries:
+            with contextlib.suppress(FileNotFoundError):
+                info = entry.stat(follow_symlinks=False)
+                unused = (
+                    time.time() - info.st_ctime > _ABANDONED_SECONDS if entry.name[0] == "." else info.st_nlink == 1
+                )
+                if unused:
+                    os.unlink(entry)
+                    removed = True
+    return removed

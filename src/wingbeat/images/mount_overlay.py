@@ -1,0 +1,29 @@
+"""`mount_overlay.py SEEN FOLDER WORK COMMAND...` runs a command whose changes to FOLDER go to WORK/upper.
+
+SEEN is the path of machine/system/seen.py. bubblewrap mounts overlays itself only from version 0.11, and then syncs the
+whole disk when it unmounts them. Standard library only.
+"""
+
+import ctypes
+import os
+import runpy
+import signal
+import sys
+
+
+def main(seen: str, folder: str, work: str, *command: str) -> None:
+    runpy.run_path(seen)["enter"](work)
+    # By descriptor, because paths may contain the separators of mount options.
+    layers = {"lowerdir": folder, "upperdir": f"{work}/upper", "workdir": f"{work}/work"}
+    options = [f"{name}=/proc/self/fd/{os.open(path, os.O_RDONLY)}" for name, path in layers.items()]
+    options += ["userxattr", "index=off", "volatile"]
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.mount(b"overlay", os.fsencode(folder), b"overlay", ctypes.c_ulong(0), ",".join(options).encode()):
+        sys.exit(f"mounting an overlay: {os.strerror(ctypes.get_errno())}")
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the command would inherit that.
+        signal.signal(number, signal.SIG_DFL)
+    os.execve(command[0], command, {})
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,123 @@
+"""Bytecode is compiled after the build, once for each source, and first for what tasks import."""
+
+from __future__ import annotations
+
+import datetime as dt
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from images_support import until
+
+from wingbeat.images import compiler as module
+from wingbeat.images.builder import clone_tree
+from wingbeat.images.compiler import Compiler
+from wingbeat.images.store import Environment, EnvironmentStore
+
+MINOR = "{}.{}".format(*sys.version_info)
+PACKAGES = f"lib/python{MINOR}/site-packages"
+SOURCES = {"wren.py": "SONG = 'trill'", "nest/__init__.py": "", "nest/tests/deep/eggs.py": "COUNT = 4"}
+
+
+@pytest.fixture
+def store(tmp_path):
+    return EnvironmentStore(tmp_path / "images")
+
+
+def make(store, letter, sources=SOURCES, *, parent=None, sandboxed=False):
+    with store.build(letter * 24, lambda: None) as stage:
+        if parent:
+            clone_tree(store.directory(parent.digest), stage.directory, copy=False)
+        for name, content in sources.items():
+            (path := stage.directory / PACKAGES / name).parent.mkdir(parents=True, exist_ok=True)
+            path.unlink(missing_ok=True)
+            path.symlink_to(content) if isinstance(content, Path) else path.write_text(content)
+        environment = Environment(
+            digest=letter * 24,
+            interpreter="/never/run",
+            python_version=f"{MINOR}.0",
+            sdk_version="2",
+            created_at=dt.datetime.now(dt.UTC),
+            sandboxed=sandboxed,
+        )
+        stage.commit(environment, read_only=True)
+    return environment
+
+
+def compile_all(store, *environments):
+    compiler = Compiler(store)
+    for environment in environments:
+        compiler.request(environment)
+    compiler.wait()
+
+
+def compiled(store, environment):
+    return {path.name.partition(".")[0]: path for path in store.directory(environment.digest).rglob("*.pyc")}
+
+
+def python(store, environment, code):
+    options = {"cwd": store.directory(environment.digest) / PACKAGES, "capture_output": True, "text": True}
+    return subprocess.run([sys.executable, "-S", "-B", "-v", "-c", code], check=True, **options)
+
+
+@pytest.mark.parametrize("sandboxed", [False, pytest.param(True, marks=pytest.mark.needs("bubblewrap"))])
+def test_python_uses_the_bytecode_and_bad_sources_stop_nothing(store, sandboxed):
+    bad = {"broken.py": "print 'old'", "nul.py": "\0", "nested.py": "x = " + "-" * 100_000 + "1"}
+    made = make(store, "a", SOURCES | bad, sandboxed=sandboxed)
+    before = store.list()[0].total_size
+    compile_all(store, made)
+    assert compiled(store, made).keys() == {"wren", "__init__", "eggs"}
+    done = python(store, made, "import wren; print(wren.SONG)")
+    assert done.stdout == "trill\n" and f"code object from '{compiled(store, made)['wren']}'" in done.stderr
+    lib = store.directory(made.digest) / "lib"
+    assert not [path for path in lib.rglob("*") if path.is_dir() and path.stat().st_mode & 0o222]
+    assert store.list()[0].total_size > before
+
+
+def test_a_source_is_compiled_once_for_all_environments_that_have_it(store):
+    first = make(store, "a")
+    second = make(store, "b", {"wren.py": "SONG = 'chirp'"}, parent=first)
+    compile_all(store, first, second)
+    assert compiled(store, first)["eggs"].samefile(compiled(store, second)["eggs"])
+    assert python(store, second, "import wren; print(wren.SONG)").stdout == "chirp\n"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+def test_what_a_task_imports_is_compiled_first(store, monkeypatch):
+    made, order, real = make(store, "a", SOURCES | {f"m{n}.py": "" for n in range(5)}), [], module._Job._compile
+
+    def record(job, source):
+        if not order:
+            python(store, made, "import nest.tests.deep.eggs")
+        order.append(Path(source.source).stem)
+        return real(job, source)
+
+    monkeypatch.setattr(module._Job, "_compile", record)
+    compile_all(store, made)
+    assert order[1:3] == ["__init__", "eggs"] and len(order) == 8
+
+
+def test_no_link_of_an_image_is_followed(store, tmp_path):
+    (outside := tmp_path / "outside").mkdir()
+    (outside / "secret.py").write_text("KEY = 1")
+    links = {"__pycache__": outside, "linked": outside, "nest/key.py": outside / "secret.py"}
+    made = make(store, "a", SOURCES | links)
+    compile_all(store, made)
+    assert compiled(store, made).keys() == {"__init__", "eggs"}
+    assert [path.name for path in outside.iterdir()] == ["secret.py"]
+
+
+def test_an_environment_can_be_replaced_while_it_is_compiled(store, monkeypatch):
+    first, real, replaced = make(store, "a"), module._Job._compile, []
+
+    def replace(job, source):
+        code = real(job, source)
+        assert store.remove(first.digest)
+        replaced.append(make(store, "a", {"wren.py": "SONG = 'chirp'"}))
+        return code
+
+    monkeypatch.setattr(module._Job, "_compile", replace)
+    compile_all(store, first)
+    until(lambda: replaced)
+    assert compiled(store, replaced[0]) == {}
