@@ -12,7 +12,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-from functools import lru_cache
+from contextlib import ExitStack
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -20,11 +21,15 @@ import msgspec
 from flyteidl2.core.tasks_pb2 import RuntimeMetadata, TaskTemplate
 from packaging.version import InvalidVersion, Version
 
+from wingbeat.images.builder import this_platform
 from wingbeat.images.compiler import Compiler
 from wingbeat.images.containers import Containers
+from wingbeat.images.failures import BadSpec
+from wingbeat.images.home import MergedHome, cache_folders, home_folders, relocated, writes_home
 from wingbeat.images.isolation import BuildIsolation, is_builder
 from wingbeat.images.layout import files_and_view
 from wingbeat.images.ondemand import Job, OnDemand
+from wingbeat.images.recipe import read_spec
 from wingbeat.images.resolve import (
     BUILDER,
     MINIMUM_SDK,
@@ -43,7 +48,8 @@ from wingbeat.images.resolve import (
 )
 from wingbeat.images.store import Environment, EnvironmentMissing, EnvironmentStore
 from wingbeat.images.variables import expand
-from wingbeat.machine.launch.variables import DEFAULT_PATH
+from wingbeat.machine.launch.variables import DEFAULT_PATH, user_home
+from wingbeat.machine.sandbox.layout import HOME as SANDBOX_HOME
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.process import Pending, Place
 from wingbeat.plugins.process.pods import pod_of
@@ -100,9 +106,11 @@ class Environments:
         containers: Containers | None = None,
         isolation: BuildIsolation | None = None,
         compiler: Compiler | None = None,
+        home: str = "",
     ) -> None:
         """`private` are the variables that builds get and no launch writes down. With `containers` tasks run in those
-        of their images."""
+        of their images. `home` replaces the user's as HOME of launches."""
+        self._user_home = home or user_home()
         self._containers = containers
         self._compiler = compiler
         self._engine = containers.engine if containers else ""
@@ -179,7 +187,7 @@ class Environments:
             if self._containers is not None:
                 what = f"Python {found.python_version}, flyte {found.sdk_version}"
                 return self._containers.place(found.container, f"image {found.container}: in a container, {what}")
-            place = await asyncio.to_thread(place_of, found, image)
+            place = await asyncio.to_thread(self._place, found, image, token)
             sdk = rule.sdk if isinstance(rule, Base) else _sdk_of(template)
             return await self._with_sdk(place, found.python_version, found.sdk_version, sdk, id, token)
         job = await asyncio.to_thread(self._job, rule)
@@ -237,7 +245,7 @@ class Environments:
 
     async def release(self, token: str) -> None:
         if self._store.leased:
-            await asyncio.to_thread(self._store.release, token)
+            await asyncio.to_thread(self._release, token)
         if self._containers is not None:
             await self._containers.remove(token)
 
@@ -245,6 +253,34 @@ class Environments:
         return await asyncio.to_thread(self._held)
 
     # -- in threads --------------------------------------------------------------------------------------------------
+
+    def _place(self, environment: Environment, image: str, token: str) -> Place:
+        if self._isolation is not None:
+            return place_of(environment, image, SANDBOX_HOME, has_image_home=True)
+        if not self._merges_home(environment):
+            return place_of(environment, image, self._user_home)
+        with self._store.lock_home(environment.digest, token):
+            self._merged_home(environment.digest).update(idle=False)
+        home = str(self._store.home(environment.digest))
+        place = place_of(environment, image, home, has_image_home=True)
+        return msgspec.structs.replace(place, variables={"HOME": home, **place.variables})
+
+    def _merges_home(self, environment: Environment) -> bool:
+        if not home_folders(self._store.directory(environment.digest) / "tree"):
+            return False
+        recipe = self._store.recipe(environment.digest)
+        return recipe is None or _writes_home(recipe.spec.read_bytes())
+
+    def _merged_home(self, digest: str) -> MergedHome:
+        store, real = self._store, Path(self._user_home) if self._user_home else None
+        return MergedHome(store.home(digest), store.directory(digest) / "tree", real, private=store.root.parent)
+
+    def _release(self, token: str) -> None:
+        with ExitStack() as locks:
+            for digest in self._store.held_by(token):
+                if self._store.home(digest).is_dir() and locks.enter_context(self._store.lock_home(digest, token)):
+                    self._merged_home(digest).update(idle=True)
+            self._store.release(token)
 
     def _held(self) -> list[str]:
         return sorted({token for info in self._store.list(measure=False) for token in info.leases})
@@ -287,26 +323,38 @@ def _may_use(rule: Named, environment: Environment) -> bool:
     return not rule.project or environment.project in ("", rule.project)
 
 
-def place_of(environment: Environment, image: str) -> Place:
-    """What a launch takes from an environment."""
+@lru_cache(maxsize=64)
+def _writes_home(spec: bytes) -> bool:
+    try:
+        return writes_home(read_spec(spec, sdk="", platform=this_platform()).layers)
+    except BadSpec:  # An earlier release accepted it.
+        return True
+
+
+def place_of(environment: Environment, image: str, home: str = "", *, has_image_home: bool = False) -> Place:
+    """What a launch takes from an environment. `home` is its HOME; with `has_image_home`, that has what the image
+    stores below `~`."""
     venv = str(Path(environment.interpreter).parent.parent)
     name = image.partition("@")[0].removeprefix("env:")
+    tree = Path(venv) / "tree"
+    homes = home_folders(tree) if has_image_home else []
     variables = expand(
         environment.variables,
-        {"PATH": DEFAULT_PATH, "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", "")},
+        {"PATH": DEFAULT_PATH, "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", ""), "HOME": home},
         venv=venv,
+        relocate=partial(relocated, folders=homes, home=home),
     )
     launch: dict[str, Any] = {}
     if environment.has_tree:
-        tree = Path(venv) / "tree"
         files, view = files_and_view(tree, environment.workdir)
-        launch = {"files": files, "view": view}
+        launch = {"files": files, "view": view, "caches": cache_folders(homes, home)}
         # For where no view can be had.
         variables["WINGBEAT_IMAGE_ROOT"] = str(tree)
     return Place(
         interpreter=environment.interpreter,
         variables=variables,
         launch=launch,
+        home=home if homes else "",
         reason=f"image {name}: environment {environment.digest[:12]}, Python {environment.python_version}, "
         f"flyte {environment.sdk_version}",
     )

@@ -305,6 +305,19 @@ class EnvironmentStore:
             with contextlib.suppress(FileNotFoundError):
                 (folder / token).unlink()
 
+    def held_by(self, token: str) -> Sequence[str]:
+        """The digests that a launch holds."""
+        return [folder.name for folder in (self.root / "leases").iterdir() if (folder / token).exists()]
+
+    def home(self, digest: str) -> Path:
+        return self.root / "homes" / _checked(digest)
+
+    @contextlib.contextmanager
+    def lock_home(self, digest: str, token: str) -> Iterator[bool]:
+        """Yields whether no launch but `token` holds the environment. One that starts to waits for this lock."""
+        with locked(self.root / "locks" / f"{_checked(digest)}.home"):
+            yield set(self._leases(digest)) <= {token}
+
     # -- care --------------------------------------------------------------------------------------------------------
 
     def prune(

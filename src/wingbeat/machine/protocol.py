@@ -101,6 +101,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     view: tuple[tuple[str, str], ...] = ()
     """Folders, and the absolute paths that the process tree sees them at as well, where the kernel allows it
     (see system/seen.py, also for pairs with an empty part)."""
+    caches: dict[str, str] = {}
+    """Caches that its image has. Each replaces the machine's default for that variable, if there is one."""
     secret_env: dict[str, str] = {}
     """Added to the environment of the process, never written to disk."""
     secret_files: dict[str, str] = {}

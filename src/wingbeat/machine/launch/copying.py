@@ -7,15 +7,24 @@ import shutil
 import stat
 from pathlib import Path
 
+_LARGE = 1 << 20
 
-def copy_tree(source: Path, destination: Path) -> None:
-    """Merges a folder into `destination`. Links are copied as links."""
+
+def copy_tree(source: Path, destination: Path, *, linked: Path | None = None) -> None:
+    """Merges a folder into `destination`. Links are copied as links. Large files below `linked` are not copied, but
+    linked to."""
     if destination.is_symlink():
         destination.unlink()
     destination.mkdir(parents=True, exist_ok=True)
     for entry in source.iterdir():
-        copy = copy_tree if entry.is_dir() and not entry.is_symlink() else copy_file
-        copy(entry, destination / entry.name)
+        info, target = entry.lstat(), destination / entry.name
+        if stat.S_ISDIR(info.st_mode):
+            copy_tree(entry, target, linked=linked)
+        elif linked and info.st_size >= _LARGE and entry.is_relative_to(linked):
+            target.unlink(missing_ok=True)
+            target.symlink_to(entry)
+        else:
+            copy_file(entry, target)
     shutil.copystat(source, destination)
     _allow_writing(destination)
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import os
-import pwd
 import sys
 import tempfile
 import zlib
@@ -147,7 +145,7 @@ class Spawner:
             self.budget.ready(spec.token)
         if response.get("exit"):
             return msgspec.convert(response["exit"], Exit)
-        note = handle.imports if warm and spec.token.startswith(APP_TOKEN) else ""
+        note = handle.imports if spec.token.startswith(APP_TOKEN) else ""
         return handle.started(response["pid"], response["start"], note)
 
     def _environment(self, spec: LaunchSpec, folder: Path) -> dict[str, str]:
@@ -157,6 +155,7 @@ class Spawner:
             defaults = self.sandboxes.variables(spec.owner[1], defaults, {**spec.env, **spec.secret_env})
         elif spec.private_tmp:
             defaults["TMPDIR"] = str(self.scratch.create(spec.token))
+        defaults |= {name: folder for name, folder in spec.caches.items() if name in defaults}
         if spec.threads:
             defaults |= dict.fromkeys(variables.THREADS, str(min(spec.threads, math.ceil(self.budget.settings.cpus))))
         return process_environment(spec, folder, self.marker, defaults)
@@ -183,16 +182,14 @@ def process_environment(spec: LaunchSpec, folder: Path, marker: str, defaults: M
     env["PATH"] = os.pathsep.join(
         [str(Path(spec.interpreter).parent), *spec.command_folders, env.get("PATH") or variables.DEFAULT_PATH]
     )
-    if not env.get("HOME"):
-        env["HOME"] = str(folder / "work")
-        with contextlib.suppress(KeyError):
-            env["HOME"] = pwd.getpwuid(os.getuid()).pw_dir
+    env["HOME"] = env.get("HOME") or variables.user_home() or str(folder / "work")
     env.setdefault("PYTHONUNBUFFERED", "1")
     return env | {TOKEN_VARIABLE: spec.token, DATA_VARIABLE: marker}
 
 
 def lay_files(work: Path, files: tuple[tuple[str, str], ...]) -> None:
-    """Copy an image's files into the working folder. Safe to repeat after a crash."""
+    """Copy an image's files into the working folder. Large files in its cache folder, such as models, are linked.
+    Safe to repeat after a crash."""
     work.mkdir(mode=0o700, exist_ok=True)
     for source, below in files:
-        copy_tree(Path(source), work / below)
+        copy_tree(Path(source), work / below, linked=Path(source, ".cache"))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import pwd
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from urllib.parse import urlsplit
 
@@ -13,16 +14,26 @@ from wingbeat.machine.system import host
 PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
 NO_PROXY = ("NO_PROXY", "no_proxy")
 OPT_OUTS = ("DO_NOT_TRACK", "FLYTE_DISABLE_TELEMETRY", "FLYTE_DISABLE_SENTRY", "HF_HUB_DISABLE_TELEMETRY")
-PASSED = (
-    *PROXIES,
-    *NO_PROXY,
-    *OPT_OUTS,
+CERTIFICATES = (
     *("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "AWS_CA_BUNDLE", "GIT_SSL_CAINFO"),
-    *("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", "NODE_EXTRA_CA_CERTS"),
-    *("LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "CUDA_HOME", "CUDA_DEVICE_ORDER", "JAVA_HOME"),
-    *("HF_HOME", "TORCH_HOME", "XDG_CACHE_HOME"),
+    *("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", "NODE_EXTRA_CA_CERTS", "PIP_CERT"),
 )
-"""Describe the host, so they are passed from the server. Nothing else is, unless `pass_env` names it."""
+NETWORK = (*PROXIES, *NO_PROXY, *CERTIFICATES, "UV_SYSTEM_CERTS", "UV_NATIVE_TLS")
+LIBRARIES = ("LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "CUDA_HOME", "JAVA_HOME")
+PASSED = (*NETWORK, *OPT_OUTS, *LIBRARIES, "CUDA_DEVICE_ORDER", "HF_HOME", "TORCH_HOME", "XDG_CACHE_HOME")
+"""Describe the host, so they are passed from the server to tasks, apps and image builds. Nothing else is, unless
+`pass_env` names it."""
+CACHE_FOLDERS = {
+    "XDG_CACHE_HOME": ".cache",
+    "HF_HOME": ".cache/huggingface",
+    "HF_HUB_CACHE": ".cache/huggingface/hub",
+    "HUGGINGFACE_HUB_CACHE": ".cache/huggingface/hub",
+    "HF_DATASETS_CACHE": ".cache/huggingface/datasets",
+    "TORCH_HOME": ".cache/torch",
+    "UV_CACHE_DIR": ".cache/uv",
+    "PIP_CACHE_DIR": ".cache/pip",
+}
+"""Variables that move a cache, and where below HOME it is without them."""
 THREADS = ("OMP_NUM_THREADS", "VECLIB_MAXIMUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "LOKY_MAX_CPU_COUNT")
 """OpenBLAS, MKL, NumExpr, Arrow and PyTorch follow OMP_NUM_THREADS. Setting their own variables as well would
 override a task that sets only that one."""
@@ -36,9 +47,26 @@ _OWN_ADDRESSES = ("_U_EP_OVERRIDE", "INTERNAL_APP_ENDPOINT_PATTERN")
 
 def host_variables(patterns: Iterable[str] = ()) -> dict[str, str]:
     """The defaults of every launch. They may hold passwords, so they are never written to disk."""
-    wanted = (*PASSED, *patterns)
-    passed = {name: value for name, value in os.environ.items() if any(fnmatchcase(name, each) for each in wanted)}
-    return {"LANG": host.UTF8_LOCALE, "PYTHONUNBUFFERED": "1", **passed}
+    return {"LANG": host.UTF8_LOCALE, "PYTHONUNBUFFERED": "1", **matching((*PASSED, *patterns))}
+
+
+def matching(patterns: Sequence[str]) -> dict[str, str]:
+    """The server's variables with these names."""
+    return {name: value for name, value in os.environ.items() if any(fnmatchcase(name, each) for each in patterns)}
+
+
+def user_home() -> str:
+    """HOME of launches outside sandboxes; empty if this user has none."""
+    try:
+        return pwd.getpwuid(os.getuid()).pw_dir
+    except KeyError:
+        return ""
+
+
+def named_paths(variables: Mapping[str, str]) -> list[str]:
+    """The certificates and libraries that passed variables name, which a sandbox must therefore show."""
+    values = (variables.get(name, "") for name in (*CERTIFICATES, *LIBRARIES))
+    return [path for value in values for path in value.split(":") if path.startswith("/") and path != "/"]
 
 
 def merge(defaults: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:

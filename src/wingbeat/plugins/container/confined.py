@@ -102,7 +102,8 @@ def confined_command(
         words += ["--dev-bind-try", str(device), str(device)]
     for placeholder, target in container.mounts:
         words += ["--bind", placeholder, target]
-    variables = {"HOME": "/tmp", "TMPDIR": "/tmp", **place.variables}
+    variables = {"HOME": "/tmp", "TMPDIR": "/tmp"}
+    variables |= {name: value.replace(place.home or "/tmp", "/tmp") for name, value in place.variables.items()}
     variables = {name: value for name, value in variables.items() if name not in own}
     variables["PATH"] = f"{commands}:{own.get('PATH') or variables.get('PATH') or DEFAULT_PATH}"
     words += [word for name, value in variables.items() for word in ("--setenv", name, value)]

@@ -21,6 +21,8 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
     """Variables that no launch may write down."""
     launch: dict[str, Any] = {}
     """Further fields of the `LaunchSpec`: files for the working folder, the view of the image's absolute paths."""
+    home: str = ""
+    """The folder in which `variables` expect what the image stores below `~`."""
     within: Callable[[LaunchSpec], LaunchSpec] | None = None
     """Puts the finished launch into a container."""
     reason: str = ""
