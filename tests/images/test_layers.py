@@ -232,6 +232,15 @@ def test_of_apt_packages__those_that_this_computer_has_are_fine_and_missing_ones
     assert caught.value.code == "SystemPackagesMissing"
 
 
+def test_of_apt_packages__those_that_the_server_provides_need_no_dpkg_entry(builds, monkeypatch):
+    monkeypatch.setattr(steps, "missing_packages", list)
+    absent = spec(layer(apt_packages=AptPackages(packages=["wren-aligner=2.5", "libwren-dev:amd64", "finch-tools"])))
+    with pytest.raises(BuildFailed, match=r"lacks finch-tools,[^$]*--provided-packages finch-tools$"):
+        builds.build(absent, options={"provided": ["wren-aligner", "libwren*"]})
+    builds.build(absent, options={"provided": ["*"]})
+    assert "provided according to the server's settings: wren-aligner, libwren-dev:amd64, finch-tools" in builds.log
+
+
 def test_of_copy_config__files_and_folders_to_relative_and_absolute_places(builds, tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data/eggs.csv").write_text("wren,5")

@@ -5,9 +5,11 @@ import re
 import shutil
 from pathlib import Path
 
+import httpx
 import pytest
 from tests.images.images_support import wheel
 from tests.support.server import BIN, Server
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("bubblewrap")]
 PROGRAMS = Path(__file__).with_name("programs")
@@ -87,8 +89,13 @@ def test_a_build_backend_changes_its_own_layer_but_not_the_parent(team, built):
     assert module.parent.joinpath("flyte/__init__.py").stat().st_nlink > 1, "unchanged files are still shared"
 
 
-def test_an_environment_is_read_only_and_compiled(built):
-    assert (built["writable"], built["compiled"]) == (False, [True] * 4)
+def test_an_environment_is_read_only_and_gets_compiled(team, source, built):
+    assert not built["writable"]
+    until(
+        lambda: json.loads(output(team, "built_image", "main", cwd=source))["compiled"] == [True] * 4,
+        200,
+        team.log_tail,
+    )
 
 
 def test_the_host_never_executes_a_built_environment(team, built):
@@ -152,4 +159,30 @@ def test_a_task_cannot_change_its_environment_on_the_host(host, earlier_release)
         host.up()
     for error in output(host, "changing_image", "change", "--uv", str(BIN / "uv")):
         assert re.search("Read-only file system|Permission denied", error)
-    assert output(host, "changing_image", "read") == "4.9.0 edited=False compiled=True"
+    assert output(host, "changing_image", "read").startswith("4.9.0 edited=False")
+    until(lambda: output(host, "changing_image", "read").endswith("compiled=True"), 200, host.log_tail)
+
+
+@pytest.mark.parametrize("isolation", ["host", "sandbox"])
+def test_tasks_and_apps_find_what_their_image_stored_below_home(tmp_path, isolation):
+    server = new_server(tmp_path, "--isolation", isolation, "--pass-env", "HOME,BIRD_*")
+    (server.home / "own.txt").write_text("the user's")
+    (bundle := tmp_path / "company.pem").write_text("a certificate")
+    passed = {"CURL_CA_BUNDLE": str(bundle), "BIRD_MIRROR": "near", "HF_HUB_DISABLE_TELEMETRY": "1"}
+    server.up(**passed, HF_HOME=str(tmp_path / "elsewhere"), NOT_PASSED="secret")
+    try:
+        for _ in range(3):  # The later runs have their libraries preloaded.
+            seen = output(server, "stored_home", "main")
+            assert (seen["words"], seen["model"], seen["ca"]) == ("swift\n" * 2, "2000000", "a certificate")
+        of_commands = dict(line.partition("=")[::2] for line in seen["env"].splitlines())
+        assert passed.items() <= of_commands.items() and not {"HF_HOME", "NOT_PASSED"} & of_commands.keys()
+        if isolation == "host":
+            assert seen["own"] == "the user's"
+            until((server.home / "report.txt").exists, 30, server.log_tail)
+        else:
+            assert seen["own"] == ""
+        server.flyte("serve", "stored_home.py", "app", timeout=BUILD_SECONDS)
+        url = f"http://127.0.0.1:{server.port + 1}/_app/default/development/stored/words.txt"
+        assert httpx.get(url, timeout=60, trust_env=False).text == "swift\n"
+    finally:
+        server.stop()

@@ -31,6 +31,7 @@ from wingbeat.images.containers import ContainerBuilder
 from wingbeat.images.context import Context, unpack
 from wingbeat.images.environments import stored_name
 from wingbeat.images.failures import BuildFailed
+from wingbeat.images.inherited import for_tools
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits
 from wingbeat.images.pythons import Python, choose, describe
@@ -41,11 +42,6 @@ from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.storage import open_storage
 
 _SECRET = re.compile(r"_WINGBEAT_SECRET_[0-9A-F]{16}")
-_TOOLS = re.compile(
-    r"PATH|LANG|LC_.*|TZ|TMPDIR|HOME|(UV|PIP|GIT|SSL|POETRY|NETRC)(_.*)?|(REQUESTS|CURL)_CA_BUNDLE|"
-    r"(https?|all|no)_proxy|XDG_(CACHE|CONFIG|DATA)_HOME|XDG_RUNTIME_DIR|(DOCKER|CONTAINERS?)_.*|REGISTRY_AUTH_FILE",
-    re.IGNORECASE,
-)
 
 
 def _arguments(argv: list[str]) -> argparse.Namespace:
@@ -75,6 +71,8 @@ def _arguments(argv: list[str]) -> argparse.Namespace:
         command.add_argument("--engine", default="")
         command.add_argument("--isolated", type=Path, metavar="CACHES")
         command.add_argument("--configuration", action="append", type=Path, default=[])
+        command.add_argument("--pass-env", action="append", default=[], metavar="NAME")
+        command.add_argument("--provided", action="append", default=[], metavar="PACKAGE")
         command.add_argument("--project", default="")
         command.add_argument("--timeout", type=float, default=Limits().build_seconds)
         command.add_argument("--max-size", type=int, default=Limits().environment_bytes)
@@ -90,8 +88,9 @@ class Session:
         secrets = {name: value for name, value in os.environ.items() if _SECRET.fullmatch(name)}
         self.log = Log(sys.stdout, list(secrets.values()))
         self.store = EnvironmentStore(given.root)
+        pass_env, provided = getattr(given, "pass_env", ()), getattr(given, "provided", ())
         common: dict[str, Any] = {
-            "environ": {name: value for name, value in os.environ.items() if _TOOLS.fullmatch(name)},
+            "environ": for_tools(os.environ, pass_env),
             "secrets": secrets,
             "limits": self.limits,
             "build_run": _run_id(getattr(given, "run", "")),
@@ -105,10 +104,11 @@ class Session:
                 configuration=tuple(given.configuration),
                 hidden=tuple(given.hidden),
             )
+        own = {"hidden": given.hidden, "isolation": self._isolation, "pass_env": pass_env, "provided": provided}
         self.builder = (
             ContainerBuilder(given.engine, self.store, self.log, **common)
             if given.engine
-            else Builder(self.store, self.log, hidden=given.hidden, isolation=self._isolation, **common)
+            else Builder(self.store, self.log, **own, **common)
         )
 
     def of_spec(self, spec: bytes, context: Path | None, name: str, *, force: bool = False) -> Environment:

@@ -17,7 +17,7 @@ import msgspec
 from wingbeat.images import bytecode, protection, sandbox, trees
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BuildFailed, DiskFull
-from wingbeat.images.file_store import FileStore, NewFile
+from wingbeat.images.file_store import FileStore
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import DEFAULTS, Limits, size_text
 from wingbeat.images.pythons import Python, choose, installation
@@ -96,7 +96,13 @@ class Builder:
         limits: Limits = DEFAULTS,
         build_run: str = "",
         isolation: StepIsolation | None = None,
+        pass_env: Sequence[str] = (),
+        provided: Sequence[str] = (),
     ) -> None:
+        """`pass_env` names more of `environ` for image commands. `provided` matches the Debian packages that count as
+        installed."""
+        self._pass_env = pass_env
+        self._provided = provided
         self._isolation = isolation
         self._project = isolation.project if isolation else ""
         self._store = store
@@ -137,7 +143,7 @@ class Builder:
             secrets=self._secrets,
             isolation=isolation,
         )
-        steps = Steps(tools, scratch, self._hidden)
+        steps = Steps(tools, scratch, self._hidden, pass_env=self._pass_env, provided=self._provided)
         try:
             return self._ready(nodes, len(nodes) - 1, recipe, python, context, steps)
         except OSError as error:
@@ -237,9 +243,9 @@ class Builder:
         self._log.say(f"storing {len(found.new):,} files, {size_text(total)}")
         stored = 0
 
-        def done(file: NewFile) -> None:
+        def done(size: int) -> None:
             nonlocal stored
-            stored += file.info.st_size
+            stored += size
             self._log.progress(lambda: f"stored {size_text(stored)} of {size_text(total)}")
 
         def waiting() -> None:

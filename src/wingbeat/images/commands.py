@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from wingbeat.images import sandbox
+from uv import find_uv_bin
+
+from wingbeat.images import inherited, sandbox
 from wingbeat.images.failures import BuildFailed, DiskFull
 from wingbeat.images.limits import Limits
 from wingbeat.images.recipe import Commands
 from wingbeat.images.site import HOME, Site, inside_tree
 from wingbeat.images.tools import NEXT, NO_ROOM, Tools, code_text, tail
-from wingbeat.images.variables import expand
+from wingbeat.images.variables import HOMES, expand
 from wingbeat.images.wrapper import run_wrapped
+from wingbeat.machine.launch import variables
 
-_CERTIFICATES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
 _READ_ONLY = (
     "\n(Image commands can write to their environment, /opt, /root, /home and their own top-level folders; this "
     "machine's /usr and /etc are read-only.)"
@@ -22,10 +25,15 @@ _READ_ONLY = (
 
 
 class CommandRunner:
-    def __init__(self, tools: Tools, hidden: Sequence[Path]) -> None:
+    def __init__(self, tools: Tools, hidden: Sequence[Path], pass_env: Sequence[str] = ()) -> None:
         """`hidden` are folders of this computer that no command may see."""
         self._tools = tools
         self._hidden = hidden
+        self._inherited = inherited.for_commands(tools.environ, pass_env)
+        indexes = (value for name, value in self._inherited.items() if inherited.NAMES_INDEX_FILES.search(name))
+        named = {*map(Path, variables.named_paths(self._inherited)), *inherited.local_paths(indexes)}
+        own = [Path(folder) for folder in (sandbox.VENV, *HOMES, "/tmp")]
+        self._visible = [path for path in named if not any(folder.is_relative_to(path) for folder in own)]
 
     def run(self, site: Site, layer: Commands) -> None:
         """Raises BuildFailed."""
@@ -48,7 +56,6 @@ class CommandRunner:
 
     def _command(self, site: Site, layer: Commands, command: str, folder: str, environ: dict[str, str]) -> None:
         tools = self._tools
-        certificates = [Path(tools.environ[name]) for name in _CERTIFICATES if name in tools.environ]
         # `pipefail` is no part of sh: what the SDK's Dockerfile does with RUN is /bin/sh -c too.
         ended = run_wrapped(
             ["/bin/sh", "-c", command],
@@ -57,7 +64,8 @@ class CommandRunner:
             folder=folder,
             env=environ,
             isolation=tools.isolation,
-            visible=certificates if tools.isolation else (),
+            visible=[path for path in self._visible if not os.path.lexists(f"{site.tree}{path}")],
+            programs=[Path(find_uv_bin())],
             hidden=self._hidden,
             secret_files=[(each.file, tools.value(each.handed_in, each.key)) for each in layer.secrets if each.file],
             log=tools.log,
@@ -75,12 +83,10 @@ class CommandRunner:
             )
 
     def _of_commands(self, site: Site, layer: Commands) -> dict[str, str]:
-        path = f"{sandbox.VENV}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-        environ = {"PATH": path, "HOME": HOME, "VIRTUAL_ENV": sandbox.VENV, "LANG": "C.UTF-8", "UV_NO_CACHE": "1"}
-        for name in (*_CERTIFICATES, "http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY"):
-            if name in self._tools.environ:
-                environ[name] = self._tools.environ[name]
-        environ |= expand(site.variables, environ, venv=sandbox.VENV)
+        path = f"{sandbox.VENV}/bin:{self._inherited.get('PATH', variables.DEFAULT_PATH)}:{sandbox.PROGRAMS}"
+        environ = {"LANG": "C.UTF-8", **self._inherited, "PATH": path, "HOME": HOME, "VIRTUAL_ENV": sandbox.VENV}
+        environ |= {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
+        environ = variables.merge(environ, expand(site.variables, environ, venv=sandbox.VENV))
         environ |= {
             secret.variable: self._tools.value(secret.handed_in, secret.key)
             for secret in layer.secrets

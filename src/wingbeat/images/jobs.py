@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import sys
 import uuid
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -17,6 +18,7 @@ from wingbeat.images.ondemand import Job
 from wingbeat.images.resolve import Base, Named, Overlay
 from wingbeat.images.store import EnvironmentStore
 from wingbeat.machine import ProcessStatus
+from wingbeat.machine.launch.variables import matching
 
 
 class Told(msgspec.Struct, frozen=True):
@@ -38,9 +40,12 @@ class BuildCommands:
         max_size: int,
         engine: str = "",
         isolation: BuildIsolation | None = None,
+        pass_env: Sequence[str] = (),
+        provided: Sequence[str] = (),
     ) -> None:
         """`sdk` is the version of flyte for images that name none; `hidden` is what no command of an image may see.
-        `engine` builds images of its own in place of environments."""
+        `engine` builds images of its own in place of environments. `pass_env` and `provided` are the settings
+        `pass_env` and `provided_packages`."""
         self._store = store
         self._storage_uri = storage_uri
         self._engine = engine
@@ -48,6 +53,8 @@ class BuildCommands:
             *("--root", str(store.root), "--hidden", str(hidden)),
             *("--timeout", f"{timeout:g}", "--max-size", str(max_size)),
             *(isolation.options if isolation else ()),
+            *(f"--pass-env={name}" for name in sorted(matching(pass_env))),
+            *(f"--provided={name}" for name in provided),
         )
         self._common = (*self._options, "--sdk", sdk, *(("--engine", engine) if engine else ()))
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from wingbeat.machine.system.seen import explain
 
 VENV = "/opt/venv"
+PROGRAMS = "/run/wingbeat/bin"
 _TREE = frozenset({"root", "home", "opt", "srv", "mnt", "media", "app", "workspace", "data"})
 """Top-level folders that are the image's own, whatever this computer has in them."""
 _CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETGID", "SETUID")
@@ -108,13 +109,14 @@ def arguments(
     etc: Sequence[tuple[str, str]] = (),
     root: bool = False,
     writable: Sequence[Path] = (),
+    programs: Sequence[Path] = (),
     override: bool = False,
 ) -> list[str]:
     """Of bwrap, up to the command. `visible` are read-only where they lie (the Python that the environment is made
     of), `hidden` are empty (the data folder, where an entry would show it), `folder` is the working folder. `secrets`
     are files below /etc: path and the descriptor that holds the value; `etc` is what else is there. `root` tells
     whether root runs it. `writable` are further folders that it may change. With `override`, it may edit
-    write-protected files."""
+    write-protected files. `programs` appear in `PROGRAMS`."""
     result = ["bwrap", "--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts"]
     result += ["--as-pid-1"]  # Then all of its processes are gone when bwrap exits.
     if root:
@@ -132,6 +134,8 @@ def arguments(
     result += ["--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/run"]
     for source, link_target in _resolver_files(entries):
         result += ["--ro-bind", str(source), str(link_target)]
+    for program in programs:
+        result += ["--ro-bind", str(program), f"{PROGRAMS}/{program.name}"]
     # Root could set the kernel's parameters, whatever else it may not.
     result += ["--ro-bind-try", "/proc/sys", "/proc/sys"]
     for path in sorted({*visible, *hidden, *writable}):

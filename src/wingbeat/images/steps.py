@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 from wingbeat.images.commands import CommandRunner
@@ -45,11 +46,20 @@ _POETRY_NOTHING = {"--no-interaction", "-n", "--no-ansi", "--sync", "--compile",
 class Steps:
     """Applies layers. One for a build."""
 
-    def __init__(self, tools: Tools, scratch: Path, hidden: Sequence[Path] = ()) -> None:
+    def __init__(
+        self,
+        tools: Tools,
+        scratch: Path,
+        hidden: Sequence[Path] = (),
+        *,
+        pass_env: Sequence[str] = (),
+        provided: Sequence[str] = (),
+    ) -> None:
         """`scratch` is a folder for what a step needs for a moment; `hidden` no command may see."""
         self._tools = tools
         self._scratch = scratch
-        self._commands = CommandRunner(tools, hidden)
+        self._commands = CommandRunner(tools, hidden, pass_env)
+        self._provided = provided
 
     # -- the base ----------------------------------------------------------------------------------------------------
 
@@ -174,13 +184,19 @@ class Steps:
     def _apt(self, layer: AptPackages) -> None:
         if layer.of_sdk or not layer.packages:
             return
-        missing = missing_packages(layer.packages)
+        names = [_package_name(package) for package in layer.packages]
+        provided = [name for name in names if any(fnmatchcase(name.partition(":")[0], x) for x in self._provided)]
+        if provided:
+            self._tools.log.say(f"  provided according to the server's settings: {', '.join(provided)}")
+        missing = missing_packages([name for name in names if name not in provided])
         if missing is None:
             self._tools.log.say("  this machine has no dpkg: cannot check whether the packages are installed")
         elif missing:
             raise BuildFailed(
                 f"{layer.title()}: this machine lacks {', '.join(missing)}, and Wingbeat does not install system "
-                f"packages; install them and run again: sudo apt-get install {' '.join(missing)}",
+                f"packages; install them and run again: sudo apt-get install {' '.join(missing)}\n"
+                "If tasks find their programs elsewhere, such as in conda or a module, restart the server with: "
+                f"wingbeat up --provided-packages {','.join(name.partition(':')[0] for name in missing)}",
                 "SystemPackagesMissing",
             )
 
@@ -219,13 +235,18 @@ class Steps:
             shutil.rmtree(folder, ignore_errors=True)
 
 
+def _package_name(package: str) -> str:
+    """Without a version or release."""
+    return re.split(r"[=/]", package)[0]
+
+
 def missing_packages(packages: Sequence[str]) -> list[str] | None:
     """Those Debian packages that this computer lacks; None where it cannot be known."""
     if shutil.which("dpkg-query") is None:
         return None
     missing = []
     for package in packages:
-        name = re.split(r"[=/]", package)[0]
+        name = _package_name(package)
         done = subprocess.run(["dpkg-query", "-W", "-f", "${db:Status-Status}\n", name], capture_output=True, text=True)
         if "installed" not in done.stdout.split():
             missing.append(name)

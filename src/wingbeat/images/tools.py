@@ -19,6 +19,7 @@ from wingbeat.images.recipe import Layer
 from wingbeat.images.running import Ended, Log
 from wingbeat.images.site import Site, disk_size, size_problem
 from wingbeat.images.wrapper import run_wrapped
+from wingbeat.machine.launch.variables import named_paths
 from wingbeat.sdk.removal import remove_tree
 
 NEXT = "\nCorrect the image and run again: flyte run ..."
@@ -115,7 +116,7 @@ class Tools:
                 site,
                 env={**environ, "UV_CACHE_DIR": str(cache)},
                 folder=str(cwd),
-                visible=[uv, *self.isolation.configuration],
+                visible=[uv, *self.isolation.configuration, *map(Path, named_paths(self.environ))],
                 writable=[cache, *(self.isolation.sources if layer is not None else ())],
             )
         try:

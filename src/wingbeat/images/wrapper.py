@@ -27,6 +27,7 @@ def run_wrapped(
     visible: Sequence[Path] = (),
     writable: Sequence[Path] = (),
     hidden: Sequence[Path] = (),
+    programs: Sequence[Path] = (),
     secret_files: Sequence[tuple[str, str]] = (),
     **options: Any,
 ) -> Ended:
@@ -60,6 +61,7 @@ def run_wrapped(
             secrets=secrets,
             etc=sandbox.etc_entries() if secrets else (),
             root=os.getuid() == 0,
+            programs=programs,
             override=bool(overlay),
         )
         # Not as bubblewrap's own variables: PATH or LD_PRELOAD would run the image's code outside.

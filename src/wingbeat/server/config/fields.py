@@ -301,8 +301,8 @@ class MachineFields:
     )
     pass_env: Names = Field(
         (),
-        description="Extra environment variables of the server to pass to tasks and apps. `NAME` or a pattern such "
-        "as `HF_*`.",
+        description="Extra environment variables of the server to pass to tasks, apps and image builds. `NAME` or a "
+        "pattern such as `HF_*`.",
     )
     images: Literal["environments", "podman", "docker"] = Field(
         "environments",
@@ -313,6 +313,11 @@ class MachineFields:
         "own",
         description="What to do with a task whose image cannot be built here: run it in the server's own Python, or "
         "reject it.",
+    )
+    provided_packages: Names = Field(
+        (),
+        description="Debian packages that `with_apt_packages` accepts although dpkg does not list them, because their "
+        "programs come from elsewhere, such as conda or a module system. `NAME` or a pattern such as `lib*`.",
     )
     image_build_timeout: Seconds = Field(1800.0, gt=0, description="Timeout for an image build.")
     image_max_size: Size = Field(20 << 30, description="Maximum size of an environment built from an image.")

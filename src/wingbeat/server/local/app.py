@@ -30,6 +30,7 @@ from wingbeat.images import BuildCommands, Containers, Environments, Environment
 from wingbeat.images.compiler import Compiler
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine
+from wingbeat.machine.launch.variables import host_variables
 from wingbeat.machine.pool.sandboxes import Forward
 from wingbeat.machine.system import delegation, gpus
 from wingbeat.plugins.container import ContainerPlugin
@@ -222,6 +223,8 @@ class Server(Assembly):
             timeout=settings.image_build_timeout,
             max_size=settings.image_max_size,
             isolation=isolation,
+            pass_env=settings.pass_env,
+            provided=settings.provided_packages,
         )
         engine = "" if settings.images == "environments" else settings.images
         commands, of_tasks = common(), common(engine=engine)
@@ -254,8 +257,9 @@ class Server(Assembly):
         )
         compiler = Compiler(images)
         self._stack.push_async_callback(asyncio.to_thread, compiler.close)
+        home = host_variables(settings.pass_env).get("HOME", "")
         environments = Environments(
-            images, here, builds, commands, private=private, isolation=isolation, compiler=compiler
+            images, here, builds, commands, private=private, isolation=isolation, compiler=compiler, home=home
         )
         if not engine:
             return environments, environments

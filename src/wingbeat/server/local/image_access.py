@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from wingbeat.images import pythons
+from wingbeat.images.inherited import NAMES_INDEX_FILES, build_variables, local_paths
 from wingbeat.images.isolation import BASE_CACHE, BuildIsolation
 from wingbeat.machine import Mount
 from wingbeat.machine.launch.variables import host_variables
@@ -18,15 +19,10 @@ from wingbeat.plugins.process import Places
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
-from wingbeat.server.local.images import build_variables
 from wingbeat.server.local.sandboxes import program_paths
 from wingbeat.storage import access_variables
 
 _HOST_ONLY = re.compile(r"TMPDIR|XDG_.*|(DOCKER|CONTAINERS?)_.*|REGISTRY_AUTH_FILE|(UV|PIP|POETRY).*(CACHE|TOOL).*_DIR")
-_NAMES_INDEX_FILES = re.compile(
-    r"CERT|CA_BUNDLE|CAINFO|CONFIG_FILE|CREDENTIALS|NETRC|FIND_LINKS|INDEX|CONSTRAINT|OVERRIDE"
-)
-_LOCAL_PATH = re.compile(r"""(?:^|[\s"'=,]|file://)(/[^/\s"',][^\s"',]*)""")
 
 
 def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | None]:
@@ -66,13 +62,12 @@ def _index_configuration(variables: Mapping[str, str]) -> Iterator[Path]:
     files = [folder / "uv/uv.toml", folder / "pip/pip.conf", home / ".pip/pip.conf"]
     files += [Path("/etc", name) for name in ("uv/uv.toml", "xdg/uv/uv.toml", "pip.conf")]
     files += [Path(variables[name]) for name in ("UV_CONFIG_FILE", "PIP_CONFIG_FILE") if variables.get(name)]
-    lines = [value for name, value in variables.items() if _NAMES_INDEX_FILES.search(name)]
+    lines = [value for name, value in variables.items() if NAMES_INDEX_FILES.search(name)]
     for file in files:
         with contextlib.suppress(OSError):
             text = file.read_text(errors="replace")
             lines += [line for line in text.splitlines() if not re.match(r"\s*([#;]|[\w-]*dir\s*=)", line)]
-    named = [Path(os.path.normpath(path)) for line in lines for path in _LOCAL_PATH.findall(line)]
-    for path in (*files, *named, home / ".netrc", home / ".local/share/uv/credentials/credentials.toml"):
+    for path in (*files, *local_paths(lines), home / ".netrc", home / ".local/share/uv/credentials/credentials.toml"):
         if path.is_absolute() and not path.is_relative_to("/dev"):
             yield path
 
@@ -80,7 +75,7 @@ def _index_configuration(variables: Mapping[str, str]) -> Iterator[Path]:
 def confined_containers(settings: Settings, folder: DataFolder, images: Places) -> Confined:
     sandboxed = settings.isolation == "sandbox"
     hidden = (*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder]))
-    certificates = [x for name, x in host_variables().items() if _NAMES_INDEX_FILES.search(name) and x.startswith("/")]
+    certificates = [x for name, x in host_variables().items() if NAMES_INDEX_FILES.search(name) and x.startswith("/")]
     return Confined(
         images=images,
         programs=functools.cache(lambda: [*program_paths(str(settings.python)), *certificates]),

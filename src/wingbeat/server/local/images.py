@@ -4,29 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
-import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 import structlog
 
 from wingbeat.images import EnvironmentStore
+from wingbeat.images.inherited import build_variables as build_variables
 
 log = structlog.get_logger("wingbeat.images")
 
 COLLECT_SECONDS = 300.0
 """Between two looks for environments that nothing has used for long."""
-_PRIVATE = re.compile(
-    r"(UV|PIP|GIT|SSL|POETRY|NETRC)(_.*)?|(REQUESTS|CURL)_CA_BUNDLE|((https?|all|no)_proxy)|XDG_CACHE_HOME|TMPDIR|"
-    r"XDG_RUNTIME_DIR|(DOCKER|CONTAINERS?)_.*|REGISTRY_AUTH_FILE",
-    re.IGNORECASE,
-)
-
-
-def build_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """What builds take from the server's own environment: indexes, proxies, certificates, the place of uv's cache.
-    Some of it may be secret, so it is written down nowhere."""
-    return {name: value for name, value in environment.items() if _PRIVATE.fullmatch(name)}
 
 
 async def care_for(

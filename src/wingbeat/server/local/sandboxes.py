@@ -8,14 +8,14 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import wingbeat
 from wingbeat.images import pythons
 from wingbeat.machine import Mount
-from wingbeat.machine.launch.variables import host_variables
+from wingbeat.machine.launch.variables import host_variables, named_paths
 from wingbeat.machine.pool.sandboxes import Forward, Sandboxes
 from wingbeat.machine.protocol import Scope
 from wingbeat.machine.sandbox import layout
@@ -28,18 +28,6 @@ from wingbeat.server.local.isolation import find_slirp4netns
 from wingbeat.server.local.sandbox_storage import storage_mounts
 from wingbeat.storage import access_variables
 
-_PATH_VARIABLES = (
-    "_FILE",
-    "_DIR",
-    "_BUNDLE",
-    "_CAINFO",
-    "_FILE_PATH",
-    "_CERTS",
-    "_LIBRARY_PATH",
-    "CUDA_HOME",
-    "JAVA_HOME",
-)
-"""Endings of those variables that tasks get from the server by default and that name certificates or libraries."""
 _ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *sys.path]))"
 
 
@@ -115,8 +103,7 @@ def _contains(folder: str, path: str) -> bool:
     return layout.is_below(path, folder) and layout.is_below(os.path.realpath(path), os.path.realpath(folder))
 
 
-def _named_by_variables(access: dict[str, str]) -> Iterator[str]:
+def _named_by_variables(access: dict[str, str]) -> list[str]:
     """Certificates, libraries and the storage's credential files."""
-    named = [value for name, value in host_variables().items() if name.endswith(_PATH_VARIABLES)]
     files = [value for value in access.values() if value.startswith("/") and os.path.isfile(value)]  # noqa: PTH113
-    return (path for value in (*named, *files) for path in value.split(":") if path.startswith("/") and path != "/")
+    return [*named_paths(host_variables()), *files]
