@@ -1,13 +1,15 @@
-"""`python -m benchmarks [--quick] [name...]`: run the programs, all of them when none is named."""
+"""`python -m benchmarks [options] [name...]`: run the programs, all of them when none is named."""
 
 from __future__ import annotations
 
+import argparse
 import importlib
 import os
 import sys
 import time
 
-from benchmarks.table import markdown, save
+from benchmarks.released import LAST_RELEASE
+from benchmarks.table import TORCH_JOURNEY, markdown, save
 
 PROGRAMS = (
     "engine",
@@ -32,6 +34,7 @@ PROGRAMS = (
     "folder",
     "console",
     "images",
+    "journey",
     "ingress",
     "wake",
     "models",
@@ -43,25 +46,48 @@ PROGRAMS = (
     "cluster",
     "peers",
 )
+OPTIONS = {
+    **dict.fromkeys(("peers", "steps", "ray_serve"), ("install",)),
+    "journey": ("against", "modes", "rounds", "torch"),
+}
+"""What a program's `measure` takes besides `quick`."""
+MODES = ("host", "sandbox")
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks", allow_abbrev=False)
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(PROGRAMS)}")
+    parser.add_argument("--quick", action="store_true", help="a smoke test")
+    parser.add_argument("--install", action="store_true", help="install the peers first")
+    journey = parser.add_argument_group("journey")
+    journey.add_argument(
+        "--against", action="append", metavar="COMMIT", help=f"a release, or none; repeatable; default: {LAST_RELEASE}"
+    )
+    journey.add_argument(
+        "--modes", type=lambda text: text.split(","), default=MODES, help=f"default: {','.join(MODES)}"
+    )
+    journey.add_argument("--rounds", type=int, default=1, metavar="N", help="default: 1")
+    journey.add_argument("--torch", action="store_true", help="use PyTorch and a model that is stored in the image")
+    options = parser.parse_intermixed_args()
+    if unknown := [*(set(options.names) - set(PROGRAMS)), *(set(options.modes) - set(MODES))]:
+        parser.error(f"unknown benchmark or mode: {', '.join(unknown)}; see --help")
+    if options.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    options.against = [commit for commit in options.against or [LAST_RELEASE] if commit != "none"]
+    return options
 
 
 def main() -> int:
-    options = [word for word in sys.argv[1:] if word.startswith("-")]
-    names = [word for word in sys.argv[1:] if not word.startswith("-")] or list(PROGRAMS)
-    unknown = [name for name in names if name not in PROGRAMS]
-    if unknown or set(options) - {"--quick", "--install"}:
-        print(f"usage: python -m benchmarks [--quick] [--install] [{'|'.join(PROGRAMS)} ...]", file=sys.stderr)
-        return 2
-    for name in names:
+    options = parse_options()
+    for name in options.names or PROGRAMS:
         begin = time.monotonic()
         print(f"\n## {name} (load {os.getloadavg()[0]:.1f} on {len(os.sched_getaffinity(0))} CPUs)", flush=True)
         rows, notes = importlib.import_module(f"benchmarks.{name}").measure(
-            quick="--quick" in options,
-            **({"install": "--install" in options} if name in ("peers", "steps", "ray_serve") else {}),
+            quick=options.quick, **{option: getattr(options, option) for option in OPTIONS.get(name, ())}
         )
         if rows:
             print(markdown(rows))
-            save(name, rows, notes)
+            save(TORCH_JOURNEY if name == "journey" and options.torch else name, rows, notes)
         for note in notes:
             print(f"- {note}")
         print(f"- took {time.monotonic() - begin:.0f} s", flush=True)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import subprocess
 
 from benchmarks.fanout import fan_out
-from benchmarks.serving import BIN, Server, folder
+from benchmarks.serving import Server, folder
 from benchmarks.table import Row
 
 
 def log_in(server: Server) -> None:
     """Submit runs as a runner, over TLS."""
     client = server.home / "client"
-    command = [BIN / "wingbeat", "users", "add", "bench", "--folder", client, "--data-dir", server.data]
+    command = [server.programs / "wingbeat", "users", "add", "bench", "--folder", client, "--data-dir", server.data]
     subprocess.run(command, env=server.env, check=True, capture_output=True)
     (server.data / "flyte.yaml").write_text((client / "config.yaml").read_text())
     server.env["SSL_CERT_FILE"] = str(client / "ca.pem")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from pathlib import Path
 
 TICK = os.sysconf("SC_CLK_TCK")
@@ -55,3 +56,14 @@ def tree_cpu_seconds(pid: int) -> float:
             fields = Path(f"/proc/{each}/stat").read_bytes().rpartition(b")")[2].split()
             ticks += sum(int(field) for field in fields[11:15])
     return ticks / TICK
+
+
+def wait_idle(pid: int, timeout: float = 1800) -> float:
+    """Seconds until the process and its descendants began to use less than 5% of a core for two seconds."""
+    begin = time.monotonic()
+    while (waited := time.monotonic() - begin) < timeout:
+        before = tree_cpu_seconds(pid)
+        time.sleep(2)
+        if abs(tree_cpu_seconds(pid) - before) < 0.1:
+            return round(waited, 1)
+    raise RuntimeError(f"process {pid} is still busy after {timeout:g} s")

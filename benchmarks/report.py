@@ -11,7 +11,7 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from benchmarks.chart import chart
-from benchmarks.table import RESULTS, Row, markdown
+from benchmarks.table import RESULTS, TORCH_JOURNEY, Row, markdown
 from benchmarks.targets import missed
 
 README = RESULTS.with_name("README.md")
@@ -46,7 +46,7 @@ def rows_of(result: Result) -> list[Row]:
     rows: dict[object, Row] = {}
     for index, recorded in enumerate(result["rows"]):
         row = Row(**{key: cell for key, cell in recorded.items() if key != "ratios"})
-        if COMMIT.fullmatch(row.peer):
+        if COMMIT.match(row.peer):
             target = row.target if re.search(r"\d \w", row.target) else ""
             rows.setdefault((row.what, row.unit), Row(row.what, row.unit, row.ours, target=target))
         else:
@@ -77,7 +77,8 @@ def headlines(results: dict[str, Result]) -> str:
 
 def section(name: str, result: Result) -> str:
     rows = [replace(row, target=row.target + ", **missed**" * missed(name, row)) for row in rows_of(result)]
-    method = f"`python -m benchmarks {name}` on {host(result)}."
+    arguments = "journey --torch --against none" if name == TORCH_JOURNEY else name
+    method = f"`python -m benchmarks {arguments}` on {host(result)}."
     notes = "\n".join(f"- {note}" for note in result["notes"] if not COMMIT.search(note))
     return "\n\n".join(filter(None, (f"\n### {name}", method, markdown(rows), notes))) + "\n"
 

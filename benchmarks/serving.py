@@ -33,11 +33,13 @@ TERMINAL = ("SUCCEEDED", "FAILED", "ABORTED", "TIMED_OUT")
 
 
 @contextlib.contextmanager
-def folder() -> Iterator[Path]:
-    path = Path(tempfile.mkdtemp(prefix="wingbeat-bench-"))
+def folder(parent: Path | None = None) -> Iterator[Path]:
+    path = Path(tempfile.mkdtemp(prefix="wingbeat-bench-", dir=parent))
     try:
         yield path
     finally:
+        # Built environments are read-only. Files keep their permissions, because they may be hard links.
+        subprocess.run(["find", path, "-type", "d", "!", "-perm", "-700", "-exec", "chmod", "u+rwx", "{}", "+"])
         shutil.rmtree(path, ignore_errors=True)
 
 
@@ -89,7 +91,7 @@ class Server:
         while time.monotonic() < end:
             assert self.process is not None
             if self.process.poll() is not None:
-                raise RuntimeError((self.home / "server.log").read_text()[-3000:])
+                raise RuntimeError(self.log_tail())
             with contextlib.suppress(OSError, http.client.HTTPException):
                 connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=2)
                 connection.request("GET", "/readyz")
@@ -100,6 +102,9 @@ class Server:
                     return time.monotonic()
             time.sleep(0.004)
         raise RuntimeError("not ready within 120 s")
+
+    def log_tail(self) -> str:
+        return (self.home / "server.log").read_text()[-3000:]
 
     def up(self) -> Server:
         self.exec()
@@ -197,10 +202,12 @@ class Server:
         self.call("flyteidl2.workflow.RunService/CreateRun", request.SerializeToString())
         return time.monotonic()
 
-    def phase(self, run: str) -> str:
+    def root_action(self, run: str) -> dict[str, Any]:
         request = {"runId": {"org": "local", "project": "default", "domain": "development", "name": run}}
-        details = self.ask("flyteidl2.workflow.RunService/GetRunDetails", request)
-        return str(details["details"]["action"]["status"].get("phase", "")).removeprefix("ACTION_PHASE_")
+        return dict(self.ask("flyteidl2.workflow.RunService/GetRunDetails", request)["details"]["action"])
+
+    def phase(self, run: str) -> str:
+        return str(self.root_action(run)["status"].get("phase", "")).removeprefix("ACTION_PHASE_")
 
     def wait_end(self, run: str, timeout: float = 600, sign: Path | None = None) -> str:
         """How the run ended. Where the run leaves a `sign`, the server is not asked before that is there: questions

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 RESULTS = Path(__file__).parent / "results"
+TORCH_JOURNEY = "journey_torch"
+"""The name of the results of `journey --torch`."""
 
 
 @dataclasses.dataclass
