@@ -85,7 +85,10 @@ def test_a_source_is_compiled_once_for_all_environments_that_have_it(store):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
 def test_what_a_task_imports_is_compiled_first(store, monkeypatch):
-    made, order, real = make(store, "a", SOURCES | {f"m{n}.py": "" for n in range(5)}), [], module._Job._compile
+    eggs = "raise SystemExit\nfrom . import (\n  first,\n)\nimport wren\nif False:\n  import m1"
+    sources = {"nest/tests/deep/eggs.py": eggs, "nest/tests/deep/first.py": "from ...shell import WHITE"}
+    sources |= {"nest/shell.py": "", "../first.py": ""} | {f"m{n}.py": "" for n in range(5)}
+    made, order, real = make(store, "a", SOURCES | sources), [], module._Job._compile
 
     def record(job, source):
         if not order:
@@ -95,7 +98,7 @@ def test_what_a_task_imports_is_compiled_first(store, monkeypatch):
 
     monkeypatch.setattr(module._Job, "_compile", record)
     compile_all(store, made)
-    assert order[1:3] == ["__init__", "eggs"] and len(order) == 8
+    assert order[1:6] == ["wren", "shell", "first", "eggs", "__init__"] and len(order) == 11
 
 
 def test_no_link_of_an_image_is_followed(store, tmp_path):

@@ -1,7 +1,8 @@
 """Compiles the modules of environments in the background, at low priority, so that no build or task waits for it.
 
-Python opens a source only if it has no bytecode. So the sources that tasks open are compiled first, and a second run
-already finds the bytecode of what the first one imported.
+Python opens a source only if it has no bytecode. When a task opens one, the modules that it imports are compiled first,
+from the last backwards, so that the task and the compiler share the work. Then come those that the task had to compile
+itself, for the next run, and then all others.
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ import os
 import subprocess
 import threading
 import time
-from collections import deque
+from functools import partial
 from pathlib import Path
 
 import structlog
 
-from wingbeat.images import bytecode, compile_worker, pythons, sandbox
+from wingbeat.images import bytecode, compile_worker, imports, pythons, sandbox
 from wingbeat.images.compile_worker import LENGTH, NICE
 from wingbeat.images.opened import OpenedFiles
 from wingbeat.images.store import Environment, EnvironmentStore
@@ -27,6 +28,7 @@ log = structlog.get_logger("wingbeat.images")
 AT_ONCE = 4
 """Environments whose imports are watched. Others wait."""
 _MAX_SOURCE = 16 << 20
+_MAX_SCANNED = 1 << 16
 _MAX_CODE = 256 << 20
 _MAX_CRASHES = 5
 
@@ -94,8 +96,12 @@ class _Job:
         self._directory = store.directory(environment.digest)
         self._handle: int | None = None
         self._pending: dict[str, bytecode.Module] = {}
-        """By source. The last is next, unless a task has opened another."""
-        self._urgent: deque[str] = deque()
+        """By source, the least important first."""
+        self._ahead: dict[str, None] = {}
+        """Sources that a task is about to import, in that order."""
+        self._behind: dict[str, None] = {}
+        """Sources that a task has opened."""
+        self._own_reads: set[str] = set()
         self._opened: OpenedFiles | None = None
         self._worker: subprocess.Popen[bytes] | None = None
         self._crashes = 0
@@ -109,20 +115,40 @@ class _Job:
     def is_urgent(self) -> bool:
         if self._opened is None:
             return True
-        self._urgent += (path for path in self._opened.read() if path in self._pending)
-        return bool(self._urgent)
+        for path in self._opened.read():
+            if path in self._own_reads:
+                self._own_reads.remove(path)
+            elif path in self._pending:
+                self._ahead |= dict.fromkeys(imports.imported_by(path, partial(self._read_once, set())))
+                self._ahead.pop(path, None)
+                self._behind[path] = None
+        return bool(self._ahead or self._behind)
+
+    def _read_once(self, read: set[str], path: str) -> str | None:
+        if path not in self._pending or path in self._ahead or path in self._behind or path in read:
+            return None
+        read.add(path)
+        self._own_reads.add(path)
+        with contextlib.suppress(OSError):  # Compiling it reports that.
+            return self._read(path)[:_MAX_SCANNED].decode(errors="replace")
+        return ""
+
+    def _read(self, path: str) -> bytes:
+        self._check()
+        with open(path, "rb") as file:
+            return file.read(_MAX_SOURCE + 1)
 
     def step(self) -> bool:
         """Returns whether there is more to do."""
         if self._handle is None:
             return self._start()
-        module = self._pending.pop(self._urgent.popleft(), None) if self._urgent else self._pending.popitem()[1]
-        if module is not None:
-            self._check()
-            if not bytecode.link(module) and (code := self._compile(module)):
-                bytecode.save(module, code[:4], code[4:], self._check)
-                self._compiled += 1
-            os.utime(self._handle)  # Its size has changed; see sizes.py.
+        urgent = self._ahead or self._behind
+        module = self._pending.pop(urgent.popitem()[0]) if urgent else self._pending.popitem()[1]
+        self._check()
+        if not bytecode.link(module) and (code := self._compile(module)):
+            bytecode.save(module, code[:4], code[4:], self._check)
+            self._compiled += 1
+        os.utime(self._handle)  # Its size has changed; see sizes.py.
         if not self._pending and self._compiled:
             seconds = round(time.monotonic() - self._begin, 1)
             log.info("environment compiled", digest=self.environment.digest, modules=self._compiled, seconds=seconds)
@@ -149,9 +175,7 @@ class _Job:
 
     def _compile(self, module: bytecode.Module) -> bytes:
         """Empty if it does not compile."""
-        with open(module.source, "rb") as file:
-            source = file.read(_MAX_SOURCE + 1)
-        if len(source) > _MAX_SOURCE:
+        if len(source := self._read(module.source)) > _MAX_SOURCE:
             return b""
         worker = self._worker = self._worker or _start_worker(self.environment)
         assert worker.stdin is not None and worker.stdout is not None

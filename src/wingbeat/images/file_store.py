@@ -21,23 +21,23 @@ import uuid
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 from pathlib import Path
 
 import msgspec
 
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.locks import locked
-from wingbeat.images.trees import identity, try_link
+from wingbeat.images.trees import Identity, identity, try_link
 
 LARGE = 1 << 20
 _SAMPLE = 1 << 16
-_BATCH = 200
-_THREADS = 4
+_THREADS = 2
 _PYTHON_FOLDER = re.compile(r"^lib/python[^/]*/")
 _ABANDONED_SECONDS = 3600
 
-_Index = dict[bytes, tuple[str, bytes]]
-"""By source file: the object's name, and a digest of the object's identity."""
+_Index = dict[str, tuple[str, Identity | None]]
+"""By source file: the object's name and identity."""
 
 
 class NewFile(msgspec.Struct, frozen=True):
@@ -90,20 +90,21 @@ class FileStore:
     ) -> int:
         """Replace these files of an environment with links to the store, and return the bytes that this added to the
         disk. If it is `in_use`, no path is missing at any time. With `within`, symbolic links must lead there. `done`
-        gets the bytes of each finished batch."""
+        gets the bytes of each finished file."""
         self.create()
         added = 0
         with locked(self.root / "lock", waiting):
             index = self._read_index()
             before = dict(index)
             add = _Addition(directory, self.objects, index, in_use, within).add
+            # Threads help with large files, and only contend for the interpreter with small ones.
             threads = ThreadPoolExecutor(_THREADS)
             try:
-                batches = _batches(files)
-                sizes = threads.map(lambda batch: sum(map(add, batch)), batches)
-                for batch, size in zip(batches, sizes, strict=True):
+                large = [file for file in files if file.info.st_size >= LARGE]
+                small = [file for file in files if file.info.st_size < LARGE]
+                for file, size in zip(small + large, chain(map(add, small), threads.map(add, large)), strict=True):
                     added += size
-                    done(sum(file.info.st_size for file in batch))
+                    done(file.info.st_size)
             finally:
                 threads.shutdown(cancel_futures=True)
             if index != before:
@@ -129,12 +130,6 @@ class FileStore:
         (self.root / "index").write_bytes(msgspec.msgpack.encode(index))
 
 
-def _batches(files: Sequence[NewFile]) -> list[Sequence[NewFile]]:
-    large = [[file] for file in files if file.info.st_size >= LARGE]
-    small = [file for file in files if file.info.st_size < LARGE]
-    return [*large, *(small[start : start + _BATCH] for start in range(0, len(small), _BATCH))]
-
-
 class _Addition:
     def __init__(self, directory: Path, objects: Path, index: _Index, in_use: bool, within: Path | None) -> None:
         self._directory = str(directory)
@@ -145,19 +140,20 @@ class _Addition:
         self._suffix = f".{uuid.uuid4().hex[:8]}"
 
     def add(self, file: NewFile) -> int:
-        path = f"{self._directory}/{file.place}"
+        path, size = f"{self._directory}/{file.place}", file.info.st_size
         # With the place in the name, no two files of one environment are the same file.
         place = _PYTHON_FOLDER.sub("", file.place, count=1)
-        key = bytes.fromhex(name_of(place, file.mode, identity(file.info)))
+        key = (
+            f"{file.info.st_ino:x} {file.info.st_mtime_ns:x} {size:x} {file.mode:o} {zlib.crc32(os.fsencode(place)):x}"
+        )
         if known := self._index.get(key):
             stored = f"{self._objects}/{known[0]}"
-            if _fingerprint(stored) == known[1] and self._link(stored, path, file):
+            if _identity_of(stored) == known[1] and self._link(stored, path, file):
                 return 0
         with self._open(path, file) as source:
             if not file.is_shareable:
                 self._own(source, path, file)
                 return file.info.st_blocks * 512
-            size = file.info.st_size
             sample = zlib.crc32(os.pread(source, _SAMPLE, 0))
             if size > _SAMPLE:
                 sample = zlib.crc32(os.pread(source, _SAMPLE, size - _SAMPLE), sample)
@@ -172,7 +168,7 @@ class _Addition:
                 with contextlib.suppress(FileExistsError):
                     try_link(path, stored)
         if file.is_cached:
-            self._index[key] = name, _fingerprint(path)
+            self._index[key] = name, _identity_of(path)
         return 0 if reused else file.info.st_blocks * 512
 
     @contextlib.contextmanager
@@ -227,11 +223,11 @@ class _Addition:
             Path(part).unlink(missing_ok=True)  # Renaming a file over another of its links does nothing.
 
 
-def _fingerprint(path: str) -> bytes:
+def _identity_of(path: str) -> Identity | None:
     try:
-        return bytes.fromhex(name_of(identity(os.lstat(path))))
+        return identity(os.lstat(path))
     except FileNotFoundError:
-        return b""
+        return None
 
 
 def _equal(source: int, stored: str, file: NewFile) -> bool:
