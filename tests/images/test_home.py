@@ -59,19 +59,21 @@ def test_what_tasks_write_reaches_the_real_home_and_never_the_image(homes):
     assert new.items() <= read(merged).items() and read(merged)[".netrc"] == "image"
 
 
-def test_a_folder_that_cannot_be_moved_is_kept(homes):
+def test_a_folder_that_the_user_made_meanwhile_is_merged_and_a_conflict_loses_nothing(homes):
     home, _, real, merged = homes
-    write(merged, {"runs/a": "task"})
-    write(real, {"runs/b": "user"})
+    write(merged, {"runs/a": "task", "result": "task"})
+    write(real, {"runs/b": "user", "result/b": "user"})
     home.update(idle=True)
-    assert (read(merged / "runs"), read(real / "runs")) == ({"a": "task"}, {"b": "user"})
+    assert read(merged / "runs") == read(real / "runs") == {"a": "task", "b": "user"}
+    assert ((merged / "result").read_text(), read(real / "result")) == ("task", {"b": "user"})
 
 
-def test_nothing_moves_into_the_data_folder(homes):
+@pytest.mark.parametrize("of_image", [{"root/.wingbeat/readme": ""}, {}])
+def test_nothing_moves_into_the_data_folder(homes, of_image):
     home, tree, real, merged = homes
-    write(tree, {"root/.wingbeat/readme": ""})
-    write(real, {".wingbeat/secrets.key": "key"})
+    write(tree, of_image)
     home.update(idle=False)
+    write(real, {".wingbeat/secrets.key": "key"})
     write(merged, {".wingbeat/secrets.key": "forged"})
     home.update(idle=True)
     assert read(real / ".wingbeat") == {"secrets.key": "key"}

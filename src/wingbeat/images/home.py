@@ -99,7 +99,7 @@ class MergedHome:
                 continue
             if target == real + name or (idle and name in of_image):
                 remove_tree(entry)
-            elif idle and shared and _move(entry, real):
+            elif idle and shared and _move(entry.path, real + name, self._private):
                 links[name] = real + name
         present = set(os.listdir(merged))
         for name in folders.keys() - present:
@@ -117,15 +117,26 @@ class MergedHome:
         return target if below is None else f"{self._path}{below}"
 
 
-def _move(entry: os.DirEntry[str], folder: str) -> bool:
-    """It replaces a file, as the task meant to, but never a folder. What cannot be moved stays where it is."""
-    target = folder + entry.name
+def _move(source: str, target: str, private: Path) -> bool:
+    """Files replace files and folders are merged, as if the task had written there. What cannot be moved stays."""
+    pending = [(source, target)]
     try:
-        if os.path.isdir(target) or (os.path.lexists(target) and entry.is_dir(follow_symlinks=False)):
-            raise FileExistsError(f"{target} exists")
-        os.makedirs(folder, exist_ok=True)
-        shutil.move(entry.path, target)
-    except (OSError, RecursionError) as error:
-        log.warning("could not move a task's file to the home folder", path=entry.path, error=str(error))
+        os.makedirs(os.path.dirname(target), exist_ok=True)
+        while pending:
+            old, new = pending.pop()
+            if Path(new).resolve().is_relative_to(private):
+                raise PermissionError(f"{new} is in the data folder")
+            if _is_folder(old) and _is_folder(new):
+                pending += [(f"{old}/{name}", f"{new}/{name}") for name in os.listdir(old)]
+            elif os.path.isdir(new) or (_is_folder(old) and os.path.lexists(new)):
+                raise FileExistsError(f"{new} exists")
+            else:
+                shutil.move(old, new)
+    except (OSError, RuntimeError) as error:
+        log.warning("could not move a task's file to the home folder", path=source, error=str(error))
         return False
-    return True
+    return remove_tree(source)
+
+
+def _is_folder(path: str) -> bool:
+    return os.path.isdir(path) and not os.path.islink(path)

@@ -19,7 +19,7 @@ from wingbeat.machine.system.processes import DATA_VARIABLE
 
 _ROOT_HOOK = "_wingbeat_read_only"
 _PACKAGES = re.compile(r"lib/python3[^/]*/site-packages/")
-_INTERPRETER = re.compile(r"bin/python[\d.]*t?")
+_NOT_INSTALLED = re.compile(r"bin/python[\d.]*t?|tree/.*", re.DOTALL)
 
 
 class Scan(msgspec.Struct):
@@ -70,7 +70,7 @@ def scan(
 
 def _is_uv_link(entry: os.DirEntry[str], place: str, within: Path | None) -> bool:
     target = os.readlink(entry)
-    if not target.startswith(f"{within or ''}/") or _INTERPRETER.fullmatch(place):
+    if not target.startswith(f"{within or ''}/") or _NOT_INSTALLED.fullmatch(place):
         return False
     entry.stat()  # Raises if the cache was cleaned meanwhile.
     return entry.is_file()
