@@ -239,7 +239,7 @@ def test_the_log_names_each_step_and_is_never_silent_for_long(fresh, index, monk
     fresh.build(spec(pip(index, "heavy"), Layer(env=Env(env_variables={"BIRD": "wren"}))))
     steps = ["step 1 of 3", "step 2 of 3", "pip packages heavy", "of them were new", "step 3 of 3", "in the background"]
     positions = [fresh.log.rindex(text) for text in steps]
-    assert positions == sorted(positions) and "  stored 8 MiB of 8 MiB" in fresh.log
+    assert positions == sorted(positions) and "  stored 1 of " in fresh.log
     running.run(["sleep", "0.5"], log=running.Log(fresh.said), limits=running.Limits(), deadline=1e18, env={})
     assert "still running after" in fresh.log
 

@@ -10,6 +10,7 @@ import platform
 import tempfile
 import time
 from collections.abc import Mapping, Sequence, Set
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -241,12 +242,11 @@ class Builder:
             return found.folder_size
         total = sum(file.info.st_size for file in found.new)
         self._log.say(f"storing {len(found.new):,} files, {size_text(total)}")
-        stored = 0
+        stored = count(1)
 
-        def done(size: int) -> None:
-            nonlocal stored
-            stored += size
-            self._log.progress(lambda: f"stored {size_text(stored)} of {size_text(total)}")
+        def done() -> None:
+            number = next(stored)
+            self._log.progress(lambda: f"stored {number:,} of {len(found.new):,} files")
 
         def waiting() -> None:
             self._log.say("  waiting for another build to store its files")

@@ -86,11 +86,11 @@ class FileStore:
         in_use: bool = False,
         within: Path | None = None,
         waiting: Callable[[], None] | None = None,
-        done: Callable[[int], None] = lambda size: None,
+        done: Callable[[], None] = lambda: None,
     ) -> int:
         """Replace these files of an environment with links to the store, and return the bytes that this added to the
         disk. If it is `in_use`, no path is missing at any time. With `within`, symbolic links must lead there. `done`
-        gets the bytes of each finished file."""
+        is called after each file."""
         self.create()
         added = 0
         with locked(self.root / "lock", waiting):
@@ -102,9 +102,9 @@ class FileStore:
             try:
                 large = [file for file in files if file.info.st_size >= LARGE]
                 small = [file for file in files if file.info.st_size < LARGE]
-                for file, size in zip(small + large, chain(map(add, small), threads.map(add, large)), strict=True):
+                for size in chain(map(add, small), threads.map(add, large)):
                     added += size
-                    done(file.info.st_size)
+                    done()
             finally:
                 threads.shutdown(cancel_futures=True)
             if index != before:

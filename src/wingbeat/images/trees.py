@@ -42,17 +42,16 @@ def clone(source: Path, target: Path, skip: Callable[[str, str], bool]) -> set[I
     """Fill the empty folder `target` with writable folders and hard links, and return the identities of its files.
     `skip` gets a file's folder and name."""
     cloned = set()
-    target.mkdir(exist_ok=True)
     for folder, entries in walk(source):
-        wanted = [entry for entry in entries if not skip(folder, entry.name)]
-        if folder.endswith("/__pycache__/") and not wanted:
-            os.rmdir(f"{target}/{folder}")
-        entries[:] = wanted
+        entries[:] = [entry for entry in entries if not skip(folder, entry.name)]
+        if entries or not folder.endswith("/__pycache__/"):
+            with contextlib.suppress(FileExistsError):
+                os.mkdir(f"{target}/{folder}", stat.S_IMODE(os.stat(f"{source}/{folder}").st_mode) | stat.S_IRWXU)
         for entry in entries:
+            if entry.is_dir(follow_symlinks=False):
+                continue
             path, info = f"{target}/{folder}{entry.name}", entry.stat(follow_symlinks=False)
-            if stat.S_ISDIR(info.st_mode):
-                os.mkdir(path, stat.S_IMODE(info.st_mode) | stat.S_IRWXU)
-            elif stat.S_ISLNK(info.st_mode):
+            if stat.S_ISLNK(info.st_mode):
                 os.symlink(os.readlink(entry), path)
                 cloned.add(identity(os.lstat(path)))
             elif try_link(entry.path, path):
