@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 
-_IMPORT = re.compile(r"^(?:import ([\w.]+)|from (\.*)([\w.]*) import (\([^()]{0,20000}\)|[^\n]*))", re.MULTILINE)
-"""Not indented, so not conditional."""
+_IMPORT = re.compile(r"^(?:import ([\w.]{1,200})|from (\.{0,9})([\w.]{0,200}) import (\([^()]*\)|.*))", re.MULTILINE)
+"""Not indented, so not conditional. The bounds limit the work on any text."""
 _PACKAGES = "/site-packages/"
 
 
