@@ -216,6 +216,12 @@ def test_of_commands__a_secret_file_larger_than_a_pipe_buffer_needs_no_memfd(bui
     assert (builds.store.directory(made.digest) / "tree/root/seen").read_text() == "100000\n" * 2
 
 
+@needs_sandbox
+def test_of_commands__a_failed_pip_points_to_uv(builds):
+    with pytest.raises(BuildFailed, match="Use `uv pip install`"):
+        builds.build(spec(layer(commands=Commands(cmd=["pip install --no-index wren"]))))
+
+
 def test_of_commands__without_a_sandbox_they_are_refused_with_the_reason(builds, monkeypatch):
     monkeypatch.setattr(sandbox, "works", lambda: "bubblewrap is not installed (apt-get install bubblewrap)")
     with pytest.raises(BuildFailed, match="apt-get install bubblewrap") as caught:

@@ -172,6 +172,8 @@ class Builder:
                 ready = self._store.get(node.digest)
                 assert ready is not None
                 return ready
+            if index:
+                self._ready(nodes, index - 1, recipe, python, context, steps)
             begin = time.monotonic()
             site, parent, inherited = self._begin(nodes, index, recipe, python, context, steps, stage)
             project = self._project if parent else ""
@@ -212,15 +214,14 @@ class Builder:
             return site, "", set()
         before = nodes[index - 1].digest
         while True:
-            parent = self._ready(nodes, index - 1, recipe, python, context, steps)
-            with self._store.hold(before) as held:
-                if held is None:
-                    continue  # removed since
-                self._log.say(f"{heading}, from {before[:12]}")
-                if not self._isolation:
-                    self._store.protect(before)  # If an earlier release built it.
-                inherited = trees.clone(self._store.directory(before), stage.directory, _is_not_inherited)
-            break
+            with self._store.hold(before) as parent:
+                if parent is not None:
+                    self._log.say(f"{heading}, from {before[:12]}")
+                    if not self._isolation:
+                        self._store.protect(before)  # If an earlier release built it.
+                    inherited = trees.clone(self._store.directory(before), stage.directory, _is_not_inherited)
+                    break
+            self._ready(nodes, index - 1, recipe, python, context, steps)  # It was pruned meanwhile.
         site = Site(
             directory=stage.directory,
             sdk=parent.sdk_version or recipe.sdk,
@@ -240,7 +241,7 @@ class Builder:
             raise BuildFailed(why, "EnvironmentTooLarge")
         if not found.new:
             return found.folder_size
-        total = sum(file.info.st_size for file in found.new)
+        total = sum(file.info.st_blocks * 512 for file in found.new)
         self._log.say(f"storing {len(found.new):,} files, {size_text(total)}")
         stored = count(1)
 

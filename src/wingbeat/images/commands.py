@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -18,6 +19,8 @@ from wingbeat.images.variables import HOMES, expand
 from wingbeat.images.wrapper import run_wrapped
 from wingbeat.machine.launch import variables
 
+_PIP = re.compile(r"(?<!uv )\bpip3? install")
+_NO_PIP = "\n(The environment has no pip unless the image adds it. Use `uv pip install`.)"
 _READ_ONLY = (
     "\n(Image commands can write to their environment, /opt, /root, /home and their own top-level folders; this "
     "machine's /usr and /etc are read-only.)"
@@ -79,6 +82,7 @@ class CommandRunner:
             raise BuildFailed(
                 f"{layer.title()}: `{command}` failed with {code_text(ended.code)}\n{tail(ended.said)}"
                 + (_READ_ONLY if "Read-only file system" in ended.said else "")
+                + (_NO_PIP if _PIP.search(command) else "")
                 + NEXT
             )
 
