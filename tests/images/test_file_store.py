@@ -7,6 +7,7 @@ import datetime as dt
 import errno
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,7 +17,15 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from flyteidl2.imagebuilder.definition_pb2 import Commands, Env, Layer, PipOptions, PipPackages
+from flyteidl2.imagebuilder.definition_pb2 import (
+    Commands,
+    Env,
+    Layer,
+    PipOptions,
+    PipPackages,
+    PoetryProject,
+    UVProject,
+)
 from images_support import Builds, run, spec, until, wheel
 
 from wingbeat.images import copy_on_write, protection, running
@@ -117,6 +126,25 @@ def test_isolated_projects_share_no_file_of_their_images(sandboxed, index, cache
         return sandboxed.build(spec(pip(index, "heavy")), options={"isolation": isolation}, **environ)
 
     assert not weights(build("birds")).samefile(weights(build("bees", UV_NO_CACHE="1")))
+
+
+@needs_bubblewrap
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "project", "module"),
+    [
+        ("uv", Layer(uv_project=UVProject(pyproject=".")), "nestlings"),
+        ("poetry", Layer(poetry_project=PoetryProject(pyproject=".", poetry_lock="poetry.lock")), "fledglings"),
+    ],
+    ids=["uv", "poetry"],
+)
+def test_a_project_that_is_built_in_a_sandbox_keeps_no_link_to_the_cache(
+    sandboxed, caches, tmp_path, kind, project, module
+):
+    shutil.copytree(Path(__file__).with_name("projects") / kind, tmp_path, dirs_exist_ok=True)
+    made = sandboxed.build(spec(project), tmp_path, options={"isolation": StepIsolation(caches=caches)})
+    assert run(made, f"import {module}, tabulate; print('fine')") == "fine"
+    assert not [path for path in installed(made, "").rglob("*") if path.is_symlink()]
 
 
 def test_the_users_uv_cache_is_neither_changed_nor_needed_afterwards(builds, index, tmp_path):
