@@ -45,6 +45,7 @@ def test_they_are_listed_the_last_used_first(cli: Cli, store: EnvironmentStore) 
         [OLD[:12], "flyte:old", "3.12.1", "2.12.1", "3"],
     ]
     assert [entry["digest"] for entry in json.loads(cli("images", "list", "--output", "json").out)] == [NEW, OLD]
+    assert cli("images", "list").err.startswith("Total: 6 ")
 
 
 def test_one_is_shown_by_its_name_or_the_beginning_of_its_digest(cli: Cli, store: EnvironmentStore) -> None:

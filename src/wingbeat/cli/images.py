@@ -55,7 +55,7 @@ def list_images(output: str, **values: Any) -> None:
     ]
     _table(("DIGEST", "NAME", "PYTHON", "FLYTE", "SIZE", "EXCLUSIVE", "USED", ""), rows)
     total = EnvironmentStore(settings.data_dir / "images").measure()[1].total
-    click.echo(f"Total: {size_text(total)}. Environments share files; removing one frees its exclusive size.")
+    click.echo(f"Total: {size_text(total)}. Environments share files; removing one frees its exclusive size.", err=True)
 
 
 @images.command("show")
