@@ -89,6 +89,7 @@ _NAME_MOVES = (
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
     ("engine.controller", "engine.queueing", "FIRST_RETRY IN_FLIGHT LAST_RETRY"),
     ("engine.decide", "engine.steps", "Step next_step"),
+    ("images.site", "_legacy.helpers", "too_large"),
     ("machine", "_legacy.scheduling", "Turn Turns"),
     ("machine", "logs.files", "LogLine append_note follow_log log_files read_log remove_log tail_log write_output"),
     ("machine", "scheduling.budget", "Budget Queue size"),

@@ -9,6 +9,8 @@ import msgspec
 from flyteidl2.core.artifact_id_pb2 import Granularity
 
 from wingbeat.control.rpc import wire
+from wingbeat.images.limits import Limits
+from wingbeat.images.site import disk_size, size_problem
 from wingbeat.resources.taskaction import TaskAction
 from wingbeat.sdk.needs import unmet
 from wingbeat.sdk.reusable.execution import NEEDS
@@ -50,3 +52,7 @@ def to_builtins(action: TaskAction) -> dict[str, Any]:
 
 def can_run() -> bool:
     return not unmet(NEEDS)
+
+
+def too_large(folder: Path, limits: Limits) -> str:
+    return size_problem(disk_size(folder, shared=True), limits)

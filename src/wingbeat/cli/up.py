@@ -28,7 +28,7 @@ from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.cli.served_settings import checked_values
-from wingbeat.installation import app_proxy, extra_command
+from wingbeat.installation import MINIMUM_SDK, app_proxy, extra_command, sdk_too_old
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
@@ -187,8 +187,6 @@ def _check_python(settings: Settings) -> TaskPython:
     python = look_at(settings.python)
     if python.problem:
         raise CliError(python.problem, python.remedy)
-    from wingbeat.images.resolve import MINIMUM_SDK, sdk_too_old
-
     if sdk_too_old(python.sdk, preinstalled=True):
         raise CliError(
             f"{python.path} has flyte {python.sdk}, and tasks need flyte {MINIMUM_SDK} or newer",

@@ -20,6 +20,7 @@ import structlog
 
 from wingbeat.images import bytecode, compile_worker, imports, pythons, sandbox
 from wingbeat.images.compile_worker import LENGTH, NICE
+from wingbeat.images.inherited import for_interpreter
 from wingbeat.images.opened import OpenedFiles
 from wingbeat.images.store import Environment, EnvironmentStore
 
@@ -214,7 +215,7 @@ def _start_worker(environment: Environment) -> subprocess.Popen[bytes]:
     if (python := pythons.find(minor)) is None:
         raise OSError(f"Python {minor} is not installed")
     argv = [python.path, "-I", "-S", "-B", "-W", "ignore", "-c", Path(compile_worker.__file__).read_text()]
-    env = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+    env = for_interpreter()
     if environment.sandboxed and not sandbox.works():
         libraries = [Path(path) for path in env.get("LD_LIBRARY_PATH", "").split(":") if path.startswith("/")]
         argv = [*sandbox.minimal([*pythons.installation(python.path), *libraries]), *argv]

@@ -13,10 +13,10 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from functools import cache
 from pathlib import Path
 
 from wingbeat.images import mount_overlay, sandbox
+from wingbeat.images.inherited import for_interpreter
 from wingbeat.images.trees import copy_shared_files, restore_access, walk
 from wingbeat.machine.system import seen
 from wingbeat.sdk.removal import remove_tree
@@ -50,7 +50,8 @@ def overlay_problem(work: Path) -> str:
             (lower / "file").touch(0o444)
             words += [shutil.which("bwrap") or "bwrap", "--bind", "/", "/", "--dev", "/dev", *sandbox.OVERRIDE]
             words += ["/bin/sh", "-c", 'echo >> "$0"', str(lower / "file")]
-            done = subprocess.run(words, capture_output=True, text=True, errors="replace", env=variables(), timeout=60)
+            env = for_interpreter()
+            done = subprocess.run(words, capture_output=True, text=True, errors="replace", env=env, timeout=60)
             works = done.returncode == 0 and (work / "upper" / "file").exists()
             _problems[work.parent] = "" if works else done.stderr.strip().rpartition("\n")[2] or "the trial failed"
         except subprocess.TimeoutExpired:
@@ -58,12 +59,6 @@ def overlay_problem(work: Path) -> str:
         finally:
             remove_tree(work)
     return _problems[work.parent]
-
-
-@cache
-def variables() -> dict[str, str]:
-    """What the words of `isolated_writes` need to run. They pass on none."""
-    return {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
 
 
 def _prepare(lower: Path, work: Path) -> list[str]:

@@ -44,6 +44,11 @@ def for_commands(environment: Mapping[str, str], pass_env: Sequence[str]) -> dic
     return {name: value for name, value in environment.items() if name in wanted}
 
 
+def for_interpreter() -> dict[str, str]:
+    """The only variables that a helper script needs for its Python to start."""
+    return {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+
+
 def local_paths(lines: Iterable[str]) -> Iterator[Path]:
     """The absolute paths in settings of uv and pip."""
     return (Path(os.path.normpath(path)) for line in lines for path in _LOCAL_PATH.findall(line))

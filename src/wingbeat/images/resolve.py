@@ -12,20 +12,17 @@ Where the result has another minor version of the SDK than the task, environment
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from typing import Literal
 
 import msgspec
-from packaging.version import InvalidVersion, Version
+
+from wingbeat.installation import MINIMUM_SDK as MINIMUM_SDK
+from wingbeat.installation import sdk_too_old as sdk_too_old
 
 PREFIX = "env:"
 """Before the name and digest of an environment."""
 BUILDER = "wingbeat:builder"
 """The image of the task that builds images."""
-MINIMUM_SDK = "2.5.5"
-"""The oldest flyte that works when freshly installed. Older ones resolve to a connectrpc that they cannot use."""
-_MINIMUM_PREINSTALLED_SDK = "2.1.0"
-"""The oldest that works with dependencies of its own time. Tasks of older ones cannot start child actions."""
 
 Unknown = Literal["own", "refuse"]
 """What becomes of a task whose image is neither ours nor the SDK's default."""
@@ -142,14 +139,3 @@ def is_newer(theirs: str, ours: str) -> bool:
     """Whether `theirs` is a later minor version. False where one of them is unknown."""
     a, b = _MINOR.match(theirs), _MINOR.match(ours)
     return a is not None and b is not None and [*map(int, a.groups())] > [*map(int, b.groups())]
-
-
-@lru_cache(maxsize=64)
-def sdk_too_old(version: str, *, preinstalled: bool) -> bool:
-    """False for an unknown version, including the 0.x of a source checkout without tags."""
-    try:
-        release = Version(version)
-    except InvalidVersion:
-        return False
-    minimum = Version(_MINIMUM_PREINSTALLED_SDK if preinstalled else MINIMUM_SDK)
-    return release < minimum and not (release.major == 0 and release.is_devrelease)

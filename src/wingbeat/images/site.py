@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.images.failures import BadSpec
 from wingbeat.images.limits import Limits, size_text
 
@@ -55,11 +56,6 @@ def inside_tree(tree: Path, path: str) -> Path:
     return current
 
 
-def too_large(folder: Path, limits: Limits) -> str:
-    """Why an environment may not stay, in words; empty when it may."""
-    return size_problem(disk_size(folder, shared=True), limits)
-
-
 def size_problem(size: int, limits: Limits) -> str:
     if size <= limits.environment_bytes:
         return ""
@@ -88,3 +84,6 @@ def disk_size(folder: Path, *, shared: bool) -> int:
         except OSError:
             continue
     return total
+
+
+forward_attributes(__name__)

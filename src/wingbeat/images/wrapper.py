@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from wingbeat.images import copy_on_write, sandbox
+from wingbeat.images.inherited import for_interpreter
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.running import Ended, run
 from wingbeat.images.site import Site, inside_tree
@@ -69,7 +70,7 @@ def run_wrapped(
         variables = stack.enter_context(_pipe_of(b"".join(os.fsencode(word) + b"\0" for word in settings)))
         return run(
             [*overlay, shutil.which(program) or program, *arguments, "--args", str(variables), "--", *argv],
-            env=copy_on_write.variables() if overlay else {},
+            env=for_interpreter() if overlay else {},
             pass_fds=[variables, *(descriptor for _, descriptor in secrets)],
             **options,
         )

@@ -10,13 +10,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from wingbeat.machine import zygote
-from wingbeat.machine.sandbox import layout
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.config.shares import parse_paths
 from wingbeat.server.local.folder import DataFolder
 
-_SANDBOX_PATHS = (*layout.OWN, "/proc", layout.CACHES, layout.PRIVATE)
+_ZYGOTE = Path(__file__).parents[2] / "machine" / "zygote.py"
+"""By path, because importing the package would delay every `wingbeat up --detach`."""
 _GUIDE = "see docs/operations/isolation.md"
 
 
@@ -71,7 +70,7 @@ def _host_obstacle() -> str:
         return "slirp4netns is not installed (apt-get install slirp4netns, or get it from conda-forge)"
     if not os.access("/dev/net/tun", os.R_OK | os.W_OK):
         return "this user cannot open /dev/net/tun (sudo modprobe tun && sudo chmod 666 /dev/net/tun)"
-    trial = [sys.executable, "-I", zygote.__file__, json.dumps({"role": "probe", "slirp4netns": program})]
+    trial = [sys.executable, "-I", str(_ZYGOTE), json.dumps({"role": "probe", "slirp4netns": program})]
     try:
         done = subprocess.run(trial, capture_output=True, text=True, errors="replace", cwd="/", timeout=60)
     except subprocess.TimeoutExpired:
@@ -81,11 +80,16 @@ def _host_obstacle() -> str:
 
 
 def _check_shares(settings: Settings) -> None:
+    if not settings.share:
+        return
+    from wingbeat.machine.sandbox import layout
+
+    reserved = (*layout.OWN, "/proc", layout.CACHES, layout.PRIVATE)
     for _, path, _ in parse_paths(settings.share):
         real, problem = os.path.realpath(path), ""
         if not os.access(real, os.F_OK):
             problem = "does not exist, or this user cannot reach it; create it, or remove it from the setting"
-        elif own := next((x for x in _SANDBOX_PATHS if layout.is_below(x, path) or layout.is_below(x, real)), ""):
+        elif own := next((x for x in reserved if layout.is_below(x, path) or layout.is_below(x, real)), ""):
             problem = f"would replace the sandbox's own {own}; share folders below it instead"
         elif any(layout.is_below(real, os.path.realpath(x)) for x in (settings.data_dir, settings.storage_folder) if x):
             problem = "is in the server's data or storage folder; pass stored data to tasks as inputs instead"
