@@ -2,8 +2,8 @@
 
 PYTHONPATH=RELEASE/src python tests/compatibility/surface.py http://localhost:8090 > tests/compatibility/COMMIT.json
 
-Only fb73b67 and 722d37e have all their modules recorded. For a later release, delete `modules` from the result:
-`public.py` covers the Python names that are public since then.
+The snapshots of fb73b67 and 722d37e have the names of all modules. Since then, only what a package exports in `__all__`
+is public, and what `public.py` covers.
 """
 
 from __future__ import annotations
@@ -80,15 +80,21 @@ def names(owner: Any, body: list[ast.stmt], prefix: str = "") -> Iterator[str]:
                 yield from names(value, node.body, ".")
 
 
+def exported(package: Any, name: str) -> Iterator[str]:
+    """An exported name, with its signature and members if it is a function or class of ours."""
+    value, found = getattr(package, name), []
+    if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("wingbeat."):
+        body = ast.parse(inspect.getsource(sys.modules[value.__module__])).body
+        found = [node for node in body if getattr(node, "name", None) == name][-1:]
+    return names(package, found) if found else iter([name])
+
+
 def modules() -> Iterator[tuple[str, str]]:
-    """Each module with its names. A name that starts with a dot belongs to the preceding class."""
-    for path in sorted(SOURCE.rglob("*.py")):
-        name = ".".join(path.relative_to(SOURCE.parent).with_suffix("").parts).removesuffix(".__init__")
-        if name == "wingbeat.cli.__main__":  # importing it runs the CLI
-            yield name, ""
-        else:
-            module = import_module(name)
-            yield name, " ".join([*names(module, ast.parse(path.read_text()).body), *getattr(module, "__all__", ())])
+    """Each package with its exports. A name that starts with a dot belongs to the preceding class."""
+    for path in sorted(SOURCE.rglob("__init__.py")):
+        package = import_module(".".join(path.parent.relative_to(SOURCE.parent).parts))
+        if exports := vars(package).get("__all__"):
+            yield package.__name__, " ".join(word for name in exports for word in exported(package, name))
 
 
 def commands(command: Any = None, path: str = "wingbeat") -> Iterator[tuple[str, str]]:

@@ -10,7 +10,8 @@ import pytest
 from tests.compatibility import surface
 from tests.support.cli import Cli
 
-RELEASES = {name: json.loads(Path(__file__).with_name(f"{name}.json").read_text()) for name in ("fb73b67", "722d37e")}
+COMMITS = ("fb73b67", "722d37e", "400dcbc")
+RELEASES = {name: json.loads(Path(__file__).with_name(f"{name}.json").read_text()) for name in COMMITS}
 each_release = pytest.mark.parametrize("released", RELEASES.values(), ids=RELEASES)
 ABSENT = object()
 REPLACED_BY_THE_CONSOLE = {
@@ -97,8 +98,9 @@ def test_environment_variables(released):
     assert set(released["variables"].split()) - surface.variables() == set()
 
 
-def test_routes_with_an_access_rule():
-    assert set(RELEASES["722d37e"]["guarded routes"]) - set(surface.guarded_routes()) == set()
+@pytest.mark.parametrize("commit", COMMITS[1:])  # The first had no authentication.
+def test_routes_with_an_access_rule(commit):
+    assert set(RELEASES[commit]["guarded routes"]) - set(surface.guarded_routes()) == set()
 
 
 def test_rpcs_and_http_routes(tmp_path, unused_tcp_port):
