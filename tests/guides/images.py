@@ -5,6 +5,7 @@ import io
 import json
 import os
 import platform
+import re
 import subprocess
 import sys
 import tarfile
@@ -19,8 +20,6 @@ from tool_cache import alone_in, cached
 ROOT = Path(__file__).parents[2]
 RELEASE = "722d37e"
 RELEASED_IMAGE = f"registry.example.com:5000/wingbeat:{RELEASE}"
-PYTHON_IMAGE = "docker.io/library/python:3.12-slim"
-"""The base of deploy/Containerfile."""
 APP_PACKAGES = ("fastapi", "uvicorn", "websockets", "grpcio", "httpx")
 SYSTEM_LIBRARIES = ("libm.so.6", "librt.so.1", "libdl.so.2", "libpthread.so.0", "libstdc++.so.6", "libgcc_s.so.1")
 SDK_USER = 1000
@@ -122,7 +121,8 @@ def podman(folder, checkout):
     (folder / "registries.conf").write_text('[[registry]]\nlocation = "registry.example.com:5000"\ninsecure = true\n')
     env["CONTAINERS_REGISTRIES_CONF"] = str(folder / "registries.conf")
     variables = ["PATH=/usr/local/bin:/usr/bin", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels"]
-    archive = write_images(folder / "base.tar", {PYTHON_IMAGE: (python_layers(), {"Env": variables})})
+    (base,) = re.findall(r"^ARG BASE=(\S+)", (checkout / "deploy" / "Containerfile").read_text(), re.MULTILINE)
+    archive = write_images(folder / "base.tar", {base: (python_layers(), {"Env": variables})})
     subprocess.run(["podman", "load", "-q", "-i", archive], env=os.environ | env, check=True)
     archive.unlink()
     return env
