@@ -44,5 +44,6 @@ jobs:
       - uses: ./.github/actions/host
         with:
           python: ${{ matrix.python }}
-      - run: sudo apt-get update && sudo apt-get install -y bubblewrap
-      - run: make test
+      - run: sudo apt-get update && sudo apt-get install -y bubblewrap slirp4netns iproute2
+      # Unlike `make test` alone, this fails if the sandbox tests cannot run or any other test is skipped.
+      - run: .ci/run default
