@@ -5,10 +5,13 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.ready
 
-.PHONY: demo test setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-headlines
+.PHONY: demo quick test setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-headlines
 
 demo: setup
 	@$(BIN)/python scripts/demo.py
+
+quick: lint
+	@$(BIN)/python scripts/tests.py --quick
 
 test: setup lint types layers rules site
 	@$(BIN)/python scripts/tests.py

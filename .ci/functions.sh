@@ -1,6 +1,6 @@
 # The functions that the commands in stages.toml can call. $STAGE_TMP is a folder that is removed after the stage.
 
-python() { .venv/bin/python "$@"; }
+python() { "${STAGE_VENV:-.venv}/bin/python" "$@"; }
 pytest() { python -m pytest -p no:cacheprovider "$@"; }
 has() { local each; for each; do command -v "$each" >/dev/null || { echo "$each is not installed"; return 1; }; done; }
 
@@ -20,18 +20,21 @@ unprivileged() { python scripts/unprivileged.py bash -c '. .ci/functions.sh && "
 # conda_python VERSION: prints the path of conda-forge's interpreter, which it installs into the tool cache.
 conda_python() { PYTHONPATH=scripts python -c "from tool_cache import conda_program; print(conda_program('python=$1', 'python'))"; }
 
-# unlocked RESOLUTION [PYTHON]: tests with the dependencies that uv picks by that strategy. With another interpreter it
-# adds the preloading tests, because preloading depends on details of the import system.
-unlocked() {
-	local venv=$STAGE_TMP/venv
-	"${2:-python}" -m venv "$venv" &&
-		python -m uv pip compile pyproject.toml --python "$venv" --all-extras --resolution "$1" --no-header --no-annotate -o "$venv/pins" &&
-		python -m uv pip install -q --python "$venv" -r "$venv/pins" --group dev -e . &&
-		"$venv/bin/python" scripts/tests.py --dependencies &&
-		"$venv/bin/python" -m pytest tests/stores/test_{postgresql,kubernetes_store}.py &&
-		"$venv/bin/python" -m pytest tests/dataplane/test_{framing,streams,tls}.py -m slow &&
-		{ [ -z "${2:-}" ] || "$venv/bin/python" -m pytest tests/machine/test_{preloading,untested_libraries}.py; }
+# other_environment RESOLUTION [PYTHON]: installs the checkout with the dependencies that uv picks by that strategy, or
+# with the `locked` ones. The commands after it use that environment.
+other_environment() {
+	local venv=$STAGE_TMP/$1 pins=requirements.lock
+	"${2:-.venv/bin/python}" -m venv "$venv"
+	if [ "$1" != locked ]; then
+		pins=$venv/pins
+		.venv/bin/uv pip compile pyproject.toml --python "$venv" --all-extras --resolution "$1" --no-header --no-annotate -o "$pins"
+	fi
+	.venv/bin/uv pip install -q --python "$venv" -r "$pins" --group dev -e .
+	STAGE_VENV=$venv
 }
+
+# Prints the Python version of the image that we ship.
+image_python() { sed -n 's/^ARG BASE=.*python:\([0-9.]*\)-.*/\1/p' deploy/Containerfile; }
 
 # Ignores our upper bound on the SDK, to show whether the bound can be raised.
 newest_sdk() {

@@ -27,6 +27,12 @@ the figure is its CPU time.
 ## The slow stages
 
 {slow}
+
+## Optional stages
+
+`.ci/run full` leaves them out.
+
+{optional}
 """
 
 
@@ -40,8 +46,8 @@ def _table(stages: list[Stage]) -> str:
 
 def render() -> str:
     table = load(ROOT / ".ci" / "stages.toml")
-    slow = [stage for stage in table.stages.values() if not stage.gate]
-    return TEXT.format(gate=_table(table.gate()), slow=_table(slow))
+    optional = [stage for stage in table.stages.values() if stage.optional]
+    return TEXT.format(gate=_table(table.gate()), slow=_table(table.slow()), optional=_table(optional))
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""Runs the tests that need nothing but this checkout, or with arguments, pytest with those. Nothing is retried.
-`--dependencies` leaves out those that do not depend on the versions of our dependencies.
+"""Runs the tests that need nothing but this checkout. With `--quick`, it runs only the fast ones that start no server,
+and with other arguments, pytest with those. Nothing is retried.
 
-The default run is split into parts that run at the same time, because each spends much of its time waiting for
-processes that it started. The output of the first part appears at once, that of the others when they end.
+A run is split into parts that run at the same time, because each spends much of its time waiting for processes that it
+started. The output of the first part appears at once, that of the others when they end.
 """
 
 from __future__ import annotations
@@ -25,27 +25,26 @@ PARTS = (
     ("tests/cli", "tests/golden", "tests/faults", "tests/images", "tests/backup"),
 )
 """What is in none of them is one more part. They are balanced by the times in `.ci/results/default`."""
-VERSION_INDEPENDENT = {
-    "tests/": "ci compatibility docs faults simulation",
-    "tests/apps/": "local",
-    "tests/http/test_routing.py::": "test_a_generated_file_is_current",  # Generated with the locked msgspec.
-    "tests/cli/test_": "everyday life project_settings",
-    "tests/golden/test_": "apps images life",
-    "tests/machine/test_": "a0 library_parity preloading untested_libraries",
-    "tests/conformance/test_": "app_commands artifacts assembly commands conditions deploy immutable masked_errors "
-    "plugins projects python_api recovery replay tracked why",
-}
-"""Slow tests of our own logic. Each dependency that they use is also used by tests that stay."""
+QUICK_PARTS = (
+    ("tests/control",),
+    (
+        *("tests/engine", "tests/scheduling", "tests/execution", "tests/resources", "tests/database", "tests/logs"),
+        *("tests/stores", "tests/plugins/pod", "tests/plugins/operators", "tests/apps/knative"),
+    ),
+)
 
 
 def main(arguments: Sequence[str]) -> int:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Hundreds of processes would compile the same modules.
-    options = ["-p", "no:cacheprovider", "-m", " and ".join(f"not {mark}" for mark in ELSEWHERE)]
-    if list(arguments) == ["--dependencies"]:
-        options += [f"--deselect={at}{name}" for at, names in VERSION_INDEPENDENT.items() for name in names.split()]
-    elif arguments:
+    if list(arguments) == ["--quick"]:
+        return run_parts(QUICK_PARTS)
+    if arguments:
         return abs(subprocess.run([*PYTEST, *arguments], cwd=ROOT).returncode)
-    parts = [*PARTS, [f"--ignore={path}" for part in PARTS for path in part]]
+    return run_parts([*PARTS, [f"--ignore={path}" for part in PARTS for path in part]])
+
+
+def run_parts(parts: Sequence[Sequence[str]]) -> int:
+    options = ["-p", "no:cacheprovider", "-m", " and ".join(f"not {mark}" for mark in ELSEWHERE)]
     first, *others = ([*PYTEST, *options, *part] for part in parts)
     with contextlib.ExitStack() as stack:
         running = []

@@ -4,7 +4,7 @@
   .ci/run NAME...         the named stages
   .ci/run affected BASE   the stages that guard a path changed since the commit BASE
   .ci/run slow            the stages outside the gate
-  .ci/run full            everything
+  .ci/run full            everything but the optional stages
 
 A stage that lacks something is reported as NOT RUN, which fails the run.
 """
@@ -12,17 +12,18 @@ A stage that lacks something is reported as NOT RUN, which fails the run.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import subprocess
 import sys
 import time
-import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
 from .host import Host
 from .runner import FAILED, OK, Result, Runner
-from .table import Stage, Table, load, without_parts
+from .table import Stage, Table, load, parse
+from .tracing import tracing, update_guards
 
 
 def _git(*arguments: str) -> str:
@@ -43,12 +44,15 @@ def _changed_since(base: str) -> list[str]:
 
 
 def _commands_at(base: str) -> dict[str, str]:
+    commit = _git("merge-base", base, "HEAD").strip()
+
+    def read(name: str) -> str:
+        return _git("show", f"{commit}:.ci/{name}") if _git("ls-tree", commit, f".ci/{name}") else ""
+
     try:
-        text = _git("show", f"{_git('merge-base', base, 'HEAD').strip()}:.ci/stages.toml")
-        stages = tomllib.loads(text.removeprefix("\ufeff"))["stages"]
-    except (ValueError, KeyError):  # It had no table, so every stage is new.
+        return {name: stage.run for name, stage in parse(read).stages.items()}
+    except (KeyError, TypeError, ValueError):  # It had no usable table, so every stage is new.
         return {}
-    return {name: fields.get("run", "") for name, fields in stages.items()}
 
 
 def _commit() -> str:
@@ -64,9 +68,9 @@ def _select(table: Table, words: Sequence[str]) -> list[Stage]:
         case []:
             return table.gate()
         case ["full"]:
-            return without_parts(list(table.stages.values()))
+            return table.full()
         case ["slow"]:
-            return [stage for stage in table.stages.values() if not stage.gate]
+            return table.slow()
         case ["affected", base]:
             return table.affected(_changed_since(base), _commands_at(base))
         case ["affected", *_]:
@@ -89,8 +93,10 @@ def main() -> int:
     parser.add_argument("-j", "--jobs", type=int, default=2, help="stages to run at a time (default: 2)")
     parser.add_argument("--list", action="store_true", help="only print the names of the stages")
     parser.add_argument("--prepare", action="store_true", help="only install what the stages need")
+    parser.add_argument("--trace", action="store_true", help="record what each stage executes, in .ci/traced.toml")
     options = parser.parse_intermixed_args()
     root, begin = Path.cwd(), time.monotonic()
+    folder = root / ".ci" / "results"
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
     try:
@@ -109,11 +115,22 @@ def main() -> int:
     if subprocess.run(["make", "-s", "setup"]).returncode:
         print("`make setup` failed, so no stage ran", file=sys.stderr)
         return 1
-    runner = Runner(Host(root), table.skips, Path(".ci", "results").absolute())
-    if options.prepare:
-        results = {stage: runner.prepare(stage) for stage in stages}
-    else:
-        results = runner.run_all(stages, options.jobs)
+    with contextlib.ExitStack() as stack:
+        try:
+            tracer = stack.enter_context(tracing(root, [stage.name for stage in stages])) if options.trace else None
+        except ValueError as error:
+            parser.error(str(error))
+        runner = Runner(Host(root), table.skips, folder, tracer)
+        if options.prepare:
+            results = {stage: runner.prepare(stage) for stage in stages}
+        else:
+            results = runner.run_all(stages, options.jobs)
+    if tracer and not options.prepare:
+        passed = [stage.name for stage, result in results.items() if result.state == OK and not stage.gate]
+        try:
+            update_guards(folder, [stage.name for stage in table.gate()], passed)
+        except FileNotFoundError:
+            print("To update .ci/traced.toml, first trace the gate on this source: .ci/run --trace")
     rows = list(results.values())
     state = OK if all(row.state == OK for row in rows) else FAILED
     tests, skipped = sum(row.tests for row in rows), sum(row.skipped for row in rows)

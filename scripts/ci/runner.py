@@ -13,6 +13,7 @@ from pathlib import Path
 from . import reports
 from .host import Host
 from .table import Skip, Stage
+from .tracing import Tracer
 
 OK, FAILED, NOT_RUN = "ok", "FAILED", "NOT RUN"
 
@@ -28,8 +29,8 @@ class Result:
 
 
 class Runner:
-    def __init__(self, host: Host, skips: Sequence[Skip], results: Path) -> None:
-        self._host, self._skips, self._results = host, skips, results
+    def __init__(self, host: Host, skips: Sequence[Skip], results: Path, tracer: Tracer | None = None) -> None:
+        self._host, self._skips, self._results, self._tracer = host, skips, results, tracer
 
     def prepare(self, stage: Stage) -> Result:
         problem = next(filter(None, map(self._host.problem, stage.needs)), "")
@@ -71,10 +72,13 @@ class Runner:
                     print(line, flush=True)
 
             begin = time.monotonic()
-            with self._host.start(stage.run, STAGE_TMP=scratch, WINGBEAT_JUNIT_FOLDER=str(folder)) as process:
+            commands = f"{self._tracer.begin(stage.name)}\n{stage.run}" if self._tracer else stage.run
+            with self._host.start(commands, STAGE_TMP=scratch, WINGBEAT_JUNIT_FOLDER=str(folder)) as process:
                 for line in process.stdout or ():
                     write(line.removesuffix("\n"))
             seconds = time.monotonic() - begin
+            if self._tracer:
+                self._tracer.report(stage.name, folder)
             cases = list(reports.read(folder))
             for file, spent in reports.slowest_files(cases):
                 write(f"{spent:7.1f} s  {file}")

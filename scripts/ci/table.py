@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import tomllib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
+
+_LIST = re.compile(r"(?<=\s)@([\w-]+)")
 
 
 @dataclass(frozen=True)
@@ -44,6 +48,8 @@ class Stage:
     seconds: int
     run: str
     gate: bool = False
+    optional: bool = False
+    """It runs only when it is named."""
     alone: bool = False
     part_of: str = ""
     """The stage that includes this one."""
@@ -64,13 +70,19 @@ class Table:
     def gate(self) -> list[Stage]:
         return [stage for stage in self.stages.values() if stage.gate]
 
+    def full(self) -> list[Stage]:
+        return without_parts([stage for stage in self.stages.values() if not stage.optional])
+
+    def slow(self) -> list[Stage]:
+        return [stage for stage in self.full() if not stage.gate]
+
     def affected(self, paths: Iterable[str], commands: Mapping[str, str] | None = None) -> list[Stage]:
         """`commands` are the stages' commands before the change; a stage whose commands differ is affected too."""
         changed = list(paths)
 
         def is_affected(stage: Stage) -> bool:
             edited = commands is not None and commands.get(stage.name) != stage.run
-            return edited or any(map(stage.is_touched_by, changed))
+            return not stage.optional and (edited or any(map(stage.is_touched_by, changed)))
 
         return without_parts(list(filter(is_affected, self.stages.values())))
 
@@ -87,16 +99,25 @@ def without_parts(stages: list[Stage]) -> list[Stage]:
 
 
 def load(path: Path) -> Table:
-    """Raises ValueError."""
+    """`path` is stages.toml. Raises ValueError."""
+
+    def read(name: str) -> str:
+        file = path.with_name(name)
+        return file.read_text(encoding="utf-8") if file == path or file.exists() else ""
+
     try:
-        return _parse(tomllib.loads(path.read_text(encoding="utf-8-sig")))
+        return parse(read)
     except KeyError as error:
         raise ValueError(f"{path} lacks {error}; the keys of a stage are described at its top") from None
     except (TypeError, ValueError) as error:
         raise ValueError(f"{path}: {error}") from None
 
 
-def _parse(content: dict[str, Any]) -> Table:
+def parse(read: Callable[[str], str]) -> Table:
+    """`read` returns the text of a file of `.ci`, which is empty if there is none."""
+    names = ("stages.toml", "tests.toml", "traced.toml")
+    content, lists, traced = (tomllib.loads(read(name).removeprefix("\ufeff")) for name in names)
+
     def expand(guards: Iterable[str]) -> tuple[str, ...]:
         return tuple(each for guard in guards for each in (expand(group(guard[1:])) if guard[0] == "@" else [guard]))
 
@@ -110,9 +131,17 @@ def _parse(content: dict[str, Any]) -> Table:
             raise ValueError(f"it uses the need '{name}'; define it under [needs]")
         return Need(name, **fields | {"guards": expand(fields.get("guards", ()))})
 
-    stages = {
-        name: Stage(name, **fields | {"needs": tuple(map(need, fields["needs"])), "guards": expand(fields["guards"])})
-        for name, fields in content["stages"].items()
-    }
+    def tests(name: str) -> list[str]:
+        if name not in lists:
+            raise ValueError(f"it uses the tests '@{name}'; list them in tests.toml")
+        return list(dict.fromkeys(f"tests/{test}" for group in lists[name].values() for test in group))
+
+    def stage(name: str, fields: dict[str, Any]) -> Stage:
+        listed = [test.partition("::")[0] for each in _LIST.findall(fields["run"]) for test in tests(each)]
+        guards = (*expand(fields["guards"]), *listed, *(f"src/wingbeat/{file}" for file in traced.get(name, ())))
+        run = _LIST.sub(lambda match: shlex.join(tests(match[1])), fields["run"])
+        return Stage(name, **fields | {"needs": tuple(map(need, fields["needs"])), "guards": guards, "run": run})
+
+    stages = {name: stage(name, fields) for name, fields in content["stages"].items()}
     skips = (Skip(tuple(each["tests"]), each["reason"], need(each["without"])) for each in content.get("skips", ()))
     return Table(stages, tuple(skips))

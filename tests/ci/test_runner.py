@@ -4,6 +4,8 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
+import venv
 from pathlib import Path
 
 import pytest
@@ -25,7 +27,7 @@ class Project:
     def __init__(self, root):
         self.root = root
         shutil.copytree(ROOT / "scripts" / "ci", root / "scripts" / "ci")
-        shutil.copytree(ROOT / ".ci", root / ".ci", ignore=shutil.ignore_patterns("results"))
+        shutil.copytree(ROOT / ".ci", root / ".ci", ignore=shutil.ignore_patterns("results", "*.toml"))
         self.write("tests/conftest.py", (ROOT / "tests" / "conftest.py").read_text())
         self.write("pytest.ini", "[pytest]\njunit_family = xunit1\n")
         self.write("Makefile", "setup:\n")
@@ -133,6 +135,7 @@ def test_a_new_stage_and_one_with_other_commands_are_affected(project):
     [
         (stage("one").replace("needs = []", ""), "lacks 'needs'"),
         (stage("one", guards=["@nope"]), "'@nope'; define them under [paths]"),
+        (stage("one", "pytest @nope"), "'@nope'; list them in tests.toml"),
         (stage("one", more="gates = true"), "gates"),
     ],
 )
@@ -150,3 +153,44 @@ def test_failed_tests_are_named_above_the_table(project):
     first, second = project.run("one").stdout.splitlines()[-5:-3]
     assert first == "failed in one: tests/test_x.py::test_a: OSError: no"
     assert second.startswith("failed in one: tests/test_x.py::test_c: failed on setup")
+
+
+def test_an_optional_stage_runs_only_when_it_is_named(project):
+    project.define(stage("usual"))
+    for step in (["init"], ["add", "."], ["commit", "-m", "base"]):
+        project.git(*step)
+    project.define(stage("usual", "true; true"), stage("extra", guards=["*"], more="optional = true"))
+    for selection in (["full"], ["slow"], ["affected", "HEAD"]):
+        assert project.run(*selection, "--list").stdout.split() == ["usual"]
+    assert project.table("extra") == (0, ["extra ok 0 0"])
+
+
+def test_a_stage_runs_and_guards_its_listed_tests(project):
+    project.write("tests/test_x y.py", "def test_a(): pass\ndef test_b(): assert False")
+    project.write(".ci/tests.toml", "[mode]\nwhy = ['test_x y.py::test_a']\nagain = ['test_x y.py::test_a']")
+    project.write(".ci/traced.toml", "one = ['module.py']")
+    project.define(stage("one", "pytest @mode"))
+    assert project.table("one") == (0, ["one ok 1 0"])
+    project.git("init")
+    for changed in ("tests/test_x y.py", "src/wingbeat/module.py", ".ci/tests.toml"):
+        project.git("add", ".")
+        project.git("commit", "-m", "base")
+        assert project.run("affected", "HEAD", "--list").stdout == ""
+        project.write(changed, "[mode]\nwhy = ['other.py']")
+        assert project.run("affected", "HEAD", "--list").stdout == "one\n"
+
+
+def test_a_trace_names_the_files_in_which_a_stage_goes_beyond_the_gate(project):
+    source = '''"""Text."""\nfrom __future__ import annotations\ndef f(x):\n "Text."\n if x:\n  return 1\n return 2\n'''
+    for name in ("same", "branch", "unused"):
+        project.write(f"src/wingbeat/{name}.py", source)
+    (project.root / ".venv").unlink()
+    venv.create(project.root / ".venv", symlinks=True)
+    run = "cd src/wingbeat; env -i ../../.venv/bin/python -c 'import os, same, branch, unused; {}; os._exit(0)'"
+    calls = "same.f(0); assert branch.f.__doc__; branch.f({})"
+    stages = stage("gate", run.format(calls.format(0)), more="gate = true"), stage("slow", run.format(calls.format(1)))
+    project.define(*stages)
+    project.write(".ci/traced.toml", "slow = ['old.py']")
+    assert project.table("full", "--trace") == (0, ["gate ok 0 0", "slow ok 0 0"])
+    assert tomllib.loads((project.root / ".ci/traced.toml").read_text()) == {"slow": ["branch.py"]}
+    assert not list(project.root.glob("src/**/*.pyc"))
