@@ -33,6 +33,7 @@ from wingbeat.images.trees import Identity, identity, try_link
 LARGE = 1 << 20
 _SAMPLE = 1 << 16
 _THREADS = 2
+_UNLINK_THREADS = 16
 _PYTHON_FOLDER = re.compile(r"^lib/python[^/]*/")
 _ABANDONED_SECONDS = 3600
 
@@ -49,13 +50,13 @@ class NewFile(msgspec.Struct, frozen=True):
     """Of its content, if it is a link."""
     mode: int
     """The permissions that it gets."""
-    is_link: bool = False
-    """It is a symbolic link into uv's cache."""
+    target: str = ""
+    """The file in uv's cache, if it is a symbolic link to one."""
 
     @property
     def is_cached(self) -> bool:
         """Whether its content also belongs to someone else, and so must be copied and left unchanged."""
-        return self.is_link or self.info.st_nlink > 1
+        return bool(self.target) or self.info.st_nlink > 1
 
     @property
     def is_shareable(self) -> bool:
@@ -89,10 +90,11 @@ class FileStore:
         done: Callable[[], None] = lambda: None,
     ) -> int:
         """Replace these files of an environment with links to the store, and return the bytes that this added to the
-        disk. If it is `in_use`, no path is missing at any time. With `within`, symbolic links must lead there. `done`
-        is called after each file."""
+        disk. If it is `in_use`, no regular file is missing at any time. With `within`, symbolic links must lead there.
+        `done` is called after each file."""
         self.create()
         added = 0
+        _unlink_all([f"{directory}/{file.place}" for file in files if file.target])
         with locked(self.root / "lock", waiting):
             index = self._read_index()
             before = dict(index)
@@ -173,10 +175,10 @@ class _Addition:
 
     @contextlib.contextmanager
     def _open(self, path: str, file: NewFile) -> Iterator[int]:
-        source = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        source = os.open(file.target or path, os.O_RDONLY | os.O_NONBLOCK)
         try:
             # Checked on the open file, because the project's other builds can change its cache.
-            if file.is_link and self._within and not os.readlink(f"/proc/self/fd/{source}").startswith(self._within):
+            if file.target and self._within and not os.readlink(f"/proc/self/fd/{source}").startswith(self._within):
                 raise BuildFailed(f"{file.place} is a link to a file outside uv's cache")
             if identity(os.fstat(source)) != identity(file.info):
                 raise BuildFailed(f"{file.place} changed in uv's cache during the build; run again: flyte run ...")
@@ -186,13 +188,14 @@ class _Addition:
 
     def _link(self, stored: str, path: str, file: NewFile) -> bool:
         """False if the object was collected meanwhile, or cannot have another link."""
-        part = self._part(path, file)
+        part = path if file.target else self._part(path, file)
         try:
             if not try_link(stored, part):
                 return False
         except FileNotFoundError:
             return False
-        self._replace(part, path)
+        if part != path:
+            self._replace(part, path)
         return True
 
     def _own(self, source: int, path: str, file: NewFile) -> None:
@@ -200,7 +203,7 @@ class _Addition:
             os.fchmod(source, file.mode)
             return
         part = self._part(path, file) if self._in_use else path
-        if not self._in_use:
+        if not self._in_use and not file.target:
             os.unlink(path)
         target = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
@@ -221,6 +224,17 @@ class _Addition:
         os.rename(part, path)
         if self._in_use:
             Path(part).unlink(missing_ok=True)  # Renaming a file over another of its links does nothing.
+
+
+def _unlink_all(paths: Sequence[str]) -> None:
+    """Each call can wait for the disk: on a network file system, or where freed blocks are discarded at once."""
+
+    def unlink(first: int) -> None:
+        for path in paths[first::_UNLINK_THREADS]:
+            os.unlink(path)
+
+    with ThreadPoolExecutor(_UNLINK_THREADS) as threads:
+        list(threads.map(unlink, range(min(len(paths), _UNLINK_THREADS))))
 
 
 def _identity_of(path: str) -> Identity | None:

@@ -56,24 +56,25 @@ def scan(
                 os.unlink(entry)
                 continue
             elif identity(info) not in inherited:
-                is_link = follow and stat.S_ISLNK(info.st_mode) and _is_uv_link(entry, place, within)
-                if is_link:
+                target = _uv_target(entry, place, within) if follow and stat.S_ISLNK(info.st_mode) else ""
+                if target:
                     info = entry.stat()
                 elif stat.S_ISREG(info.st_mode) and not info.st_mode & stat.S_IRUSR:
                     os.chmod(entry, info.st_mode | stat.S_IRUSR)
                     info = os.lstat(entry)
                 if stat.S_ISREG(info.st_mode):
-                    found.new.append(NewFile(place, info, info.st_mode & 0o777 & ~(WRITE * read_only), is_link))
+                    found.new.append(NewFile(place, info, info.st_mode & 0o777 & ~(WRITE * read_only), target))
             found.size += info.st_blocks * 512
     return found
 
 
-def _is_uv_link(entry: os.DirEntry[str], place: str, within: Path | None) -> bool:
+def _uv_target(entry: os.DirEntry[str], place: str, within: Path | None) -> str:
+    """Empty if the link is not one of uv's."""
     target = os.readlink(entry)
     if not target.startswith(f"{within or ''}/") or _NOT_INSTALLED.fullmatch(place):
-        return False
+        return ""
     entry.stat()  # Raises if the cache was cleaned meanwhile.
-    return entry.is_file()
+    return target if entry.is_file() else ""
 
 
 def _add_root_hook(packages: Path) -> bool:
