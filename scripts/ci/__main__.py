@@ -81,6 +81,17 @@ def _select(table: Table, words: Sequence[str]) -> list[Stage]:
     return [table.stages[word] for word in dict.fromkeys(words)]
 
 
+def _record_traces(folder: Path, table: Table, passed: Sequence[Stage]) -> None:
+    """A slow stage is compared with the gate, and a stage of the gate with those that guard everything."""
+    gate = [stage.name for stage in table.gate()]
+    always = [stage.name for stage in table.gate() if "*" in stage.guards]
+    try:
+        update_guards(folder, always, [stage.name for stage in passed if stage.gate and stage.name not in always])
+        update_guards(folder, gate, [stage.name for stage in passed if not stage.gate])
+    except FileNotFoundError:
+        print("To update .ci/traced.toml, first trace the gate on this source: .ci/run --trace")
+
+
 def _print_table(rows: Sequence[tuple[str, Result]]) -> None:
     print(f"{'stage':<17} {'state':<8} {'seconds':>7} {'tests':>6} {'skipped':>7}  note")
     for name, row in rows:
@@ -126,11 +137,7 @@ def main() -> int:
         else:
             results = runner.run_all(stages, options.jobs)
     if tracer and not options.prepare:
-        passed = [stage.name for stage, result in results.items() if result.state == OK and not stage.gate]
-        try:
-            update_guards(folder, [stage.name for stage in table.gate()], passed)
-        except FileNotFoundError:
-            print("To update .ci/traced.toml, first trace the gate on this source: .ci/run --trace")
+        _record_traces(folder, table, [stage for stage, result in results.items() if result.state == OK])
     rows = list(results.values())
     state = OK if all(row.state == OK for row in rows) else FAILED
     tests, skipped = sum(row.tests for row in rows), sum(row.skipped for row in rows)

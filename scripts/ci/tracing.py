@@ -23,7 +23,7 @@ REPORT = "executed.json"
 """In a stage's results: a line of each executed block, by source file."""
 NOT_TRACED = ("src/wingbeat/sdk/", "src/wingbeat/machine/forkserver/", "src/wingbeat/machine/sandbox/")
 """They run in tasks' interpreters and sandboxes, where a shared mapping would be a fault."""
-_HEADER = "# Written by `.ci/run --trace`: the source files in which a stage executes code that the gate does not.\n"
+_HEADER = "# Written by `.ci/run --trace`: the source files in which a stage executes code of its own.\n"
 _MODULE = "_wingbeat_trace"
 _PREAMBLE = f"try:\n from {_MODULE} import cells as __trace__\nexcept (ImportError, OSError):\n __trace__ = {{}}"
 # Servers filter the variables of their children, but resource limits are inherited. Linux ignores RLIMIT_LOCKS (10).
@@ -59,7 +59,7 @@ class Tracer:
         number = self._stages.index(stage) + 1
         (cells := self._folder / str(number)).write_bytes(bytes(len(self._blocks) + 1))
         cells.chmod(0o666)  # Some stages run as another user.
-        return f"ulimit -x {number}"
+        return f"ulimit -S -x {number}"
 
     def report(self, stage: str, results: Path) -> None:
         executed: dict[str, list[int]] = {}
@@ -98,9 +98,9 @@ def tracing(root: Path, stages: Sequence[str]) -> Iterator[Tracer]:
         yield tracer
 
 
-def update_guards(results: Path, gate: Sequence[str], stages: Sequence[str]) -> None:
-    """For each of these stages, record the files in which it executed a block that the gate did not. Raises
-    FileNotFoundError if `results` lacks a trace."""
+def update_guards(results: Path, baseline: Sequence[str], stages: Sequence[str]) -> None:
+    """For each of these stages, record the files in which it executed a block that no stage of `baseline` did.
+    Raises FileNotFoundError if `results` lacks a trace."""
 
     def blocks(stage: str) -> set[tuple[str, int]]:
         executed = json.loads((results / stage / REPORT).read_text())
@@ -108,7 +108,7 @@ def update_guards(results: Path, gate: Sequence[str], stages: Sequence[str]) -> 
 
     if not stages:
         return
-    path, known = results.with_name("traced.toml"), set().union(*map(blocks, gate))
+    path, known = results.with_name("traced.toml"), set().union(*map(blocks, baseline))
     guards = tomllib.loads(path.read_text()) if path.exists() else {}
     guards |= {stage: sorted({file for file, _ in blocks(stage) - known}) for stage in stages}
     entries = (f"{stage} = {json.dumps(files, indent=2)}\n" for stage, files in sorted(guards.items()))

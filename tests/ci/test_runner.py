@@ -188,7 +188,10 @@ def test_a_trace_names_the_files_in_which_a_stage_goes_beyond_the_gate(project):
     venv.create(project.root / ".venv", symlinks=True)
     run = "cd src/wingbeat; env -i ../../.venv/bin/python -c 'import os, same, branch, unused; {}; os._exit(0)'"
     calls = "same.f(0); assert branch.f.__doc__; branch.f({})"
-    stages = stage("gate", run.format(calls.format(0)), more="gate = true"), stage("slow", run.format(calls.format(1)))
+    stages = (
+        stage("gate", run.format(calls.format(0)), guards=["*"], more="gate = true"),
+        stage("slow", run.format(calls.format(1))),
+    )
     project.define(*stages)
     project.write(".ci/traced.toml", "slow = ['old.py']")
     assert project.table("full", "--trace") == (0, ["gate ok 0 0", "slow ok 0 0"])
