@@ -110,6 +110,6 @@ def update_guards(results: Path, baseline: Sequence[str], stages: Sequence[str])
         return
     path, known = results.with_name("traced.toml"), set().union(*map(blocks, baseline))
     guards = tomllib.loads(path.read_text()) if path.exists() else {}
-    guards |= {stage: sorted({file for file, _ in blocks(stage) - known}) for stage in stages}
+    guards |= {stage: sorted({file for file, _ in blocks(stage) - known}) for stage in stages if blocks(stage)}
     entries = (f"{stage} = {json.dumps(files, indent=2)}\n" for stage, files in sorted(guards.items()))
     path.write_text(_HEADER + "".join(entries))
