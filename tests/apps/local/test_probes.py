@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
 from local_support import HELLO, SERVE, House, phase, revision
+
+from wingbeat.apps.local import replica
+from wingbeat.machine import LocalMachine
 
 
 async def test_an_app_that_never_listens_fails_with_its_last_lines_and_is_ended(house: House) -> None:
@@ -23,6 +27,27 @@ async def test_an_app_that_listens_on_another_port_than_it_declares_is_told_so(h
         assert seen.revisions[0].message == (
             "it listens on port 18231 but declares 8080; make them match: AppEnvironment(port=18231, ...)"
         )
+
+
+async def test_a_sandboxed_app_keeps_its_host_port_if_it_listens_just_after_a_probe(house: House, monkeypatch) -> None:
+    """Its declared port is then open in the sandbox, and the relay has yet to open the one on the host."""
+    gate, observe = house.root / "gate", LocalMachine.observe
+
+    async def sandboxed(machine, token):
+        return msgspec.structs.replace(await observe(machine, token), sandboxed=True)
+
+    async def listening(machine, token):
+        gate.touch()
+        return [8080]
+
+    monkeypatch.setattr(replica, "HINT_SECONDS", 0.1)
+    monkeypatch.setattr(LocalMachine, "observe", sandboxed)
+    monkeypatch.setattr(LocalMachine, "listening", listening)
+    source = f"import os, time\nwhile not os.path.exists({str(gate)!r}): time.sleep(0.01)\n{SERVE}"
+    async with house.open() as backend:
+        await backend.apply(revision(source=source))
+        await house.ready()
+        assert len(ports := house.plane.ports(HELLO)) == 1 and 8080 not in ports
 
 
 async def test_with_a_path_an_app_is_ready_when_it_answers_there(house: House) -> None:

@@ -239,10 +239,11 @@ class Replica:
         if why_not == probes.SILENT and time.monotonic() - self._hint_at > HINT_SECONDS:
             self._hint_at = time.monotonic()
             found = [port for port in await self._machine.listening(token_of(self.name)) if port != self.instance.port]
-            if self.revision.port in found:
+            if self.revision.port in found and not status.sandboxed:
                 self.instance.port = self.revision.port  # it could not be moved
                 return True
-            self._hint = self._elsewhere(found)
+            # A sandbox's ports are not the host's. Its relay is about to publish the declared one.
+            self._hint = "" if self.revision.port in found else self._elsewhere(found)
         led = self.instance.port != self.revision.port and not self.instance.by_command
         told = why_not == probes.SILENT and led
         why_not = self._hint or why_not
