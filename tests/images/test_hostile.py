@@ -207,6 +207,7 @@ def test_an_isolated_build_without_bubblewrap_fails_with_the_reason(builds, tmp_
 def test_an_environment_that_gets_too_large_is_not_kept(builds, wheels):
     builds.build(spec())
     limits = msgspec.structs.replace(LIMITS, environment_bytes=1 << 20)
+    image = spec(packages("wren==1.0", extra_args=f"--no-index --find-links {wheels}"))
     with pytest.raises(BuildFailed, match="larger than 1 MiB") as caught:
-        builds.build(spec(packages("wren==1.0", extra_args=f"--no-index --find-links {wheels}")), limits=limits)
+        builds.build(image, limits=limits, force=True)  # Another test may have built it.
     assert caught.value.code == "EnvironmentTooLarge"
