@@ -26,8 +26,9 @@ def gate():
 
 
 def building(server):
-    """The folders in which a command has begun."""
-    return list((server.data / "images" / "envs").glob("*/tree/root/begun"))
+    """The folders in which a command has begun. On overlayfs, its writes are in `work` until it ends."""
+    images = server.data / "images"
+    return [*images.glob("work/*/upper/tree/root/begun"), *images.glob("envs/*/tree/root/begun")]
 
 
 def builders(server):
