@@ -90,6 +90,10 @@ class Node:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
+    @property
+    def running(self) -> bool:
+        return self._process is not None
+
     def start(self) -> None:
         """Returns when the node is Ready."""
         check()

@@ -24,34 +24,68 @@ REGISTRY = "registry.example.com:5000"
 DNS = "10.250.0.2"
 CHECKOUT = ("pyproject.toml", "requirements.lock", "README.md", "LICENSE", ".containerignore")
 FOLDERS = ("src", "console", "deploy", "examples")
+REMOVE = """
+for namespace in $(kubectl get namespaces -o name | sed -n 's,^namespace/wingbeat,wingbeat,p'); do
+    kubectl delete namespace "$namespace" --wait=false
+    for pod in $(kubectl get pods -n "$namespace" -o name); do
+        kubectl patch -n "$namespace" "$pod" --type merge -p '{"metadata": {"finalizers": null}}' || true
+    done
+    kubectl delete pods --all -n "$namespace" --force --wait=false
+    deleted="$deleted namespace/$namespace"
+done
+[ -z "$deleted" ] || kubectl wait --for=delete --timeout=5m $deleted
+unset deleted
+"""
 
 
 class Cluster:
-    """Knative and its other user are on the first node, which stays up."""
+    """Knative and its other user are on the first node, which stays up. Use it within `unused`."""
 
     def __init__(self, folder, podman, stack):
         assert not Path("/proc/net/route").read_text().splitlines()[1:], "use `.ci/run cluster`, which isolates it"
-        self.folder, self._stack = folder, stack
+        self.folder, self._podman, self._stack = folder, podman, stack
         stack.enter_context(host_address())
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         self._use_cluster_dns()
         programs = build((*PROGRAMS, "kubectl", "kube-proxy"))
         self.api = stack.enter_context(ApiServer(folder / "api", programs, address=HOST, controllers=True))
-        self.shell = self._workstation(podman)
-        stack.callback(self.shell.stop_jobs)
+        self._kubectl = self._workstation(folder / "platform")
         self.nodes = [self._node(1, images.task_images() | knative.images(folder))]
         domains = {"apps.example.com": knative.KOURIER, "registry.example.com": HOST}
         stack.enter_context(services(self.api, self.nodes[0], domains))
-        knative.install(self.shell)
-        self.neighbour = Neighbour(self.shell)
+        knative.install(self._kubectl)
+        self.neighbour = Neighbour(self._kubectl)
         self.neighbour.create()
         self.nodes.append(self._node(2, images.task_images() | knative.images(folder, ["queue"])))
         start_proxy(self.api, self.nodes[1])
-        self._start_services()
+        storage = {"filesystem": {"rootdirectory": str(folder / "registry")}}
+        config = folder / "registry.yaml"
+        config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": f"{HOST}:5000"}}))
+        self._daemon("docker-registry", "serve", config)
 
-    def _workstation(self, podman):
+    @contextlib.contextmanager
+    def unused(self, home):
+        """Both nodes run, Wingbeat is not installed, and the workstation, bucket and database are new."""
+        self._remove_wingbeat()
+        with contextlib.ExitStack() as stack:
+            self.shell = self._workstation(home)
+            stack.callback(self.shell.stop_jobs)
+            self._start_services(home, stack)
+            yield self
+            print(self.report())
+            # Before its database stops.
+            self.shell("helm uninstall wingbeat -n wingbeat --ignore-not-found")
+
+    def _remove_wingbeat(self):
+        if not self.nodes[1].running:
+            self.nodes[1].start()
+            start_proxy(self.api, self.nodes[1])
+        self._kubectl(f"kubectl uncordon {' '.join(node.name for node in self.nodes)}")
+        self._kubectl(REMOVE)
+
+    def _workstation(self, home):
         """A checkout, with the files that the guides ask the reader to have."""
-        checkout = self.folder / "checkout"
+        checkout = home / "checkout"
         for name in FOLDERS:
             shutil.copytree(ROOT / name, checkout / name, ignore=shutil.ignore_patterns("node_modules", "__pycache__"))
         for name in CHECKOUT:
@@ -61,14 +95,14 @@ class Cluster:
         request = "req -x509 -newkey rsa:2048 -nodes -keyout apps.key -out apps.crt -subj /CN=apps.example.com -addext"
         names = "subjectAltName=DNS:*.apps.example.com"
         subprocess.run(["openssl", *request.split(), names], cwd=checkout, check=True, capture_output=True)
-        (trusted := self.folder / "trusted").mkdir()
+        (trusted := home / "trusted").mkdir()
         shutil.copy(self.apps_authority, trusted)
         subprocess.run(["openssl", "rehash", trusted], check=True)
         tools = (self.api.programs, program("helm").parent, Path(sys.executable).parent, os.environ["PATH"])
         git = subprocess.check_output(["git", "rev-parse", "--absolute-git-dir"], cwd=ROOT, text=True).strip()
         env = {
             "PATH": ":".join(map(str, tools)),
-            "HOME": str(self.folder),
+            "HOME": str(home),
             "GIT_DIR": git,
             "KUBECONFIG": str(self.api.kubeconfig),
             "CURL_CA_BUNDLE": str(self.apps_authority),
@@ -76,7 +110,7 @@ class Cluster:
             "DO_NOT_TRACK": "1",
             "COLUMNS": "400",
         }
-        return Shell(checkout, env | podman)
+        return Shell(checkout, env | self._podman)
 
     def _node(self, number, preloaded):
         node = Node(self.folder / f"node{number}", self.api.programs, self.api, number=number, dns=DNS)
@@ -93,29 +127,26 @@ class Cluster:
         subprocess.run(["mount", "--bind", file, "/etc/resolv.conf"], check=True)
         self._stack.callback(subprocess.run, ["umount", "/etc/resolv.conf"], check=True)
 
-    def _start_services(self):
-        self.s3 = S3(self.folder, host=HOST)
+    def _start_services(self, home, stack):
+        self.s3 = S3(home, host=HOST)
         self.s3.start(find_server())
-        self._stack.callback(self.s3.stop)
+        stack.callback(self.s3.stop)
         variables = "".join(f"{name}={value}\n" for name, value in self.s3.variables.items())
         (self.shell.folder / "bucket.env").write_text(variables)
-        database = self._stack.enter_context(Postgresql())
-        self._daemon("socat", f"TCP-LISTEN:5432,bind={HOST},fork,nodelay", f"UNIX:{database.folder}/.s.PGSQL.5432")
-        storage = {"filesystem": {"rootdirectory": str(self.folder / "registry")}}
-        config = self.folder / "registry.yaml"
-        config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": f"{HOST}:5000"}}))
-        self._daemon("docker-registry", "serve", config)
+        database = stack.enter_context(Postgresql())
+        listen = f"TCP-LISTEN:5432,bind={HOST},fork,nodelay,reuseaddr"
+        self._daemon("socat", listen, f"UNIX:{database.folder}/.s.PGSQL.5432", stack=stack)
         self.shell.env |= {
             "IMAGE": f"{REGISTRY}/wingbeat:new",
             "STORAGE": f"s3://{BUCKET}/wingbeat",
             "DATABASE_URL": f"postgresql://{database.user}@{HOST}/postgres",
         }
 
-    def _daemon(self, *command):
+    def _daemon(self, *command, stack=None):
         with (self.folder / f"{command[0]}.log").open("wb") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log)
-        self._stack.callback(process.wait)
-        self._stack.callback(process.kill)
+        (stack or self._stack).callback(process.wait)
+        (stack or self._stack).callback(process.kill)
 
     def provide_minio_client(self):
         s3 = self.s3

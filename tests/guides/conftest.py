@@ -1,4 +1,4 @@
-"""Each module gets a cluster of its own, and its tests run in order. Run them with `.ci/run cluster`."""
+"""The modules share one cluster. Each installs Wingbeat anew, and its tests run in order. Run `.ci/run cluster`."""
 
 import contextlib
 import os
@@ -18,12 +18,16 @@ def podman(tmp_path_factory):
     subprocess.run(["podman", "rmi", "--all", "--force"], env=os.environ | env, capture_output=True, check=True)
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory, podman):
+@pytest.fixture(scope="session")
+def shared_cluster(tmp_path_factory, podman):
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(tmp_path_factory.mktemp("cluster"), podman, stack)
+        yield Cluster(tmp_path_factory.mktemp("cluster"), podman, stack)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, shared_cluster):
+    with shared_cluster.unused(tmp_path_factory.mktemp("home")) as cluster:
         yield cluster
-        print(cluster.report())
 
 
 @pytest.fixture(scope="module")
