@@ -100,6 +100,7 @@ def test_tasks_apps_and_commands_work_without_linux_interfaces(cli, tmp_path, re
 
 
 @pytest.mark.parametrize("remembered", [False, True], ids=["flag", "folder of 0.2.0"])
+@pytest.mark.slow
 def test_untested_libraries_are_preloaded_where_that_was_chosen(tmp_path, remembered):
     server = Server(tmp_path / "data", tmp_path / "home")
     if remembered:

@@ -4,6 +4,8 @@ import json
 import pathlib
 import sys
 
+import pytest
+
 CLIENT = pathlib.Path(__file__).parent / "artifact_client.py"
 
 
@@ -20,6 +22,7 @@ def test_a_file_that_is_published_by_hand_is_found_by_its_partition(server, tmp_
     assert "No version of artifact 'raw_events' exists" in other.flat
 
 
+@pytest.mark.slow
 def test_what_a_task_publishes_starts_the_run_that_waits_for_it(server):
     server.flyte("deploy", "--version", "v1", "published.py", "env")
     server.start("published", "write", "--text", "one two", "--language", "de")

@@ -3,7 +3,10 @@
 import os
 import sys
 
+import pytest
 from tests.conformance.conftest import Server
+
+pytestmark = pytest.mark.slow
 
 UNPRIVILEGED = ("setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override") if os.getuid() == 0 else ()
 """Makes file modes apply to root."""

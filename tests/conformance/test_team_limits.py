@@ -2,7 +2,10 @@
 
 import json
 
+import pytest
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_backfill_reports_its_failures_and_repeats_only_those(start_server, tmp_path):

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 from .conftest import LAB, PROJECT
 
-pytestmark = pytest.mark.browser
+pytestmark = [pytest.mark.browser, pytest.mark.slow]
 AXE = Path(__file__).parents[2] / "console/node_modules/axe-core/axe.min.js"
 VIEWS = {  # The path, what to click, and a text that shows that the view has loaded.
     "runs": ("runs", "", "ValueError: depth must be positive"),

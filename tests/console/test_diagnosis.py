@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from .conftest import LAB, button, heading_says, region, row, tab, table_row, watched_page
 from .test_accessibility import audit
 
-pytestmark = pytest.mark.browser
+pytestmark = [pytest.mark.browser, pytest.mark.slow]
 
 
 def test_a_fan_out_is_labelled_and_searched_by_the_inputs_that_differ(page):

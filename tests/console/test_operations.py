@@ -24,7 +24,7 @@ from .conftest import (
 )
 from .test_accessibility import audit
 
-pytestmark = pytest.mark.browser
+pytestmark = [pytest.mark.browser, pytest.mark.slow]
 
 
 def test_filters_stay_in_the_url_and_runs_abort_in_bulk(page, shop):

@@ -104,6 +104,7 @@ def test_the_project_settings_example_reports_what_applies(reader: Reader) -> No
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="NOT RUN: needs curl")
+@pytest.mark.slow
 def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
     reader.follow("docs/start/tutorial.md")
     reader.run("wingbeat up --detach")
@@ -116,6 +117,7 @@ def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
 
 
 @pytest.mark.browser
+@pytest.mark.slow
 def test_the_console_shows_what_the_tutorial_pictures(reader: Reader, tmp_path: Path) -> None:
     """`make pictures` runs this to replace the pictures."""
     folder = ROOT / os.environ.get("TUTORIAL_PICTURES", tmp_path)

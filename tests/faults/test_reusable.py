@@ -8,6 +8,8 @@ import signal
 import pytest
 from faults_support import until
 
+pytestmark = pytest.mark.slow
+
 
 def begun(folder):
     return sum(len(path.read_text().splitlines()) for path in folder.iterdir())

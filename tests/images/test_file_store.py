@@ -35,6 +35,8 @@ from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.store import READY
 from wingbeat.images.trees import writable
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 NOW = dt.timedelta(0)
 needs_bubblewrap = pytest.mark.needs("bubblewrap")
@@ -91,7 +93,7 @@ def sandboxed(tmp_path_factory):
     return Builds(tmp_path_factory.mktemp("sandboxed"))
 
 
-@pytest.fixture(params=["host", pytest.param("sandbox", marks=[needs_bubblewrap, pytest.mark.slow])])
+@pytest.fixture(params=["host", pytest.param("sandbox", marks=needs_bubblewrap)])
 def build(request, builds, sandboxed, index, caches):
     def build(*layers, project="birds"):
         if request.param == "host":
@@ -119,7 +121,6 @@ def test_files_are_shared_however_uv_installs_them(build, index, extra):
 
 
 @needs_bubblewrap
-@pytest.mark.slow
 def test_isolated_projects_share_no_file_of_their_images(sandboxed, index, caches):
     def build(project, **environ):
         isolation = StepIsolation(caches=caches, project=project, configuration=(index,))
@@ -129,7 +130,6 @@ def test_isolated_projects_share_no_file_of_their_images(sandboxed, index, cache
 
 
 @needs_bubblewrap
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "project", "module"),
     [

@@ -8,6 +8,8 @@ from tests.support.waiting import until
 
 from wingbeat.sdk.ports import failed_binds
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("task", ["two_servers", "a_server_and_a_reused_one"])
 def test_the_second_task_on_a_port_gets_an_event_that_names_the_first(tmp_path, unused_tcp_port, task):

@@ -13,7 +13,7 @@ from wingbeat.resources import DEFAULT_ORG
 from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
 from wingbeat.sdk.client.protocol import SCHEME
 
-pytestmark = pytest.mark.needs("sandboxes")
+pytestmark = [pytest.mark.needs("sandboxes"), pytest.mark.slow]
 OTHER_PROJECT = "belongs to another project"
 SCOPE = {"project": "alpha", "domain": "development"}
 

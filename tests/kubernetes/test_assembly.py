@@ -95,7 +95,7 @@ async def test_controller(running, spans, client, namespace, flyte, tmp_path, un
         assert await world.pods() == []
 
 
-@pytest.mark.parametrize("removal", ["prune", "retention"])
+@pytest.mark.parametrize("removal", ["prune", pytest.param("retention", marks=pytest.mark.slow)])
 async def test_serve(running, spans, client, namespace, tmp_path, unused_tcp_port_factory, removal):
     """`prune` runs with TaskActions as custom resources, and `retention` with them in the database."""
     port = unused_tcp_port_factory()

@@ -24,7 +24,7 @@ from wingbeat.server.kubernetes.cluster import ClusterEngine, ClusterSettings
 from .nestboxes import FOR_EVER, create_key, hatch, inputs, template
 from .world import RUN, World, idle_world
 
-pytestmark = [pytest.mark.kubernetes]
+pytestmark = [pytest.mark.kubernetes, pytest.mark.slow]
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "gob_states.json"
 

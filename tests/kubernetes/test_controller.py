@@ -180,6 +180,7 @@ async def test_another_replica_goes_on_when_the_one_that_works_is_killed(
     assert flyte.phases()[-1] == ActionPhase.SUCCEEDED
 
 
+@pytest.mark.slow
 async def test_it_goes_on_with_the_job_of_a_connector_that_a_killed_replica_has_begun(
     start: Start, outside: World, flyte: Flyte, unused_tcp_port: int, tmp_path: Path
 ) -> None:
@@ -207,6 +208,7 @@ async def test_it_goes_on_with_the_job_of_a_connector_that_a_killed_replica_has_
         await outside.until(deleted, "the job is deleted")
 
 
+@pytest.mark.slow
 async def test_on_a_cluster_where_nothing_is_installed_it_says_what_is_missing(
     api_server: ApiServer, tmp_path: Path
 ) -> None:
@@ -254,6 +256,7 @@ class Operator:
         return done.stdout
 
 
+@pytest.mark.slow
 async def test_the_guide_leads_from_flytes_executor_to_ours_and_back(
     start: Start, outside: World, client: Client, kubeconfig: Path, namespace: str
 ) -> None:

@@ -29,7 +29,7 @@ from .test_operators import RAY_TASK
 from .test_shared_pods import Shared
 from .world import RUN, World, idle_world
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(300), pytest.mark.slow]
 
 ROOT = RUN.action("a0")
 _ticks = itertools.count()

@@ -76,6 +76,7 @@ async def until(check):
             await asyncio.sleep(0.1)
 
 
+@pytest.mark.slow
 async def test_serve_starts_answers_and_leads_again_through_outages(
     proxy, client, namespace, tmp_path, unused_tcp_port_factory
 ):

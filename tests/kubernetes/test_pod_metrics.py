@@ -22,6 +22,7 @@ async def main() -> None:
 """
 
 
+@pytest.mark.slow
 async def test_a_cluster_without_metrics_says_what_to_install(flyte_command, tmp_path):
     (tmp_path / "idle.py").write_text(PROGRAM)
     await asyncio.to_thread(flyte_command, "run", "--name", "idle", "idle.py", "main", folder=tmp_path)

@@ -123,6 +123,7 @@ async def test_deleting_an_action_ends_its_pod_and_those_of_its_children(cluster
     await cluster.until(gone, "pods and actions are gone")
 
 
+@pytest.mark.slow
 async def test_actions_go_on_while_somebody_else_changes_them_all_the_time(cluster: World) -> None:
     names = [f"n{number}" for number in range(5)]
     for name in names:

@@ -158,6 +158,7 @@ async def test_with_auth_pods_have_a_credential_until_the_run_ends(flyte_command
     assert "inside/a0" in done.stdout and "succeeded" in done.stdout, done.stderr
 
 
+@pytest.mark.slow
 async def test_a_task_of_a_connector_has_its_secret_and_its_log(
     flyte_command: Callable[..., str], connector_port: int, tmp_path: Path
 ) -> None:

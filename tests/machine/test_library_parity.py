@@ -8,6 +8,7 @@ import subprocess
 import sys
 
 import msgspec
+import pytest
 from machine_support import a0, ended, pack
 from tests.machine.programs.libraries import CASES, UNSEEDED, UNTESTED
 
@@ -62,6 +63,7 @@ async def attempts(folders, root, mode, count, names, top="", **fields):
     return results, status.imports
 
 
+@pytest.mark.slow
 async def test_results_are_equal_and_unseeded_numbers_differ(folders, tmp_path):
     forked, note = await attempts(folders, tmp_path, "zygote", 3, NAMES, threads=2)
     [(_, fresh)], _ = await attempts(folders, tmp_path, "spawn", 1, NAMES, threads=2)

@@ -13,6 +13,8 @@ from preloading_lab import LIBRARY
 from wingbeat.machine import BudgetSettings, ProcessState
 from wingbeat.machine.pool import warm_pool
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def machine(folders):

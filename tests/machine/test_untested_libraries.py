@@ -4,6 +4,8 @@ import pytest
 from machine_support import ended
 from preloading_lab import LIBRARY
 
+pytestmark = pytest.mark.slow
+
 SLOW = "import time\nend = time.thread_time() + {}\nwhile time.thread_time() < end: pass\n"
 EXOTIC = LIBRARY + SLOW.format(0.06)
 AS_SUBJECT = "import exotic as networkx"

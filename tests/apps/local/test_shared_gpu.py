@@ -14,6 +14,8 @@ from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 from wingbeat.machine import BudgetSettings
 from wingbeat.scheduling import eviction
 
+pytestmark = pytest.mark.slow
+
 LOCK = """
 import fcntl, os, time
 device = open(os.environ["DEVICES"] + os.environ["CUDA_VISIBLE_DEVICES"], "w")
