@@ -68,11 +68,11 @@ async def test_an_error_file_that_is_too_large_is_a_failure_all_the_same_r6_14_r
     assert (await results(storage).transition(context(storage), status)).error.code == "ErrorFileTooLarge"
 
 
-async def test_outputs_count_though_the_process_ended_badly_or_used_too_much_memory_r11_2_r21_7(storage):
+async def test_outputs_count_though_the_process_ended_badly_r11_2(storage):
     await storage.put(storage.join("outputs.pb"), b"")
     for status in (
         ProcessStatus(state=ProcessState.EXITED, exit_code=1),
-        ProcessStatus(state=ProcessState.EXITED, signal=9, out_of_memory=True),
+        ProcessStatus(state=ProcessState.EXITED, signal=9),
         ProcessStatus(state=ProcessState.LOST),
     ):
         assert (await results(storage).transition(context(storage), status)).error is None

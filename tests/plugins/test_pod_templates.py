@@ -3,7 +3,7 @@
 import pytest
 
 from wingbeat.plugins import PermanentPluginError
-from wingbeat.plugins.process.pods import read_pod
+from wingbeat.plugins.attempt.pods import read_pod
 
 
 def pod(primary, **spec):

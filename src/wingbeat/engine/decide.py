@@ -21,6 +21,8 @@ from wingbeat.engine.status import LONGEST_PAST, action_phase, add_history, set_
 from wingbeat.engine.timeouts import Timeout, next_limit, overdue
 from wingbeat.execution.credentials import redact
 from wingbeat.plugins import UNCHARGED, Transition
+from wingbeat.plugins.attempt.memory import memory_retry
+from wingbeat.plugins.attempt.outcome import OOM_KILLED
 from wingbeat.resources import (
     ActionEvent,
     ActionPhase,
@@ -335,7 +337,11 @@ def _retry(
     add_history(status, "RetryableFailure", error.message, now)
     show_phase(status, PluginPhase.QUEUED, "restarting task", now)
     delay = facts.retry_delay(failed, _spread(action, state))
+    memory = memory_retry(action) if error.code == OOM_KILLED else None
+    more = memory.raised(memory.limit, state.memory_raises + 1) if memory else 0
+    raised = memory is not None and more > memory.raised(memory.limit, state.memory_raises)
     draft.state = EngineState(
+        memory_raises=state.memory_raises + raised,
         generation=state.generation + 1,
         not_before=now + delay if delay else None,
         queued_at=now + delay,
@@ -348,7 +354,8 @@ def _retry(
     word = f"attempt {retry.attempt} of {retry.max_attempts} queued"
     if delay:
         word += f", starting in {retry.delay:.10g} s"
-    draft.event(ActionPhase.QUEUED, reasons=(Reason(word, now, data=retry),))
+    notes = (Reason(f"memory raised to {more / 2**20:.0f} MiB", now),) if raised else ()
+    draft.event(ActionPhase.QUEUED, reasons=(Reason(word, now, data=retry), *notes))
     return draft.finish(
         wait_reason=word if delay else "", abort=abort, finalize=True, again=not delay, wake_at=draft.state.not_before
     )
@@ -392,6 +399,7 @@ def decide_system_failure(
         queued_at=now + dt.timedelta(seconds=delay),
         first_queued_at=state.first_queued_at,
         total_system_failures=total,
+        memory_raises=state.memory_raises,
         event_version=state.event_version,
         logs_available=state.logs_available,
         cache_checked=state.cache_checked,

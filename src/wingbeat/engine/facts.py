@@ -11,6 +11,7 @@ import msgspec
 from flyteidl2.core import tasks_pb2
 from google.protobuf.message import DecodeError
 
+from wingbeat.plugins.attempt.memory import memory_retry
 from wingbeat.resources import TaskAction
 
 
@@ -108,6 +109,7 @@ def validation_problem(action: TaskAction) -> str:
         return f"the action's spec is missing {', '.join(missing)}"
     try:
         parse_template(spec.task_template)
-    except InvalidTemplate as error:
+        memory_retry(action)
+    except ValueError as error:
         return str(error)
     return ""

@@ -20,6 +20,7 @@ from wingbeat.engine.patience import OutOfPatience, Patience
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
+from wingbeat.plugins.attempt.memory import memory_retry
 from wingbeat.plugins.validation import validated
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
 from wingbeat.storage import Storage, StorageUnavailable
@@ -67,7 +68,10 @@ class Workloads:
         plugin = None if action.is_condition else self.registry.resolve(action.spec.task_type)
         if plugin is None:
             return None
-        context = self._context(action, state, parse_template(action.spec.task_template), now)
+        template = parse_template(action.spec.task_template)
+        if state.memory_raises and (memory := memory_retry(action)):
+            template = memory.apply(template, state.memory_raises)
+        context = self._context(action, state, template, now)
         return Workload(plugin, resuming_from(context, state.checkpoint))
 
     def resume(self, action: TaskAction, now: dt.datetime) -> None:

@@ -31,6 +31,8 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     """Variables of the contract and of the run; the plugin adds what is its own."""
     state: dict[str, Any] | None = None
     now: dt.datetime
+    memory_raises: int = 0
+    """How often the memory in `template` was raised after `OOMKilled`."""
     refresh_paths: Callable[[], Awaitable[AttemptPaths]] | None = None
     """Before a relaunch, returns `paths` with the checkpoint that is the newest now. A plugin whose `abort` returns
     while the task can still save must call it once the task has ended. Raises StorageUnavailable."""

@@ -51,8 +51,8 @@ from wingbeat.images.variables import expand
 from wingbeat.machine.launch.variables import DEFAULT_PATH, user_home
 from wingbeat.machine.sandbox.layout import HOME as SANDBOX_HOME
 from wingbeat.plugins import PermanentPluginError
+from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.process import Pending, Place
-from wingbeat.plugins.process.pods import pod_of
 from wingbeat.resources import ActionId
 
 RETRY_OVERLAY_SECONDS = 600.0

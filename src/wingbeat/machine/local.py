@@ -274,6 +274,10 @@ class LocalMachine:
             await asyncio.wait(handle.conflict_checks)
         return handle.status(self.budget.reason(token)) if handle else ProcessStatus(state=ProcessState.UNKNOWN)
 
+    def had_memory_kill(self, token: str) -> bool:
+        handle = self._launches.get(token)
+        return handle is not None and (handle.launch.out_of_memory or self._memory.had_kill(handle.spec))
+
     async def wait_ended(self, token: str) -> ProcessStatus:
         """Wait until a launch is terminal, and return its status. An unknown one returns at once."""
         if handle := self._launches.get(token):

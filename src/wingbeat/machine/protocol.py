@@ -186,6 +186,9 @@ class Machine(Protocol):
 
     async def observe(self, token: str) -> ProcessStatus: ...
 
+    def had_memory_kill(self, token: str) -> bool:
+        """Whether the kernel has killed a process of this running launch at its memory limit."""
+
     async def kill(self, token: str, *, why: str, grace: float = 5.0) -> None:
         """SIGTERM to the main process, and SIGKILL to all when it exits or after `grace` seconds. Waits for that.
         Also takes a waiting one out of the queue. Unknown tokens are fine."""

@@ -67,6 +67,7 @@ def context_builder(
             run_start_time=dt.datetime.fromisoformat(start) if start else dt.datetime.fromtimestamp(0, dt.UTC),
             environment=dict(action.spec.env_vars),
             state=state.plugin,
+            memory_raises=state.memory_raises,
             now=now,
         )
 

@@ -59,6 +59,10 @@ class MemoryLimits:
             over += await asyncio.to_thread(self._measure, watched)
         return over
 
+    def had_kill(self, spec: LaunchSpec) -> bool:
+        """Whether the kernel has killed a process in its cgroup."""
+        return bool(self._groups is not None and spec.memory_limit and self._groups.kills(spec.token))
+
     def _measure(self, watched: list[tuple[Root, int]]) -> list[str]:
         table = ProcessTable.read(self._marker)
         return [root.token for root, limit in watched if memory(table.tree(root), limit) > limit]

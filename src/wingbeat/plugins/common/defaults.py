@@ -5,7 +5,7 @@ They are resolved when the run is created and travel in an annotation, which chi
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any
 
@@ -52,26 +52,8 @@ class TaskDefaults(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             template.metadata.pod_template_name = self.pod_template
         if self.accelerator and not template.extended_resources.HasField("gpu_accelerator"):
             template.extended_resources.gpu_accelerator.MergeFromString(self.accelerator)  # affects only GPU pods
-        if template.HasField("container"):
-            self._apply_to_container(template.container.resources)
-        elif template.HasField("k8s_pod"):
-            pod = template.k8s_pod
-            primary = pod.primary_container_name or template.config.get("primary_container_name")
-            spec = MessageToDict(pod.pod_spec)
-            for container in spec.get("containers") or ():
-                if container.get("name") == primary:
-                    container["resources"] = self._resources(container.get("resources") or {})
-                    pod.pod_spec["containers"] = spec["containers"]
+        edit_resources(template, self._resources)
         return template
-
-    def _apply_to_container(self, resources: Any) -> None:
-        declared = {
-            part: {_NAMES.get(each.name, "unknown"): each.value for each in getattr(resources, part)} for part in _PARTS
-        }
-        for part, values in self._resources(declared).items():
-            resources.ClearField(part)
-            for name, value in values.items():
-                getattr(resources, part).add(name=_NUMBERS[name], value=value)
 
     def _resources(self, declared: dict[str, Any]) -> dict[str, Any]:
         """`declared` and the result are Kubernetes resource requirements."""
@@ -85,6 +67,27 @@ class TaskDefaults(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 NO_DEFAULTS = TaskDefaults()
+
+
+def edit_resources(template: Any, edit: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+    """Change those of a task's primary container in place. `edit` takes and returns Kubernetes requirements."""
+    if template.HasField("container"):
+        resources = template.container.resources
+        declared = {
+            part: {_NAMES.get(each.name, "unknown"): each.value for each in getattr(resources, part)} for part in _PARTS
+        }
+        for part, values in edit(declared).items():
+            resources.ClearField(part)
+            for name, value in values.items():
+                getattr(resources, part).add(name=_NUMBERS[name], value=value)
+    elif template.HasField("k8s_pod"):
+        pod = template.k8s_pod
+        primary = pod.primary_container_name or template.config.get("primary_container_name")
+        spec = MessageToDict(pod.pod_spec)
+        for container in spec.get("containers") or ():
+            if container.get("name") == primary:
+                container["resources"] = edit(container.get("resources") or {})
+                pod.pod_spec["containers"] = spec["containers"]
 
 
 def task_defaults(annotations: Mapping[str, str]) -> TaskDefaults:

@@ -1,12 +1,10 @@
 """Raw containers: any command, in a container or a sandbox of this computer."""
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.plugins.attempt.outcome import NO_OUTPUTS
 from wingbeat.plugins.container.engines import INSTALL, client_variables, ending, works
 from wingbeat.plugins.container.plugin import RUNNER, ContainerPlugin
 from wingbeat.plugins.container.requests import data_config, data_request, with_inputs
-
-NO_OUTPUTS = frozenset({"OutputMissing", "OutputUploadFailed"})
-"""Codes of failures to take the outputs; where the command itself has failed, that says more."""
 
 __all__ = [
     "INSTALL",

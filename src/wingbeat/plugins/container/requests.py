@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable
 from typing import Any
 
 from flyteidl2.task.common_pb2 import Inputs
@@ -39,10 +40,27 @@ def data_request(context: TaskExecutionContext, data: Any) -> dict[str, Any]:
 
 async def with_inputs(storage: Storage, context: TaskExecutionContext, args: list[str]) -> list[str]:
     """A command line with the inputs that it names (`{{.inputs.name}}`). Raises PermanentPluginError."""
+    return (await input_renderer(storage, context, args))(args)
+
+
+async def input_renderer(
+    storage: Storage, context: TaskExecutionContext, args: list[str]
+) -> Callable[[list[str]], list[str]]:
+    """A function that inserts the inputs into `args` or parts of them. Both raise PermanentPluginError."""
     if not any("inputs." in arg.lower() for arg in args):
-        return args
+        return list
+
+    def refused(error: Exception) -> PermanentPluginError:
+        return PermanentPluginError("BadTaskSpecification", f"action {context.id}: {error}")
+
+    def insert(words: list[str]) -> list[str]:
+        try:
+            return render_inputs(words, {named.name: named.value for named in inputs.literals})
+        except BadArguments as error:
+            raise refused(error) from error
+
     try:
         inputs = Inputs.FromString(await storage.get(context.input_uri, limit=MOST_INPUT_BYTES))
-        return render_inputs(args, {named.name: named.value for named in inputs.literals})
-    except (BadArguments, ObjectMissing, DecodeError, ValueError) as error:
-        raise PermanentPluginError("BadTaskSpecification", f"action {context.id}: {error}") from error
+    except (ObjectMissing, DecodeError, ValueError) as error:
+        raise refused(error) from error
+    return insert

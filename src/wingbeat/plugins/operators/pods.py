@@ -13,10 +13,10 @@ from wingbeat.plugins.pod import (
     PodSettings,
     Verdict,
     classify,
-    disruption,
     primary_of,
 )
-from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.plugins.pod.classify import OOM_KILLED, eviction
+from wingbeat.resources import ErrorInfo, PluginPhase
 
 _NOT_YET = (PluginPhase.QUEUED, PluginPhase.INITIALIZING)
 _RANKS = ("training.kubeflow.org/replica-index", "batch.kubernetes.io/job-completion-index")
@@ -44,7 +44,8 @@ def _created(pod: Pod) -> float:
 def with_pods(verdict: Verdict, pods: list[Pod], settings: PodSettings, now: dt.datetime) -> Verdict:
     """The operator's verdict, and what the job's pods add to it: why it does not start, why it failed."""
     if verdict.ended:
-        error = _cause(pods, settings, now) if verdict.error is not None else None
+        own = [pod for pod in pods if LABEL_HELPER not in pod.metadata.labels]
+        error = _memory_kill(own, settings, now) if verdict.error is None else _cause(pods, settings, now)
         return msgspec.structs.replace(verdict, error=error) if error is not None else verdict
     if verdict.phase not in _NOT_YET:
         return verdict
@@ -63,11 +64,15 @@ def with_pods(verdict: Verdict, pods: list[Pod], settings: PodSettings, now: dt.
     return msgspec.structs.replace(told[0], recheck=soonest)
 
 
+def _memory_kill(pods: list[Pod], settings: PodSettings, now: dt.datetime) -> ErrorInfo | None:
+    errors = (classify(pod, primary_of(pod), settings, now).error for pod in pods)
+    return next((error for error in errors if error is not None and error.code == OOM_KILLED), None)
+
+
 def _cause(pods: list[Pod], settings: PodSettings, now: dt.datetime) -> ErrorInfo | None:
-    """Of a job's failure: what the cluster did to any of its pods, else how the task's own pod ended."""
-    for pod in pods:
-        if pod.status.phase == "Failed" and (found := disruption(pod)) is not None:
-            return ErrorInfo(code=found[0], message=found[1], kind=ErrorKind.SYSTEM)
+    """Of a job's failure: an eviction or a memory kill in any of its pods, else how the task's own pod ended."""
+    if error := next(filter(None, map(eviction, pods)), None) or _memory_kill(pods, settings, now):
+        return error
     own = telling(pods)
     if own is None or own.status.phase != "Failed":
         return None

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
-from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
+from wingbeat.execution import Contract, TaskExecutionContext, render
 from wingbeat.execution.environment import default_variables
 from wingbeat.execution.variables import argument_variables
+from wingbeat.plugins.attempt import Attempt, describe
 from wingbeat.plugins.common.defaults import task_defaults
+from wingbeat.plugins.common.references import escape, substitute
 from wingbeat.plugins.container import data_config
 from wingbeat.plugins.pod.copilot import add_copilot
 from wingbeat.plugins.pod.names import container_name, label_value, pod_name
@@ -48,6 +51,9 @@ def build_pod(
     template, action = context.template, context.action
     name = pod_name(action.metadata.name or context.id.object_name, context.attempt, context.generation)
     found = target(template, container_name(name))
+    attempt = describe(context, contract, namespace=namespace)
+    if template.HasField("container"):
+        found.spec["containers"][0] |= _container(attempt, settings)
     if (data := data_config(template)) is not None:
         add_copilot(found, context, data, settings.co_pilot, settings.default_security_context)
     extended = template.extended_resources
@@ -59,7 +65,8 @@ def build_pod(
     spec = found.spec
     kind = accelerator_class(extended, settings)
     settings = with_defaults(settings, task_defaults(action.metadata.annotations), kind.resource_name)
-    environment = _environment(context, contract)
+    environment = {name: settings.variable(value) for name, value in attempt.run_variables.items()}
+    environment |= {name: escape(value) for name, value in attempt.contract_variables.items()}
     variables = argument_variables(context, namespace=namespace)
     own = next(container for container in spec["containers"] if container["name"] == found.primary)
     for container in [*spec["containers"], *(spec.get("initContainers") or [])]:
@@ -117,23 +124,13 @@ def _falls_back(context: TaskExecutionContext, settings: PodSettings) -> bool:
 # -- containers ------------------------------------------------------------------------------------------------------
 
 
-def _environment(context: TaskExecutionContext, contract: Contract) -> dict[str, str]:
-    """Variables of the run and of the contract, for every container."""
-    environment = task_environment(
-        contract,
-        context.id,
-        run_output_base=context.action.spec.run_output_base,
-        attempt=context.attempt,
-        run_variables=context.environment,
-        task_variables={},
-        defaults=False,
-    )
-    if context.template.HasField("id"):
-        id = context.template.id
-        for name, value in (("PROJECT", id.project), ("DOMAIN", id.domain), ("NAME", id.name), ("VERSION", id.version)):
-            environment[f"FLYTE_INTERNAL_TASK_{name}"] = value
-            environment.setdefault(f"FLYTE_INTERNAL_{name}", value)
-    return environment
+def _container(attempt: Attempt, settings: PodSettings) -> Json:
+    """The fields that the kubelet expands. A pod template has them in that syntax already."""
+    return {
+        "command": [settings.argument(word) for word in attempt.command],
+        "args": [settings.argument(word) for word in attempt.args],
+        "env": [{"name": name, "value": settings.variable(value)} for name, value in attempt.task_variables.items()],
+    }
 
 
 def _fill(
@@ -147,7 +144,7 @@ def _fill(
 ) -> None:
     for part in ("command", "args"):
         if container.get(part):
-            container[part] = render(container[part], variables)
+            container[part] = substitute(container[part], partial(render, values=variables))
     entries: dict[str, Json] = {
         name: {"name": name, "value": value} for name, value in settings.default_env_vars.items()
     }

@@ -8,11 +8,12 @@ and errors carry the exit code and the last lines that the container printed.
 from __future__ import annotations
 
 import datetime as dt
-import signal as signals
+import re
 
 import msgspec
 
-from wingbeat.plugins.common.classify import CRASHES
+from wingbeat.plugins.attempt.outcome import CRASHES, DISK_LIMIT, Exit, exit_outcome
+from wingbeat.plugins.attempt.outcome import OOM_KILLED as OOM_KILLED
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.copilot import uploaded
 from wingbeat.plugins.pod.nodes import node_lost, unreachable
@@ -20,7 +21,6 @@ from wingbeat.plugins.pod.pods import UPLOADER, Condition, ContainerStatus, Pod,
 from wingbeat.plugins.pod.settings import PodSettings
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind, PluginPhase
 
-OOM_KILLED = "OOMKilled"
 INTERRUPTED = "Interrupted"
 PENDING_TIMEOUT = "PodPendingTimeout"
 KILLED_CODES = (137, 247)
@@ -32,6 +32,8 @@ _SIGNALLED = 128
 _BY_THE_CLUSTER = ("Shutdown", "Terminated", "NodeShutdown", "NodeAffinity", "NodeLost", "Evicted", "Preempting")
 _STARTING = ("ContainerCreating", "PodInitializing", "ErrImagePull", "")
 STARTING = "the pod's containers are being created"
+_OWN_DISK_LIMIT = re.compile(r"ephemeral local storage usage exceeds|local ephemeral storage limit|Usage of EmptyDir")
+"""The kubelet's messages for a pod, a container and a volume over its own limit, as opposed to node pressure."""
 _RATE_LIMIT = "429 Too Many Requests"
 
 
@@ -88,9 +90,8 @@ def classify(pod: Pod, primary: str, settings: PodSettings, now: dt.datetime) ->
 def _finished(pod: Pod, container: ContainerStatus | None) -> Verdict:
     status = pod.status
     ended = container.ended if container is not None else None
-    disrupted = disruption(pod)
-    if disrupted is not None and status.phase == "Failed":
-        return _retryable(ErrorKind.SYSTEM, disrupted[0], disrupted[1], at=ended.finished_at if ended else None)
+    if (error := eviction(pod)) is not None:
+        return _retryable(error.kind, error.code, error.message, at=ended.finished_at if ended else None)
     if container is not None and ended is not None:
         return _container_ended(pod, container, ended)
     if status.phase == "Succeeded":
@@ -112,24 +113,24 @@ def _container_ended(pod: Pod, container: ContainerStatus, ended: Terminated) ->
             return _broken("OutputUploadFailed", UPLOADER, uploaded)
         return Verdict(phase=PluginPhase.SUCCESS, ended=True, occurred_at=at, logs=True)
     last = f"{LOG_TAIL}{ended.message.strip()}" if ended.message.strip() else ""
-    if ended.reason == OOM_KILLED:
-        limit = container.resources.limits.get("memory", "")
-        limit = f" of {parse_quantity(limit) / 2**20:.0f} MiB" if limit else ""
-        message = f"the task exceeded its memory limit{limit}; request more with flyte.Resources{last}"
-        return _retryable(ErrorKind.USER, OOM_KILLED, message, at=at)
     if ended.reason in _UNSEEN:
         message = f"the container of pod {pod.metadata.name} was lost with its node; the exit status is unknown{last}"
         return _retryable(ErrorKind.SYSTEM, INTERRUPTED, message, at=at)
-    if ended.exit_code in KILLED_CODES:
+    if ended.exit_code in KILLED_CODES and ended.reason != OOM_KILLED:
         message = f"the container of pod {pod.metadata.name} was killed externally (exit code {ended.exit_code}){last}"
         return _retryable(ErrorKind.SYSTEM, INTERRUPTED, message, at=at)
     signal = ended.signal or ended.exit_code - _SIGNALLED
-    if signal in CRASHES:
-        name = signals.Signals(signal).name
-        return _retryable(ErrorKind.USER, name, f"the task crashed with {name}{last}", at=at)
-    message = f"the task's container exited with code {ended.exit_code}{last}"
-    code = f"ExitCode{ended.exit_code}" if ended.reason in ("", "Error", "Completed") else ended.reason
-    return _retryable(ErrorKind.USER, code, message, at=at)
+    exit = Exit(
+        code=ended.exit_code,
+        signal=signal if signal in CRASHES else None,  # The code of another signal may be the program's own.
+        out_of_memory=ended.reason == OOM_KILLED,
+        memory_limit=int(parse_quantity(limit)) if (limit := container.resources.limits.get("memory")) else None,
+        subject="container",
+    )
+    error = exit_outcome(exit, ended.message.strip().splitlines()).error
+    assert error is not None
+    generic = exit.signal or ended.reason in ("", "Error", "Completed")
+    return _retryable(error.kind, error.code if generic else ended.reason, error.message, at=at)
 
 
 def _broken(code: str, name: str, ended: Terminated) -> Verdict:
@@ -137,6 +138,17 @@ def _broken(code: str, name: str, ended: Terminated) -> Verdict:
     last = f"{LOG_TAIL}{ended.message.strip()}" if ended.message.strip() else ""
     message = f"the container {name} exited with code {ended.exit_code}{last}"
     return _retryable(ErrorKind.SYSTEM, code, message, at=ended.finished_at)
+
+
+def eviction(pod: Pod) -> ErrorInfo | None:
+    """The error of a pod that the cluster has failed. It is the task's fault only if it exceeded its disk limit."""
+    status = pod.status
+    if status.phase != "Failed" or (disrupted := disruption(pod)) is None:
+        return None
+    if status.reason == "Evicted" and _OWN_DISK_LIMIT.search(status.message):
+        message = f"the task exceeded its disk limit; request more with flyte.Resources(disk=...): {status.message}"
+        return ErrorInfo(message=message.strip(), code=DISK_LIMIT, kind=ErrorKind.USER)
+    return ErrorInfo(message=disrupted[1], code=disrupted[0], kind=ErrorKind.SYSTEM)
 
 
 def disruption(pod: Pod) -> tuple[str, str] | None:

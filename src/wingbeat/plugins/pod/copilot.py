@@ -15,6 +15,7 @@ from functools import cache
 from typing import Any
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.common.references import escape
 from wingbeat.plugins.container import RUNNER, data_request
 from wingbeat.plugins.pod.pods import UPLOADER, Pod
 from wingbeat.plugins.pod.settings import CoPilot, Json
@@ -43,7 +44,7 @@ def add_copilot(
             "name": name,
             "image": settings.image,
             "command": ["python", "-c", _program()],
-            "args": [json.dumps({**request, "step": step})],
+            "args": [escape(json.dumps({**request, "step": step}))],
             "volumeMounts": [*mounts, {"name": SIGNS, "mountPath": SIGNS_PATH}],
             "resources": {"requests": resources, "limits": dict(resources)},
             "terminationMessagePolicy": "FallbackToLogsOnError",

@@ -10,15 +10,17 @@ from __future__ import annotations
 import abc
 import json
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
-from wingbeat.plugins.common.classify import Outcome, read_error_document
-from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback
-from wingbeat.plugins.container import NO_OUTPUTS, data_config
+from wingbeat.plugins.attempt import Exit
+from wingbeat.plugins.attempt.results import clear, conclude
+from wingbeat.plugins.common.traceback import SEARCHED_LINES
+from wingbeat.plugins.container import data_config
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION
 from wingbeat.plugins.pod.classify import Verdict
 from wingbeat.plugins.pod.kueue import LABEL_QUEUE
@@ -36,14 +38,13 @@ from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, PodRecord, Reason
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.storage import Storage, StorageUnavailable
 
 STATE_VERSION = 1
 POD_TEMPLATES = Resource("", "v1", "podtemplates")
 WEBHOOK_WAIT = 5.0
 """The same for one that a webhook could not be asked about."""
 LOOK_AGAIN = 2.0
-_LARGEST_ERROR = 16 * 2**20
 _NO_ANSWER = "failed calling webhook"
 
 
@@ -235,8 +236,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     async def _prepare_launch(self, context: TaskExecutionContext) -> TaskExecutionContext:
         """Discard the results of earlier launches and pick up their last checkpoint. Their pods must have ended."""
         if context.generation:
-            for uri in (context.paths.error, context.paths.outputs, context.paths.report):
-                await self._storage.delete_prefix(uri)
+            await clear(self._storage, context)
         if context.refresh_paths is None:
             return context
         return msgspec.structs.replace(context, paths=await context.refresh_paths())
@@ -309,7 +309,8 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
     async def _transition(
         self, context: TaskExecutionContext, found: T | None, verdict: Verdict, state: dict[str, Any] | None
     ) -> Transition:
-        pod = self.pod_record(self._telling(found) if found else None)
+        source = self._telling(found) if found else None
+        pod = self.pod_record(source)
         if not verdict.ended:
             return Transition(
                 phase=verdict.phase,
@@ -322,28 +323,15 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
                 pod=pod,
                 can_wait=True,
             )
-        paths = context.paths
-        stored = await self._storage.existing(paths.error, paths.outputs, paths.report)
-        succeeded = verdict.error is None and paths.outputs in stored and paths.error not in stored
-        outcome = Outcome() if succeeded else await self._outcome(context, found, verdict)
-        report = paths.report if paths.report in stored else ""
-        if outcome.error is None:
-            return Transition(
-                phase=PluginPhase.SUCCESS,
-                occurred_at=verdict.occurred_at,
-                output_uri=context.paths.prefix,
-                report_uri=report,
-                logs_available=verdict.logs,
-                pod=pod,
-            )
-        return Transition(
-            phase=PluginPhase.RETRYABLE_FAILURE if outcome.retryable else PluginPhase.PERMANENT_FAILURE,
-            occurred_at=verdict.occurred_at,
-            error=outcome.error,
-            report_uri=report,
-            logs_available=verdict.logs,
-            pod=pod,
+        exit = Exit(
+            code=None if verdict.error else 0,
+            error=verdict.error,
+            always_uploads=data_config(context.template) is not None,
+            subject="container",
+            at=verdict.occurred_at,
         )
+        transition = await conclude(self._storage, context, exit, partial(self._last_lines, context, source))
+        return msgspec.structs.replace(transition, logs_available=verdict.logs, pod=pod)
 
     def pod_record(self, pod: Pod | None) -> PodRecord | None:
         """What is kept of the pod that has the log of an attempt."""
@@ -362,41 +350,6 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             node=pod.spec.node_name,
             requests=next((each.resources.requests for each in pod.spec.containers if each.name == container), None),
         )
-
-    async def _outcome(self, context: TaskExecutionContext, found: T | None, verdict: Verdict) -> Outcome:
-        """The task's own error file first, then its outputs, then how its object ended. Of a raw container others write
-        these files, whatever has become of it: there only an error that it gave itself comes first."""
-        raw = verdict.error is not None and data_config(context.template) is not None
-        try:
-            outcome = read_error_document(await self._storage.get(context.paths.error, limit=_LARGEST_ERROR))
-            if raw and outcome.error is not None and outcome.error.code in NO_OUTPUTS:
-                return Outcome(error=verdict.error, retryable=True)
-            if outcome.error is None or outcome.error.kind != ErrorKind.USER:
-                return outcome
-            traceback = last_traceback(await self._last_lines(context, self._telling(found) if found else None))
-            return Outcome(
-                error=msgspec.structs.replace(outcome.error, traceback=traceback), retryable=outcome.retryable
-            )
-        except ObjectMissing:
-            pass
-        except OutsideStorage as error:
-            raise PermanentPluginError("OutsideStorage", f"the task's outputs cannot be read: {error}") from error
-        except ValueError as error:
-            info = ErrorInfo(message=str(error), code="ErrorFileTooLarge", kind=ErrorKind.USER)
-            return Outcome(error=info, retryable=True)
-        if not raw and await self._is_there(context.paths.outputs):
-            return Outcome()
-        if verdict.error is not None:
-            return Outcome(error=verdict.error, retryable=True)
-        message = "the task's container exited with code 0 but wrote no outputs (did it call exit itself?)"
-        return Outcome(error=ErrorInfo(message=message, code="OutputsMissing", kind=ErrorKind.USER), retryable=True)
-
-    async def _is_there(self, uri: str) -> bool:
-        try:
-            await self._storage.head(uri)
-        except ObjectMissing:
-            return False
-        return True
 
     # -- calls -------------------------------------------------------------------------------------------------------
 

@@ -10,7 +10,8 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, ObjectCache
 from wingbeat.kubernetes.client import MERGE
-from wingbeat.plugins.container import data_config, with_inputs
+from wingbeat.plugins.common.references import substitute
+from wingbeat.plugins.container.requests import data_config, input_renderer
 from wingbeat.plugins.pod.build import FINALIZER, build_pod
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify
 from wingbeat.plugins.pod.copilot import uploaded
@@ -195,7 +196,8 @@ class PodPlugin(KubernetesPlugin[Pod]):
         if data_config(context.template) is not None:
             for container in body["spec"]["containers"]:
                 for part in ("command", "args"):
-                    container[part] = await with_inputs(self._storage, context, container.get(part) or [])
+                    words = container.get(part) or []
+                    container[part] = substitute(words, await input_renderer(self._storage, context, words))
         return body
 
     def _deletion(self, found: Pod) -> Json:

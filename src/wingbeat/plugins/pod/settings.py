@@ -6,6 +6,8 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.plugins.common.references import escape, escape_around_references
+
 Json = dict[str, Any]
 """A part of a Kubernetes object, as its JSON."""
 
@@ -53,6 +55,9 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     default_env_vars: dict[str, str] = {}
     default_env_vars_from_env: dict[str, str] = {}
     """Variable in the pod -> the server's variable that has its value."""
+    expand_references: bool = True
+    """Whether Kubernetes expands `$(NAME)` in the `env_vars` and commands of tasks and apps, as under Flyte. If not,
+    they arrive unchanged, as on one machine. Pod templates are always expanded, and inputs never."""
     default_env_from_secrets: list[str] = []
     default_env_from_configmaps: list[str] = []
     default_labels: dict[str, str] = {}
@@ -115,6 +120,14 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     """Tasks of reusable environments (`flyte.ReusePolicy`) share pods; False: each has one of its own."""
     secrets_webhook: bool = False
     """A webhook in the cluster puts secrets into pods that carry Flyte's annotations for it."""
+
+    def argument(self, text: str) -> str:
+        """A word of a task's or app's own command, in the syntax of Kubernetes."""
+        return text if self.expand_references else escape(text)
+
+    def variable(self, text: str) -> str:
+        """The same for a value of its `env_vars`."""
+        return escape_around_references(text) if self.expand_references else escape(text)
 
     def accelerator(self, device_class: str) -> AcceleratorClass:
         found = self.accelerator_classes.get(device_class) or ACCELERATORS.get(device_class, ACCELERATORS["NVIDIA_GPU"])

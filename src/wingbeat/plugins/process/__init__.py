@@ -1,7 +1,7 @@
 """Tasks as processes on this machine."""
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.plugins.common.classify import CRASHES, Outcome, read_error_document
+from wingbeat.plugins.attempt.outcome import CRASHES, Outcome, read_error_document
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_files, secrets_of, usable
 from wingbeat.plugins.common.traceback import SEARCHED_LINES, last_traceback

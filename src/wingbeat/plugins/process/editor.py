@@ -12,7 +12,7 @@ import msgspec
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.debugging import EDITOR_VARIABLE, debug_variable, editor_password
 from wingbeat.machine import LaunchSpec
-from wingbeat.plugins.process.pods import pod_of
+from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.sdk.editor import ADDRESS_VARIABLE, HOW_TO_INSTALL, PASSWORD_VARIABLE, PATH_VARIABLE, PROGRAM
 

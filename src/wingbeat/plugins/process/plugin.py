@@ -12,14 +12,14 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.debugging import EDITOR_READY
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
 from wingbeat.machine.system.processes import boot_id
-from wingbeat.plugins.common.classify import SHUTDOWN, classify_exit
+from wingbeat.plugins.attempt.outcome import exit_outcome
+from wingbeat.plugins.attempt.pods import pod_of, with_container
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import editor
 from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
 from wingbeat.plugins.process.places import Pending
-from wingbeat.plugins.process.pods import pod_of, with_container
-from wingbeat.plugins.process.results import Results, ended
+from wingbeat.plugins.process.results import SHUTDOWN, Results, ended, exit_of
 from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
@@ -210,7 +210,7 @@ def _lost_in_reboot(context: TaskExecutionContext) -> Transition:
     ran = context.action.status.plugin_phase == PluginPhase.RUNNING.wire_name
     reason = "the machine was restarted or replaced"
     status = ProcessStatus(state=ProcessState.LOST, reason=reason, killed="" if ran else SHUTDOWN)
-    return ended(context, classify_exit(status, memory_limit=0, tail=[]), status)
+    return ended(context, exit_outcome(exit_of(status)), status)
 
 
 def _token_of(state: dict[str, Any] | None) -> str:

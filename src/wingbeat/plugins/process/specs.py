@@ -4,23 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
 
 import msgspec
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
+from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.debugging import DEBUG_REFUSED, DEBUG_VARIABLES, EDITOR_VARIABLE, debug_variable
-from wingbeat.execution.variables import argument_variables
 from wingbeat.machine import LaunchSpec
-from wingbeat.plugins.common.defaults import task_defaults
-from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.plugins.attempt import Attempt, describe
+from wingbeat.plugins.attempt.pods import pod_of, with_container
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
 from wingbeat.plugins.process.editor import with_editor
 from wingbeat.plugins.process.frameworks import local_job
 from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.plugins.process.places import Place, Places
-from wingbeat.plugins.process.pods import pod_of, with_container
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources import ActionId
 from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
@@ -28,7 +25,6 @@ from wingbeat.storage import task_variables
 
 DEFAULT_CPUS = 0.5
 """What a task that asks for nothing is charged: most tasks wait as much as they compute."""
-_CPU, _GPU, _MEMORY = 1, 2, 3  # flyteidl2.core.Resources.ResourceName
 
 
 class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,9 +58,8 @@ class Specs:
     async def spec(self, context: TaskExecutionContext, token: str, place: Place) -> LaunchSpec:
         """The launch of one attempt, under the name `token`. Raises PermanentPluginError."""
         context = with_container(context)
-        container = context.template.container
-        requests, limits = resources(container.resources.requests), resources(container.resources.limits)
-        environment = self.environment(context, place) | secret_sources(context.template)
+        attempt = self._describe(context, place.variables)
+        environment = attempt.variables | secret_sources(context.template)
         variables, files = await secrets_of(context, self._secrets)
         editor_port = (context.state or {}).get("editor", 0)
         if EDITOR_VARIABLE in environment and (editor_port or context.id.action != "a0"):
@@ -78,13 +73,13 @@ class Specs:
             action=context.id,
             attempt=context.attempt,
             interpreter=place.interpreter,
-            argv=self.arguments(context),
+            argv=attempt.argv,
             env=environment,
-            cpus=requests.get(_CPU, limits.get(_CPU, DEFAULT_CPUS)),
-            threads=math.ceil(requests.get(_CPU, limits.get(_CPU, 0))),
-            memory=int(requests.get(_MEMORY, limits.get(_MEMORY, 0))),
-            gpus=int(requests.get(_GPU, limits.get(_GPU, 0))),
-            memory_limit=enforced_memory_limit(context),
+            cpus=DEFAULT_CPUS if attempt.cpus is None else attempt.cpus,
+            threads=math.ceil(attempt.cpus or 0),
+            memory=attempt.memory,
+            gpus=attempt.gpus,
+            memory_limit=attempt.memory_limit,
             depth=context.depth,
             queue=context.queue,
             run_limit=context.run_limit,
@@ -97,9 +92,7 @@ class Specs:
                 **variables,
             },
             secret_files=files,
-            masked=tuple(
-                name for each in context.template.security_context.secrets for name in placement(each).variables
-            ),
+            masked=tuple(name for each in attempt.secrets for name in placement(each).variables),
             **place.launch,
         )
         if grant := context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT):
@@ -111,24 +104,16 @@ class Specs:
             spec = job.launch(spec, "python" if place.within else place.interpreter)
         return place.within(spec) if place.within else spec
 
+    def _describe(self, context: TaskExecutionContext, image_variables: Mapping[str, str] | None = None) -> Attempt:
+        settings = self._settings
+        return describe(context, settings.contract, namespace=settings.namespace, image_variables=image_variables)
+
     def environment(self, context: TaskExecutionContext, place: Place) -> dict[str, str]:
-        return task_environment(
-            self._settings.contract,
-            context.id,
-            run_output_base=context.action.spec.run_output_base,
-            attempt=context.attempt,
-            run_variables=context.environment,
-            task_variables={**place.variables, **{pair.key: pair.value for pair in context.template.container.env}},
-        )
+        return self._describe(context, place.variables).variables
 
     def arguments(self, context: TaskExecutionContext) -> tuple[str, ...]:
         """The task's own command line, with its variables replaced."""
-        container = pod_of(context.template).container
-        return tuple(
-            render(
-                [*container.command, *container.args], argument_variables(context, namespace=self._settings.namespace)
-            )
-        )
+        return self._describe(context).argv
 
 
 def check_command(context: TaskExecutionContext, *, editor: bool = False) -> None:
@@ -154,28 +139,6 @@ def _refuse_debugger(context: TaskExecutionContext, variables: Mapping[str, str]
             f"task {context.template.id.name} turns on remote debugging with {name}; remove that variable from the "
             f"run, the task or its image: {DEBUG_REFUSED}",
         )
-
-
-def enforced_memory_limit(context: TaskExecutionContext) -> int:
-    """The task's limit or else the project's maximum, in bytes; 0 without either."""
-    own = memory_limit(pod_of(context.template).container)
-    return own or task_defaults(context.action.metadata.annotations).max_memory
-
-
-def memory_limit(container: Any) -> int:
-    """Bytes; 0 where the task sets none."""
-    limits, requests = resources(container.resources.limits), resources(container.resources.requests)
-    return int(limits.get(_MEMORY, 0)) or int(requests.get(_MEMORY, 0))
-
-
-def resources(entries: Any) -> dict[int, float]:
-    result: dict[int, float] = {}
-    for entry in entries:
-        try:
-            result[entry.name] = parse_quantity(entry.value)
-        except ValueError as error:
-            raise PermanentPluginError("BadTaskSpecification", f"resources: {error}") from error
-    return result
 
 
 forward_attributes(__name__)

@@ -14,7 +14,7 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import Machine, ProcessState, ProcessStatus
-from wingbeat.plugins.common.classify import Outcome, refusal
+from wingbeat.plugins.attempt.outcome import Outcome, refusal
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import ProcessSettings
@@ -25,7 +25,7 @@ from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Replicas
-from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
+from wingbeat.plugins.reusable.warm import PlaceTaken, run_request, taken_along
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.sdk.reusable.server import CONTROLLER_LOST, UNABLE
 from wingbeat.storage import Storage
@@ -128,22 +128,23 @@ class ReusablePlugin:
         return await self._results.transition(context, msgspec.structs.replace(status, sandboxed=sandboxed))
 
     async def _process_ended(self, context: TaskExecutionContext, end: End) -> Transition:
-        """Its process is gone. What it wrote before stands; otherwise who was to blame decides."""
-        status = end.status
-        left = await self._results.left(context, status)
-        if left is not None:
-            return ended(context, left, status)
+        """Its process is gone. If other actions were in it, this one may not be the cause."""
+        status, error = end.status, None
         if status.killed == "abort":
-            return _taken_along("its shared process was killed to terminate another action")
-        if status.exit_code == CONTROLLER_LOST:
-            return _taken_along("its process lost the connection to the server")
-        if not status.killed and end.company > 1:
+            error = taken_along("its shared process was killed to terminate another action")
+        elif status.exit_code == CONTROLLER_LOST:
+            error = taken_along("its process lost the connection to the server")
+        elif not status.killed and end.company > 1:
             self.replicas.suspects.add(context.id)
-            return _taken_along(
+            error = taken_along(
                 f"the process that it shared with {end.company - 1} more crashed; restarting it in its own process"
             )
-        self.replicas.suspects.discard(context.id)
-        return await self._results.transition(context, status)
+            if status.out_of_memory:  # Its result may be incomplete, so it does not count.
+                return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=error, logs_available=True)
+        transition = await self._results.transition(context, status, error)
+        if transition.error is None or transition.error.code != TAKEN_ALONG:
+            self.replicas.suspects.discard(context.id)
+        return transition
 
     async def abort(self, context: TaskExecutionContext) -> None:
         state = context.state or {}
@@ -160,7 +161,7 @@ class ReusablePlugin:
 
 
 def _not_started(pool: Pool, status: ProcessStatus, tail: list[str]) -> Transition:
-    if error := refusal(status, tail):
+    if error := refusal(status.exit_code, tail):
         return Transition(phase=PluginPhase.PERMANENT_FAILURE, error=error)
     how = status.reason or (f"signal {status.signal}" if status.signal else f"exit code {status.exit_code}")
     summary = f"the process of the reusable environment {pool.policy.name} ended while starting ({how})"
@@ -172,12 +173,4 @@ def _not_started(pool: Pool, status: ProcessStatus, tail: list[str]) -> Transiti
             code="WorkerStartFailed",
             kind=ErrorKind.USER if unable else ErrorKind.SYSTEM,
         ),
-    )
-
-
-def _taken_along(why: str) -> Transition:
-    return Transition(
-        phase=PluginPhase.RETRYABLE_FAILURE,
-        error=ErrorInfo(message=why, code=TAKEN_ALONG, kind=ErrorKind.SYSTEM),
-        logs_available=True,
     )

@@ -56,12 +56,13 @@ def environment_of(context: TaskExecutionContext) -> Environment:
         tuple(sorted(context.environment.items())),
         context.action.metadata.annotations.get(ANNOTATION_TASK_DEFAULTS, ""),
         context.action.metadata.annotations.get(ANNOTATION_DATA_GRANT, ""),
+        context.memory_raises,
     )
 
 
 @lru_cache(maxsize=512)
 def _environment(
-    data: bytes, run: RunId, variables: tuple[tuple[str, str], ...], defaults: str, grant: str
+    data: bytes, run: RunId, variables: tuple[tuple[str, str], ...], defaults: str, grant: str, memory_raises: int
 ) -> Environment:
     """Remembered, as a fan-out asks for the same thing thousands of times."""
     template = TaskTemplate.FromString(data)
@@ -80,6 +81,8 @@ def _environment(
         parts.append(defaults)
     if grant:  # A worker's mounts are fixed.
         parts.append(grant)
+    if memory_raises:  # So is its memory limit.
+        parts.append(["memory", memory_raises])
     if any(named := [newer_text(said, "name"), newer_text(said, "version")]):
         parts.append(named)
     if said.scope == said.RUN:

@@ -16,12 +16,13 @@ import structlog
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.logs.files import remove_log
 from wingbeat.machine import SCRIPT, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
+from wingbeat.plugins.attempt.description import NOT_SHARED
 from wingbeat.plugins.process import Pending, ProcessSettings
 from wingbeat.plugins.process.specs import Specs
 from wingbeat.plugins.protocol import PermanentPluginError
-from wingbeat.plugins.reusable.connection import Connection
+from wingbeat.plugins.reusable.connection import Connection, Run
 from wingbeat.plugins.reusable.pool import Policy, Pool, environment_of
-from wingbeat.plugins.reusable.warm import ACTION_VARIABLES, WarmProcesses
+from wingbeat.plugins.reusable.warm import WarmProcesses
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.eviction import Holder, evictor_of
 from wingbeat.sdk import worker
@@ -148,7 +149,7 @@ class Replicas(WarmProcesses[End]):
                 if not sized and len(pool.replicas) > pool.capacity:
                     await self._drop(pool, token)
                     continue
-                env = {name: value for name, value in spec.env.items() if name not in ACTION_VARIABLES}
+                env = {name: value for name, value in spec.env.items() if name not in NOT_SHARED}
                 argv = (
                     SCRIPT,
                     str(WORKER),
@@ -195,6 +196,11 @@ class Replicas(WarmProcesses[End]):
             lambda run: self._heard(pool, name, run),
             lambda: self._ready(pool, name),
         )
+
+    def _heard(self, pool: Pool, name: str, run: Run) -> None:
+        if run.state == "ended" and self._machine.had_memory_kill(name):
+            run.state = "running"  # The watchdog is about to kill the worker, and the action ends with it.
+        super()._heard(pool, name, run)
 
     def _log_folder(self, id: ActionId) -> str:
         """Holds the logs of all runs in the action's project and domain."""

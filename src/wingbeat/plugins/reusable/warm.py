@@ -13,10 +13,12 @@ from typing import Any, Generic, TypeVar
 
 import structlog
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.protocol import TAKEN_ALONG
 from wingbeat.plugins.reusable.connection import Connection, Run
 from wingbeat.plugins.reusable.pool import Policy, Pool, Replica, environment_of
-from wingbeat.resources import ActionId
+from wingbeat.resources import ActionId, ErrorInfo, ErrorKind
 
 LOOK_SECONDS = 1.0
 """Between two looks at who is idle."""
@@ -24,8 +26,6 @@ QUICK_SECONDS = 0.25
 """An action that takes no longer is told of as what it came to, not as running first."""
 CONNECT_SECONDS = 10.0
 """For a process that was there before this server to say what it runs."""
-ACTION_VARIABLES = ("ACTION_NAME", "RUN_NAME", "FLYTE_ATTEMPT_NUMBER", "FLYTE_INTERNAL_EXECUTION_ID", "_U_RUN_BASE")
-"""What is of one action, not of the process."""
 
 log = structlog.get_logger("wingbeat.reusable")
 E = TypeVar("E")
@@ -51,6 +51,11 @@ def run_request(context: TaskExecutionContext, token: str, arguments: Collection
         },
         "attempt": context.attempt,
     }
+
+
+def taken_along(why: str) -> ErrorInfo:
+    """The error of an action that ended because of another one in its worker. It costs no retry."""
+    return ErrorInfo(message=why, code=TAKEN_ALONG, kind=ErrorKind.SYSTEM)
 
 
 class WarmProcesses(abc.ABC, Generic[E]):
@@ -283,3 +288,6 @@ class WarmProcesses(abc.ABC, Generic[E]):
 
 class PlaceTaken(Exception):
     """Others have the place that an action was given."""
+
+
+forward_attributes(__name__)

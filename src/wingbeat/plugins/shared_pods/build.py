@@ -8,10 +8,11 @@ from typing import Any
 import msgspec
 
 import wingbeat.sdk.worker
-from wingbeat.execution import Contract, TaskExecutionContext, render
+from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.credentials import Workload
-from wingbeat.execution.variables import argument_variables
 from wingbeat.logs.shared import TOKEN
+from wingbeat.plugins.attempt import describe
+from wingbeat.plugins.attempt.description import NOT_SHARED
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
     LABEL_GENERATION,
@@ -24,9 +25,8 @@ from wingbeat.plugins.pod import (
 from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
 from wingbeat.plugins.pod.kueue import LABEL_PRIORITY, LABEL_QUEUE
 from wingbeat.plugins.pod.pods import LABEL_ACTION
-from wingbeat.plugins.pod.targets import PRIMARY, target
+from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.reusable.pool import Policy
-from wingbeat.plugins.reusable.warm import ACTION_VARIABLES
 
 Json = dict[str, Any]
 PORT = 7461
@@ -40,7 +40,6 @@ ANNOTATION_ENDING = "wingbeat.dev/ends-for"
 """On pods that were deleted since actions in them could not be ended alone: the tokens of these."""
 _OF_ACTIONS = {"run", "action", "task-name", LABEL_ATTEMPT, LABEL_GENERATION, LABEL_RELAUNCHED, LABEL_ACTION}
 _KEPT = {"organization", "project", "domain", LABEL_MANAGED, LABEL_SECRETS, LABEL_QUEUE, LABEL_PRIORITY}
-_OF_TASKS = {f"FLYTE_INTERNAL_{name}" for name in ("TASK_NAME", "NAME", "TASK_VERSION", "VERSION")}
 
 
 def shared_pod(
@@ -72,7 +71,7 @@ def shared_pod(
         holder = Workload("pod", context.id.org, context.id.project, context.id.domain, name)
         told["_U_EP_OVERRIDE"] = holder.endpoint(contract.endpoint, contract.signing_key)
     container["env"] = [
-        *(each for each in container["env"] if each["name"] not in {*ACTION_VARIABLES, *_OF_TASKS, *told}),
+        *(each for each in container["env"] if each["name"] not in {*NOT_SHARED, *told}),
         *({"name": variable, "value": value} for variable, value in told.items()),
         {"name": "WINGBEAT_WORKER_HOST", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
     ]
@@ -104,10 +103,7 @@ def told_policy(pod: Pod) -> Policy:
 
 def command_line(context: TaskExecutionContext, namespace: str) -> list[str]:
     """The task's own, which a pod for it alone would have run."""
-    found = target(context.template, CONTAINER)
-    own = next(each for each in found.spec["containers"] if each["name"] == found.primary)
-    words = [*(own.get("command") or []), *(own.get("args") or [])]
-    return list(render(words, argument_variables(context, namespace=namespace)))
+    return list(describe(context, Contract(""), namespace=namespace).argv)
 
 
 def digest(*parts: Any) -> str:

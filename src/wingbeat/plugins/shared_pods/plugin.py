@@ -13,17 +13,18 @@ import msgspec
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.logs.shared import SharedLines, log_number, without_marks
-from wingbeat.plugins.common.classify import TAIL_LINES
+from wingbeat.plugins.attempt import Exit
+from wingbeat.plugins.attempt.outcome import OOM_KILLED, TAIL_LINES, exit_outcome
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
 from wingbeat.plugins.pod.launches import STATE_VERSION
-from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
+from wingbeat.plugins.protocol import Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
-from wingbeat.plugins.reusable.warm import PlaceTaken, run_request
+from wingbeat.plugins.reusable.warm import PlaceTaken, run_request, taken_along
 from wingbeat.plugins.shared_pods.build import Json, command_line
 from wingbeat.plugins.shared_pods.workers import End, PodWorkers
-from wingbeat.resources import LOG_TAIL, ActionId, ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.resources import ActionId, ErrorKind, PluginPhase
 from wingbeat.sdk.reusable.server import CONTROLLER_LOST
 
 GRACE_SECONDS = 5.0
@@ -134,12 +135,16 @@ class SharedPodPlugin(PodPlugin):
             return Transition(phase=end.verdict.phase, error=error)  # it never began
         name = end.pod.metadata.name if end.pod is not None else "of this action"
         if end.ours:
-            error = _taken_along(f"the pod {name} was killed to terminate another action that shared it")
+            error = taken_along(f"the pod {name} was killed to terminate another action that shared it")
         elif error is None or error.code == f"ExitCode{CONTROLLER_LOST}":
-            error = _taken_along(f"the pod {name} terminated before the action finished")
+            error = taken_along(f"the pod {name} terminated before the action finished")
         elif error.kind == ErrorKind.USER and end.company > 1:
             self.workers.suspects.add(context.id)
-            error = _taken_along(f"the shared pod {name} crashed; restarting the action in its own pod")
+            out_of_memory = error.code == OOM_KILLED
+            error = taken_along(f"the shared pod {name} crashed; restarting the action in its own pod")
+            if out_of_memory:  # Its result may be incomplete, so it does not count.
+                pod = self.pod_record(end.pod)
+                return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=error, logs_available=True, pod=pod)
         else:
             self.workers.suspects.discard(context.id)
             error = msgspec.structs.replace(error, message=without_marks(error.message))
@@ -191,15 +196,8 @@ def _intent(token: str, pod: str) -> Transition:
     return Transition(phase=PluginPhase.QUEUED, reason="accepted", state=state, again=True)
 
 
-def _taken_along(why: str) -> ErrorInfo:
-    return ErrorInfo(message=why, code=TAKEN_ALONG, kind=ErrorKind.SYSTEM)
-
-
 def _verdict(run: Run, last: list[str]) -> Verdict:
     """For where the action has left no file."""
-    error = None
-    if run.code:
-        message = f"the task exited with code {run.code}" + (LOG_TAIL + "\n".join(last) if last else "")
-        error = ErrorInfo(message=message, code=f"ExitCode{run.code}", kind=ErrorKind.USER)
+    error = exit_outcome(Exit(code=run.code), last).error
     phase = PluginPhase.RETRYABLE_FAILURE if error else PluginPhase.SUCCESS
     return Verdict(phase=phase, error=error, ended=True, occurred_at=run.end, logs=True)

@@ -61,6 +61,14 @@ def notice_silence(writer: asyncio.StreamWriter) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
+def memory_kills() -> int:
+    """In a container: how many of its processes the kernel has killed at its memory limit."""
+    for name in ("memory/memory.oom_control", "memory.events"):
+        with contextlib.suppress(OSError, KeyError, ValueError), open(f"/sys/fs/cgroup/{name}") as file:
+            return int(dict(line.split() for line in file)["oom_kill"])
+    return 0
+
+
 class Worker(TaskRunner):
     def __init__(self, path: str, concurrency: int) -> None:
         super().__init__()
@@ -68,6 +76,7 @@ class Worker(TaskRunner):
         self.path = path
         """Of the socket; or the number of the port."""
         self.key = os.environ.get("WINGBEAT_WORKER_KEY", "") if path.isdigit() else ""
+        self.memory_kills = memory_kills() if self.key else 0
         self.forgotten: dict[str, None] = {}
         self.alone = concurrency == 1
         self.output = Output()
@@ -203,6 +212,8 @@ class Worker(TaskRunner):
         for stream in (sys.stdout, sys.stderr):
             stream.flush()
         self.output.say("close", run)
+        if self.key and memory_kills() > self.memory_kills:
+            os._exit(137)  # A pod's status shows the kill of a subprocess only once its container has ended.
         if self.alone:
             with contextlib.suppress(OSError):
                 os.chdir(self.folder)

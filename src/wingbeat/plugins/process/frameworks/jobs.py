@@ -14,8 +14,8 @@ from flyteidl2.core.tasks_pb2 import Resources
 from google.protobuf.json_format import MessageToDict
 
 from wingbeat.machine import LaunchSpec
+from wingbeat.plugins.attempt.pods import Pod, read_pod
 from wingbeat.plugins.common.quantities import parse_quantity
-from wingbeat.plugins.process.pods import Pod, read_pod
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.storage import COPYING_SCRIPT
 

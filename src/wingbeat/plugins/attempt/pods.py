@@ -6,7 +6,6 @@ are ignored and reported.
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import msgspec
@@ -14,6 +13,7 @@ from flyteidl2.core.tasks_pb2 import Container, Resources
 from google.protobuf.json_format import MessageToDict
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.common.references import expand
 from wingbeat.plugins.protocol import PermanentPluginError
 
 _APPLIED = ("name", "image", "command", "args", "env", "resources", "volumeMounts", "containers", "initContainers")
@@ -21,7 +21,6 @@ _REFUSED = ("envFrom", "workingDir", "lifecycle", "volumeDevices", "hostAliases"
 _SCRATCH = ("/dev/shm", "/tmp")
 """An `emptyDir` at these paths only provides space, which the machine has there."""
 _RESOURCES = {"cpu": Resources.CPU, "memory": Resources.MEMORY, "gpu": Resources.GPU, "nvidia.com/gpu": Resources.GPU}
-_REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
 
 
 class Pod(msgspec.Struct):
@@ -66,7 +65,7 @@ def read_pod(given: dict[str, Any], primary_name: str = "") -> Pod:
     containers = spec.get("containers") or [{}]
     wanted = primary_name or given.get("primaryContainerName")
     primary = next((each for each in containers if each.get("name") == wanted), containers[0])
-    pod = Pod(Container(image=primary.get("image"), command=primary.get("command"), args=primary.get("args")))
+    pod = Pod(Container(image=primary.get("image")))
     pod.refused += [f"sidecar {each.get('name')!r}" for each in containers if each is not primary]
     pod.refused += [f"init container {each.get('name')!r}" for each in spec.get("initContainers", ())]
     for field, value in sorted({**given.get("metadata", {}), **spec, **primary}.items()):
@@ -77,20 +76,23 @@ def read_pod(given: dict[str, Any], primary_name: str = "") -> Pod:
         name, path = mount.get("name"), mount.get("mountPath", "")
         if name not in empty or path.rstrip("/") not in _SCRATCH:
             pod.refused.append(f"volume {name!r} at {path}")
-    _read_env(pod, primary.get("env", []))
+    env = _read_env(pod, primary.get("env", []))
+    for part in ("command", "args"):
+        getattr(pod.container, part).extend(expand(word, env) for word in primary.get(part) or ())
     _read_resources(pod, primary.get("resources", {}))
     return pod
 
 
-def _read_env(pod: Pod, entries: list[dict[str, Any]]) -> None:
+def _read_env(pod: Pod, entries: list[dict[str, Any]]) -> dict[str, str]:
     """As in Kubernetes, the last entry of a name wins, `$(NAME)` is an earlier variable, and `$$` is `$`."""
     env: dict[str, str] = {}
     for entry in entries:
         name = entry.get("name", "")
         pod.refused += [f"{source} of variable {name}" for source in entry.get("valueFrom", ())]
-        env[name] = _REFERENCE.sub(lambda m: "$" if m[0] == "$$" else env.get(m[1], m[0]), str(entry.get("value", "")))
+        env[name] = expand(str(entry.get("value", "")), env)
     for name, value in env.items():
         pod.container.env.add(key=name, value=value)
+    return env
 
 
 def _read_resources(pod: Pod, resources: dict[str, Any]) -> None:

@@ -1,0 +1,60 @@
+"""Reads and removes the files in which an attempt reports its result."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+
+from wingbeat.execution import TaskExecutionContext
+from wingbeat.plugins.attempt.outcome import Exit, Outcome, decide, read_error_document
+from wingbeat.plugins.protocol import Transition
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.storage import Storage
+from wingbeat.storage.readonly import set_raw_data_writable
+
+LARGEST_ERROR_FILE = 16 * 2**20
+
+
+async def conclude(
+    storage: Storage, context: TaskExecutionContext, exit: Exit, log: Callable[[], Awaitable[Sequence[str]]]
+) -> Transition:
+    """The last transition of a launch that has ended. `log` returns its last lines, and is called only if needed."""
+    paths = context.paths
+    stored = await storage.existing(paths.error, paths.outputs, paths.report)
+    outputs = paths.outputs in stored
+    reported = await _read_error(storage, paths.error) if paths.error in stored else None
+    outcome = decide(exit, outputs=outputs, reported=reported)
+    if outcome.error is not None and outcome.error is not exit.error:  # After an eviction, the log may be unreachable.
+        outcome = decide(exit, outputs=outputs, reported=reported, log=await log())
+    return as_transition(context, outcome, exit.at, paths.report if paths.report in stored else "")
+
+
+async def _read_error(storage: Storage, uri: str) -> Outcome:
+    try:
+        return read_error_document(await storage.get(uri, limit=LARGEST_ERROR_FILE))
+    except ValueError as error:
+        return Outcome(ErrorInfo(message=str(error), code="ErrorFileTooLarge", kind=ErrorKind.USER), retryable=True)
+
+
+def as_transition(
+    context: TaskExecutionContext, outcome: Outcome, at: dt.datetime | None, report_uri: str = ""
+) -> Transition:
+    failure = PluginPhase.RETRYABLE_FAILURE if outcome.retryable else PluginPhase.PERMANENT_FAILURE
+    return Transition(
+        phase=failure if outcome.error else PluginPhase.SUCCESS,
+        occurred_at=at,
+        error=outcome.error,
+        output_uri="" if outcome.error else context.paths.prefix,
+        report_uri=report_uri,
+        logs_available=True,
+    )
+
+
+async def clear(storage: Storage, context: TaskExecutionContext) -> None:
+    """Remove the result of an interrupted launch, which would otherwise count as that of the next one."""
+    for uri in (context.paths.error, context.paths.outputs, context.paths.report):
+        await storage.delete_prefix(uri)
+    if context.paths.raw_data.startswith("/"):
+        await asyncio.to_thread(set_raw_data_writable, Path(context.paths.raw_data), True)
