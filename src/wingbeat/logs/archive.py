@@ -15,7 +15,7 @@ import re
 from collections.abc import Sequence
 
 from wingbeat.execution.credentials import redact
-from wingbeat.logs.base import EPOCH, Lines, Log, LogLine, LogUnavailable, last
+from wingbeat.logs.base import EPOCH, LIMIT_REACHED, Lines, Log, LogLine, LogUnavailable, last
 from wingbeat.logs.launches import Launch, LaunchesLog
 from wingbeat.logs.shared import MARK, SharedLines, log_number, own_lines
 from wingbeat.resources import ActionId, RunId
@@ -52,7 +52,22 @@ class JobLogs:
             await self.put(id, attempt, await self._storage.get(self._uri(id, attempt, pod)) + data, pod)
 
     async def keep(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]]) -> None:
-        await self.put(id, attempt, b"".join(format_line(LogLine(at, "user", text)) + b"\n" for at, text in lines))
+        await self.put(id, attempt, _encoded(lines))
+
+    async def add(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]], limit: int) -> None:
+        """Append to the log of a job, unless it has reached `limit` bytes. Each call rewrites the object."""
+        data = b""
+        with contextlib.suppress(ObjectMissing):
+            data = await self._storage.get(self._uri(id, attempt))
+        if len(data) < limit:
+            data += _encoded(lines)
+            note = format_line(LogLine(lines[-1][0], "system", LIMIT_REACHED)) + b"\n" if len(data) >= limit else b""
+            await self.put(id, attempt, data + note)
+
+    async def last(self, id: ActionId, attempt: int, count: int) -> list[str]:
+        with contextlib.suppress(LogUnavailable):
+            return [line.text async for line in ArchivedLog(self._storage, self._uri(id, attempt)).read(tail=count)]
+        return []
 
     async def size(self, run: RunId) -> int:
         """Bytes of all job logs of a run."""
@@ -109,6 +124,10 @@ async def _unshared(records: list[bytes], own: SharedLines) -> Lines:
     for record in records:
         for line in own_lines(own, parse_line(record)):
             yield line
+
+
+def _encoded(lines: Sequence[tuple[dt.datetime, str]]) -> bytes:
+    return b"".join(format_line(LogLine(at, "user", text)) + b"\n" for at, text in lines)
 
 
 def parse_line(line: bytes) -> LogLine:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from wingbeat.logs.base import Lines, LogLine
+from wingbeat.logs.base import LIMIT_REACHED, Lines, LogLine
 
 MAX_LINE = 16 * 1024
 """The size at which `machine/forkserver/output.py` cuts a line into pieces."""
@@ -57,8 +57,22 @@ def append_note(path: str | Path, text: str) -> None:
 def write_output(path: str | Path, lines: Iterable[tuple[dt.datetime, str]]) -> None:
     """Make a log of output that came by another way, line by line, in the place of one that is there."""
     Path(path).parent.mkdir(parents=True, exist_ok=True)
-    data = "".join(f"{int(at.timestamp() * 1e6)} U {text}\n" for at, text in lines)
-    Path(path).write_bytes(data.encode(errors="replace"))
+    Path(path).write_bytes(_encoded(lines))
+
+
+def append_output(path: str | Path, lines: Iterable[tuple[dt.datetime, str]], limit: int) -> None:
+    """Add such output to a log, unless that has reached `limit` bytes."""
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    with open(path, "ab", buffering=0) as file:
+        if file.tell() >= limit:
+            return
+        file.write(_encoded(lines))
+        if file.tell() >= limit:
+            append_note(path, LIMIT_REACHED)
+
+
+def _encoded(lines: Iterable[tuple[dt.datetime, str]]) -> bytes:
+    return "".join(f"{int(at.timestamp() * 1e6)} U {text}\n" for at, text in lines).encode(errors="replace")
 
 
 def read_log(path: str | Path) -> Iterator[LogLine]:

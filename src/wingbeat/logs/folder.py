@@ -11,7 +11,7 @@ from pathlib import Path
 
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.logs.base import Lines, Log, Page, PageRequest
-from wingbeat.logs.files import follow_log, tail_log, write_output
+from wingbeat.logs.files import append_output, follow_log, tail_log, write_output
 from wingbeat.logs.seek import scan
 from wingbeat.logs.sources import AttemptLogs
 from wingbeat.resources import ActionId, RunId
@@ -60,6 +60,12 @@ class LogFolder(AttemptLogs):
     async def keep(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]]) -> None:
         """The log of an attempt that was no process here."""
         await asyncio.to_thread(write_output, self.path(id, attempt), lines)
+
+    async def add(self, id: ActionId, attempt: int, lines: Sequence[tuple[dt.datetime, str]], limit: int) -> None:
+        await asyncio.to_thread(append_output, self.path(id, attempt), lines, limit)
+
+    async def last(self, id: ActionId, attempt: int, count: int) -> list[str]:
+        return await self.tail(self.path(id, attempt), count)
 
     async def tail(self, path: str, count: int) -> list[str]:
         """The last lines of the process's own output."""

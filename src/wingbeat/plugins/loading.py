@@ -5,7 +5,8 @@ An entry point names a function that gets the `Services` and returns a plugin, o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
 from importlib.metadata import entry_points
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
@@ -14,6 +15,7 @@ import msgspec
 import structlog
 
 from wingbeat.machine import Machine
+from wingbeat.plugins.attempt import Attempts
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.protocol import Plugin
@@ -27,6 +29,10 @@ if TYPE_CHECKING:
 log = structlog.get_logger("wingbeat.plugins")
 
 GROUP = "wingbeat.plugins"
+STOP_TIMEOUT = 10.0
+"""Seconds for each stop hook."""
+
+Hook = Callable[[], Awaitable[object]]
 
 
 class BrokenPlugin(Exception):
@@ -35,6 +41,25 @@ class BrokenPlugin(Exception):
 
 class NeedsMachine(AttributeError):
     """A plugin asked for a service that only `wingbeat up` has."""
+
+
+class Hooks(msgspec.Struct):
+    """What plugins run before the engine's first call and after its last."""
+
+    on_start: list[Hook] = []
+    on_stop: list[Hook] = []
+
+    async def start(self) -> None:
+        for hook in self.on_start:
+            await hook()
+
+    async def stop(self) -> None:
+        while self.on_stop:
+            hook = self.on_stop.pop()
+            try:
+                await asyncio.wait_for(hook(), STOP_TIMEOUT)
+            except Exception:
+                log.exception("a plugin's stop hook failed", hook=repr(hook))
 
 
 class CommonServices(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,6 +71,17 @@ class CommonServices(msgspec.Struct, frozen=True, kw_only=True):
     """Of the server. A plugin keeps what it must keep in a folder of its own below it."""
     wake: Callable[[ActionId], None]
     """Have the engine look at an action soon, because there is news of it."""
+    attempts: Attempts = None  # type: ignore[assignment]  # Released callers construct this class without it.
+    """For running a task's own command."""
+    hooks: Hooks = msgspec.field(default_factory=Hooks)
+
+    def on_start(self, hook: Hook) -> None:
+        """Await `hook` before the engine first calls a plugin; on a cluster, when this replica becomes the leader."""
+        self.hooks.on_start.append(hook)
+
+    def on_stop(self, hook: Hook) -> None:
+        """Await `hook` after the engine's last call, even if the start failed."""
+        self.hooks.on_stop.append(hook)
 
     def limited(self, plugin: Plugin) -> Plugin:
         """`plugin` under the concurrency limits of runs and queues. On a cluster they apply to every plugin."""

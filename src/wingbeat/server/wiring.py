@@ -12,9 +12,11 @@ from typing import Any
 from wingbeat._aliases import forward_attributes
 from wingbeat.control import Vault
 from wingbeat.control.rpc.errors import Missing
+from wingbeat.database import Database, get_record
 from wingbeat.engine import EngineState, task_facts
 from wingbeat.execution import TaskExecutionContext, attempt_paths
-from wingbeat.resources import ActionId, TaskAction
+from wingbeat.execution.credentials import Workload
+from wingbeat.resources import ROOT_ACTION, ActionId, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_RAW_DATA_PREFIX, ANNOTATION_RUN_START_TIME, ANNOTATION_SHARD_KEY
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE, folder_of
 from wingbeat.storage import access_variables
@@ -72,6 +74,13 @@ def context_builder(
         )
 
     return build
+
+
+async def run_is_active(database: Database, workload: Workload) -> bool:
+    """Whether a credential of the kind `run` is still valid."""
+    id = ActionId(workload.org, workload.project, workload.domain, workload.name, ROOT_ACTION)
+    root = await database.read(lambda c: get_record(c, id))
+    return root is not None and not root.phase.terminal
 
 
 def storage_variables(storage_uri: str, data_dir: Path) -> dict[str, str]:

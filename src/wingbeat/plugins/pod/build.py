@@ -9,7 +9,7 @@ from typing import Any
 from wingbeat.execution import Contract, TaskExecutionContext, render
 from wingbeat.execution.environment import default_variables
 from wingbeat.execution.variables import argument_variables
-from wingbeat.plugins.attempt import Attempt, describe
+from wingbeat.plugins.attempt.description import Attempt, describe
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.references import escape, substitute
 from wingbeat.plugins.container import data_config

@@ -11,7 +11,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.debugging import DEBUG_REFUSED, DEBUG_VARIABLES, EDITOR_VARIABLE, debug_variable
 from wingbeat.machine import LaunchSpec
-from wingbeat.plugins.attempt import Attempt, describe
+from wingbeat.plugins.attempt.description import Attempt, describe
 from wingbeat.plugins.attempt.pods import pod_of, with_container
 from wingbeat.plugins.common.secrets import Secrets, placement, secret_sources, secrets_of
 from wingbeat.plugins.process.editor import with_editor

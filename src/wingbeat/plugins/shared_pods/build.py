@@ -11,8 +11,7 @@ import wingbeat.sdk.worker
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.credentials import Workload
 from wingbeat.logs.shared import TOKEN
-from wingbeat.plugins.attempt import describe
-from wingbeat.plugins.attempt.description import NOT_SHARED
+from wingbeat.plugins.attempt.description import NOT_SHARED, describe
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
     LABEL_GENERATION,

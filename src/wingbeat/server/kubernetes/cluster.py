@@ -23,6 +23,7 @@ from wingbeat.execution import Contract
 from wingbeat.execution.fields import Mode
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable
 from wingbeat.logs.archive import JobLogs
+from wingbeat.plugins.attempt import Attempts
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import ClusterServices, load_plugins
 from wingbeat.plugins.operators import telling
@@ -42,6 +43,7 @@ from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
 from wingbeat.server.kubernetes.projects.routing import Routed, Router
 from wingbeat.server.kubernetes.projects.secrets import ProjectSecrets
 from wingbeat.server.web.health import Check
+from wingbeat.server.wiring import storage_variables
 from wingbeat.storage import Storage
 from wingbeat.stores import Unavailable
 from wingbeat.stores.kubernetes import TASKACTIONS
@@ -155,14 +157,26 @@ class ClusterEngine:
                 action=lambda id: self.controller.informer.get(id),
             )
         limits = Limits({name: Queue(*given) for name, given in settings.limits_by_queue.items()}, self._wake)
+        readable = secrets or ClusterSecrets(client, settings.namespace)
+        attempts = Attempts(
+            self._contract,
+            storage,
+            readable,
+            self._job_logs,
+            namespace=settings.namespace,
+            storage_access=storage_variables(storage.base_uri, settings.data_dir),
+            log_limit=settings.log_limit,
+        )
         services = ClusterServices(
             storage=storage,
-            secrets=secrets or ClusterSecrets(client, settings.namespace),
+            secrets=readable,
+            attempts=attempts,
             data_dir=settings.data_dir,
             wake=self._wake,
             client=client,
             namespace=settings.namespace,
         )
+        self._hooks = services.hooks
         plugins = [
             *load_plugins(services),
             SleepPlugin(storage),
@@ -328,6 +342,7 @@ class ClusterEngine:
                 await cancel(engine)
             # Without the lease, nothing may go on while the controller finishes its reconciles.
             await asyncio.gather(self.controller.stop(), *([] if stop.is_set() else [supervisor.step_down()]))
+            await self._hooks.stop()
             await supervisor.step_down()
             await cancel(*self._term, *tasks, stopped)
             self._term.clear()
@@ -335,6 +350,7 @@ class ClusterEngine:
     async def _engine(self) -> None:
         await self.plugin.cache.synced.wait()
         sent = await self._redeliver()
+        await self._hooks.start()
         await self.controller.start()
         self._started = True
         live = len(self.controller.live_actions())

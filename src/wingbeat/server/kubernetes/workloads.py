@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 
 from wingbeat.apps import AppId, records
 from wingbeat.auth.workloads import IsRunning
-from wingbeat.database import Database, get_record
+from wingbeat.database import Database
 from wingbeat.execution.credentials import Workload
 from wingbeat.kubernetes import ApiError, Client, Unreachable
-from wingbeat.resources import ROOT_ACTION, ActionId
 from wingbeat.server.kubernetes.podlogs import PODS
+from wingbeat.server.wiring import run_is_active
 from wingbeat.stores import Unavailable
 
 POD_CHECK_SECONDS = 5.0
@@ -22,11 +23,6 @@ OUTAGE_SECONDS = 900.0
 def workload_checks(
     database: Database, client: Client, namespace: str, project_namespace: Callable[[str], str] | None = None
 ) -> dict[str, IsRunning]:
-    async def run(workload: Workload) -> bool:
-        id = ActionId(workload.org, workload.project, workload.domain, workload.name, ROOT_ACTION)
-        root = await database.read(lambda c: get_record(c, id))
-        return root is not None and not root.phase.terminal
-
     async def app(workload: Workload) -> bool:
         id = AppId(workload.org, workload.project, workload.domain, workload.name)
         record = await database.read(lambda c: records.find(c, id))
@@ -62,4 +58,4 @@ def workload_checks(
         seen[workload.name] = time.monotonic()
         return True
 
-    return {"run": run, "app": app, "pod": pod}
+    return {"run": partial(run_is_active, database), "app": app, "pod": pod}

@@ -33,6 +33,7 @@ from wingbeat.machine import BudgetSettings, LocalMachine
 from wingbeat.machine.launch.variables import host_variables
 from wingbeat.machine.pool.sandboxes import Forward
 from wingbeat.machine.system import delegation, gpus
+from wingbeat.plugins.attempt import Attempts
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import Services, load_plugins
@@ -58,7 +59,7 @@ from wingbeat.server.runtime import (
     run_until_told,
 )
 from wingbeat.server.web.gate import seen_from_here
-from wingbeat.server.wiring import NAMESPACE, TaskSecrets, storage_variables
+from wingbeat.server.wiring import NAMESPACE, TaskSecrets, run_is_active, storage_variables
 from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.stores import SqlStore
 
@@ -122,6 +123,7 @@ class Server(Assembly):
         )
         if self.access:
             confine(self.machine, self.access.workloads, settings, self.folder)
+            self.access.workloads.checks["run"] = partial(run_is_active, self.database)  # for the jobs of plugins
         self.budget = self.machine.budget
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
@@ -162,8 +164,23 @@ class Server(Assembly):
         )
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
         self.machine.budget.awaits = self._awaits
+        attempts = Attempts(
+            msgspec.structs.replace(self._contract, signing_key=self.access.workloads.key if self.access else b""),
+            storage,
+            secrets,
+            logs,
+            namespace=NAMESPACE,
+            storage_access=processes.storage_access,
+            log_limit=settings.log_limit,
+        )
         services = Services(
-            storage=storage, machine=self.machine, secrets=secrets, processes=processes, data_dir=data, wake=self._wake
+            storage=storage,
+            machine=self.machine,
+            secrets=secrets,
+            processes=processes,
+            data_dir=data,
+            wake=self._wake,
+            attempts=attempts,
         )
         jobs = connector_plugins(settings, services, self.supervisor, logs.keep)
         limited = services.limited
@@ -176,6 +193,8 @@ class Server(Assembly):
         await self.reusable.replicas.start(self.controller.wake)
         self._stack.push_async_callback(self.reusable.replicas.close)
         left = await plugin.tokens()
+        self._stack.push_async_callback(services.hooks.stop)
+        await services.hooks.start()
         self._stack.push_async_callback(self.controller.stop)
         # Beside the rest: listing what many finished runs have left must not keep clients from being served.
         self.background("engine start", partial(self._engine, plugin, left))
