@@ -17,10 +17,10 @@ from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
 PYTEST = (sys.executable, "-m", "pytest")
-ELSEWHERE = ("postgresql", "ha", "slow", "browser", "oidc", "s3", "kubernetes", "podman", "install", "helm")
+ELSEWHERE = ("postgresql", "ha", "slow", "browser", "oidc", "s3", "kubernetes", "podman", "install", "helm", "node")
 """Marks of tests that have stages of their own in `.ci/run`."""
 PARTS = (
-    ("tests/conformance",),
+    ("tests/conformance", "tests/contract"),
     ("tests/apps", "tests/dataplane", "tests/docs"),
     ("tests/cli", "tests/golden", "tests/faults", "tests/images", "tests/backup"),
 )

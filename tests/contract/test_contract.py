@@ -1,0 +1,52 @@
+"""The same programs give the same values on every back end. `.ci/run contract` runs them all."""
+
+import pytest
+
+from . import differences
+from .conftest import BACK_ENDS
+from .programs.texts import ARGUMENTS, INPUTS, SECRET, VARIABLES
+
+pytestmark = [pytest.mark.timeout(900), pytest.mark.needs("bubblewrap")]
+ENDINGS = {
+    "returns": "returned",
+    "raises": "RuntimeUserError ValueError",
+    "exits": "RuntimeUserError ExitCode3",
+    "vanishes with 0": "RuntimeUserError OutputsMissing",
+    "vanishes with 7": "RuntimeUserError ExitCode7",
+    "crashes": "RuntimeUserError SIGSEGV",
+}
+MEMORY_KILLS = ("allocates", "ignores a killed subprocess", "checks a killed subprocess", "container")
+
+
+def test_text_arrives_unchanged(back_end):
+    assert back_end.run("text", options=("--env", "OF_THE_RUN=pa$$word $(HOME)")) == {
+        "inputs": INPUTS,
+        "variables": list(VARIABLES.values()),
+        "secrets": [SECRET, "pa$$word $(HOME)"],
+        "identity": ["default", "development", "0"],
+        "arguments": [*ARGUMENTS, "".join(INPUTS), "$(HOME)"],
+    }
+
+
+def test_an_ending_means_the_same(back_end):
+    assert back_end.run("endings", "--ways", ",".join(ENDINGS)) == ENDINGS
+
+
+def test_a_memory_kill_anywhere_is_oom_killed_and_spares_the_next_task(back_end):
+    expected = dict.fromkeys(MEMORY_KILLS, "OOMError OOMKilled") | {"returns": "returned"}
+    assert back_end.run("endings", "--ways", ",".join(expected)) == expected
+
+
+def test_a_retry_after_a_memory_kill_gets_more_memory(back_end):
+    assert back_end.run("needs_more") == "attempt 1"
+
+
+def test_the_remaining_differences_are_those_in_the_manual(back_end):
+    expected = dict(zip(differences.QUESTIONS, differences.DIFFERENCES[back_end.name], strict=True))
+    seconds = 0 if expected["disk"] == "not enforced" else 200  # The kubelet measures disks periodically.
+    assert back_end.run("differences", "--seconds", str(seconds)) == expected
+
+
+def test_the_manual_has_the_table_of_all_back_ends():
+    assert differences.DIFFERENCES.keys() == BACK_ENDS.keys()
+    assert differences.PAGE.read_text() == differences.page(), "run: make docs"
