@@ -22,7 +22,8 @@ from wingbeat.machine import BudgetSettings, LaunchError, Mount, ProcessState
 from wingbeat.machine.forkserver.output import SharedLog
 from wingbeat.machine.pool.sandboxes import Forward, Sandboxes
 from wingbeat.machine.protocol import Scope
-from wingbeat.machine.system import gpus
+from wingbeat.machine.system import gpus, usage
+from wingbeat.machine.system.processes import Root
 
 pytestmark = pytest.mark.needs("sandboxes")
 PYTHON = {sys.prefix, sys.base_prefix, str(Path(wingbeat.__file__).parent)}
@@ -204,3 +205,49 @@ async def test_a_library_that_looks_for_a_gpu_at_import_finds_it_in_every_launch
     assert all(note.startswith("libraries not preloaded: in a sandbox") for note in notes[:3]), notes
     assert [token for token in ("t0", "t3") if "fresh interpreter" in str(folders.log(token))] == ["t0"] * len(preload)
     assert preload or notes[-1].startswith("preloaded networkx")
+
+
+FILL = "dd if=/dev/zero of={} bs=1M count={} 2>/dev/null"
+NESTED = "bwrap --dev-bind / / --tmpfs /tmp sh -c '{}; sleep 600'"
+MAPPED = """
+import mmap, time
+with open("/dev/shm/x", "w+b") as file:
+    file.truncate(120 << 20)
+    memory = mmap.mmap(file.fileno(), 0)
+    memory[::4096] = b"x" * (len(memory) // 4096)
+    time.sleep(2)
+"""
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        pytest.param(FILL.format("/dev/shm/x", 300) + "; true", id="full at exit"),
+        pytest.param(f"{FILL.format('/dev/shm/x', 120)}; {FILL.format('/dev/x', 120)}; sleep 600", id="two mounts"),
+        pytest.param(NESTED.format(FILL.format("/tmp/x", 300)), id="container", marks=pytest.mark.needs("bubblewrap")),
+    ],
+)
+async def test_files_in_memory_count_against_the_limit_without_cgroups(folders, script):
+    async with folders.running(sandboxes=sandboxes(), memory_limits="watchdog") as machine:
+        await machine.launch(folders.spec("t", "sh", "-c", script, memory_limit=200 << 20))
+        status = await ended(machine, "t", 20)
+    assert status.out_of_memory
+    assert ("system", "killed: out of memory (limit 200 MiB)") in folders.log("t")
+
+
+async def test_a_mapped_file_in_dev_shm_counts_once_and_shows_in_the_usage(folders):
+    async with folders.running(sandboxes=sandboxes(), memory_limits="watchdog") as machine:
+        await machine.launch(folders.python("mapped", MAPPED, memory_limit=200 << 20))
+        status = await ended(machine, "mapped")
+        assert (status.exit_code, status.out_of_memory) == (0, False)
+        await machine.launch(folders.spec("t", "sh", "-c", FILL.format("/dev/shm/x", 120) + "; echo full; sleep 600"))
+        await until(lambda: folders.output("t"))
+        assert usage.measure(folders.marker, [Root(token="t")])["t"].memory >= 120 << 20
+
+
+@pytest.mark.parametrize(("mode", "capped"), [("watchdog", True), ("off", False)])
+async def test_dev_shm_is_as_large_as_an_enforced_memory_limit(folders, mode, capped):
+    async with folders.running(sandboxes=sandboxes(), memory_limits=mode) as machine:
+        await machine.launch(folders.spec("t", "df", "--output=size", "-BM", "/dev/shm", memory_limit=200 << 20))
+        await ended(machine, "t")
+    assert (folders.output("t")[-1].strip() == "200M") == capped

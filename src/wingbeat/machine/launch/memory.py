@@ -12,6 +12,7 @@ from wingbeat.logs.files import append_note
 from wingbeat.machine.launch.facts import Exit, Facts
 from wingbeat.machine.launch.lifecycle import Launch, out_of_memory
 from wingbeat.machine.protocol import LaunchSpec
+from wingbeat.machine.sandbox import layout
 from wingbeat.machine.system import limits
 from wingbeat.machine.system.processes import ProcessTable, Root, memory
 
@@ -32,6 +33,10 @@ class MemoryLimits:
         """Find out what works here. Raises LimitsError if the requested mode does not."""
         self._groups = limits.choose(self._mode, self._marker)
 
+    def enforced(self, spec: LaunchSpec) -> int:
+        """Its limit in bytes; 0 if it has none, or limits are off."""
+        return 0 if self._mode == "off" else spec.memory_limit
+
     def enter(self, spec: LaunchSpec) -> list[str]:
         """Create its cgroup, and return the files by which the child enters it."""
         if spec.memory_limit and self._groups is not None and not spec.memory_elsewhere:
@@ -50,7 +55,7 @@ class MemoryLimits:
     async def over_limit(self, running: list[Launch]) -> list[str]:
         """The tokens of the launches that have exceeded their limits. Raises OSError."""
         self._kernel_kills.append(limits.oom_kills(self._events))
-        limited = [(self.root(x), x.spec.memory_limit) for x in running if x.spec.memory_limit and self._mode != "off"]
+        limited = [(self.root(x), x.spec.memory_limit) for x in running if self.enforced(x.spec)]
         over = []
         if self._groups is not None:
             self._busy -= {token for token in self._busy if self._groups.release(token)}
@@ -68,7 +73,7 @@ class MemoryLimits:
         return [root.token for root, limit in watched if memory(table.tree(root), limit) > limit]
 
     def release(self, launch: Launch, exit: Exit | None, facts: Facts) -> bool:
-        """Remove the cgroup of a launch whose processes are gone. Returns and records whether the kernel killed it."""
+        """Remove the cgroup of a launch whose processes are gone. Returns and records whether it ran out of memory."""
         spec, note = launch.spec, ""
         if self._groups is not None and spec.memory_limit:
             note = out_of_memory(spec) if self._groups.kills(spec.token) else ""
@@ -78,6 +83,8 @@ class MemoryLimits:
             # The kernel does not name its victim. An unexplained SIGKILL right after an OOM kill is taken to be it.
             recent = limits.oom_kills(self._events) > self._kernel_kills[0]
             note = "killed: this machine ran out of memory" if recent else ""
+        if spec.memory_limit and (facts.folder / layout.MEMORY_FULL).exists():
+            note = out_of_memory(spec)  # It reached the limit and ended between two polls.
         if not note or launch.killed or launch.out_of_memory:
             return False
         facts.write_kill("out of memory", out_of_memory=True)

@@ -25,7 +25,7 @@ SETUP_FAILED = 70
 
 def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoReturn:
     """`nested` are the template's mounts below `layout.OWN`. `no_fork` says why its SDK cannot be used, if so."""
-    status, max_rss, cpu = SETUP_FAILED << 8, 0, 0.0
+    status, max_rss, cpu, full = SETUP_FAILED << 8, 0, 0.0, False
     try:
         request, (output, ready, *descriptors) = shim.receive()
         for stream in (1, 2):
@@ -50,6 +50,7 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
             exit_after(lambda: _run_main(runtime, request, start, ready))
         status, usage = _supervise(main, shim, ready, start.watch_threads)
         max_rss, cpu = usage.ru_maxrss, usage.ru_utime + usage.ru_stime
+        full = any(os.statvfs(path).f_bfree == 0 for path in layout.IN_MEMORY if request["memory_limit"])
     except EOFError:
         os._exit(0)
     except BaseException:
@@ -61,7 +62,7 @@ def run(runtime: Runtime, shim: Channel, nested: list[str], no_fork: str) -> NoR
             os.wait()
     with contextlib.suppress(OSError):
         os.closerange(1, 3)
-        shim.send({"status": status, "max_rss": max_rss, "cpu": cpu})
+        shim.send({"status": status, "max_rss": max_rss, "cpu": cpu, "memory_full": full})
     os._exit(0)
 
 
@@ -73,21 +74,22 @@ def _mount(request: dict[str, Any], descriptors: list[int], nested: list[str]) -
         os.write(cgroup, b"0")
         os.close(cgroup)
     kernel.mount_new("proc", "/proc")
+    size = f",size={request['memory_limit']}" if request["memory_limit"] else ""
     for path in ("/dev", *folders):
-        _replace(path, folders.get(path), [each for each in nested if is_below(each, path)])
-    kernel.mount_new("tmpfs", "/dev/shm", "mode=1777")
+        _replace(path, folders.get(path), [each for each in nested if is_below(each, path)], f"mode=755{size}")
+    kernel.mount_new("tmpfs", "/dev/shm", f"mode=1777{size}")
     kernel.mount_new("devpts", "/dev/pts", "newinstance,ptmxmode=0666,mode=620")
     for path, tree in devices.items():
         _attach(tree, path)
 
 
-def _replace(folder: str, tree: int | None, nested: list[str]) -> None:
-    """Mount `tree`, or a tmpfs, over the template's folder. The mounts below it stay. Files that imports have left
-    there are copied, because the imported libraries expect them."""
+def _replace(folder: str, tree: int | None, nested: list[str], options: str) -> None:
+    """Mount `tree`, or a tmpfs with `options`, over the template's folder. The mounts below it stay. Files that imports
+    have left there are copied, because the imported libraries expect them."""
     kept = {path: kernel.clone_mount(path) for path in nested if os.path.exists(path)}
     old = os.open(folder, os.O_RDONLY)
     if tree is None:
-        kernel.mount_new("tmpfs", folder, "mode=755")
+        kernel.mount_new("tmpfs", folder, options)
     else:
         kernel.attach_mount(tree, folder)
     for name in {*os.listdir(old)} - {path[len(folder) + 1 :].partition("/")[0] for path in nested}:

@@ -13,6 +13,10 @@ PRIVATE = "/run/wingbeat/private"
 SOCKET = "worker.sock"
 OWN = (HOME, TMP, "/dev")
 """Each launch mounts its own folder over these."""
+IN_MEMORY = ("/dev", "/dev/shm")
+"""Each launch has a tmpfs at these, of the size of its memory limit."""
+MEMORY_FULL = "memory-full"
+"""A file in a launch's folder on the host: one of `IN_MEMORY` was full when the launch ended."""
 DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 
 

@@ -43,6 +43,9 @@ def run(request: dict[str, Any], template: socket.socket, router: Router, ready:
         ended, _ = init.receive()
     except (EOFError, ConnectionError):  # The sandbox was killed.
         os.kill(os.getpid(), signal.SIGKILL)
+    if ended["memory_full"]:
+        with contextlib.suppress(OSError):
+            os.mknod(os.path.join(request["folder"], layout.MEMORY_FULL))
     relay.flush()
     report(status=int(ended["status"]) & 0xFFFF, max_rss=int(ended["max_rss"]), cpu=float(ended["cpu"]))
     return 0
@@ -65,6 +68,7 @@ def _start(request: dict[str, Any], template: socket.socket, ready: int) -> Chan
     descriptors += [kernel.clone_mount(source) for source in request["devices"].values()]
     descriptors += [os.open(path, os.O_WRONLY) for path in request["cgroups"]]
     passed = {name: request[name] for name in _PASSED} | {"folders": list(folders)}
+    passed["memory_limit"] = request.get("memory_limit", 0)  # A server of an earlier release sends none.
     if outside := request["socket"]:
         os.symlink(os.path.join(request["folder"], "private", layout.SOCKET), outside)
         passed["argv"] = [f"{layout.PRIVATE}/{layout.SOCKET}" if x == outside else x for x in request["argv"]]

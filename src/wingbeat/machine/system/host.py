@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import functools
 import os
+import re
 import resource
 import signal
 import socket
 import struct
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -38,6 +41,8 @@ MAX_RSS_UNIT = 1 if sys.platform == "darwin" else 1024
 MAX_SOCKET_PATH = 107 if LINUX else 103
 SANDBOX_INIT = "wingbeat-init"
 """The name of process 1 in a sandbox."""
+_MOUNT_TABLE_SECONDS = 5
+"""How long a mount table is cached. That of a sandbox can have thousands of rows."""
 
 
 class Stat(NamedTuple):
@@ -99,15 +104,60 @@ def resident_memory(pid: int) -> int:
 
 def used_memory(pid: int) -> int:
     """Bytes that the kernel cannot drop: the process's share of anonymous and shared memory, without mapped files."""
+    return sum(_anonymous_and_shared(pid))
+
+
+def tree_memory(processes: Iterable[int], in_tmpfs: int) -> int:
+    """`used_memory` of the processes together with their `tmpfs_memory`. A mapped file of a tmpfs is also shared
+    memory, so only the larger of the two counts."""
+    sizes = [_anonymous_and_shared(pid) for pid in processes]
+    return sum(anonymous for anonymous, _ in sizes) + max(sum(shared for _, shared in sizes), in_tmpfs)
+
+
+def _anonymous_and_shared(pid: int) -> tuple[int, int]:
     if not LINUX:
         with contextlib.suppress(psutil.Error):
-            return int(psutil.Process(pid).memory_full_info().uss)
-        return resident_memory(pid)
+            return int(psutil.Process(pid).memory_full_info().uss), 0
+        return resident_memory(pid), 0
     # Kernels before 5.3 have no Pss_Anon.
     for name, fields in (("smaps_rollup", (b"Pss_Anon:", b"Pss_Shmem:")), ("status", (b"RssAnon:", b"RssShmem:"))):
         if sizes := [int(line.split()[1]) for line in _proc(f"{pid}/{name}").splitlines() if line.startswith(fields)]:
-            return sum(sizes) * 1024
-    return 0
+            return sizes[0] * 1024, sum(sizes[1:]) * 1024
+    return 0, 0
+
+
+def tmpfs_memory(processes: Iterable[int]) -> int:
+    """Bytes in every tmpfs that these processes have mounted and this one has not, such as a sandbox's /dev/shm."""
+    if not LINUX:
+        return 0
+    namespaces: dict[str, int] = {}
+    for pid in (os.getpid(), *sorted(processes)):
+        with contextlib.suppress(OSError):
+            namespaces.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), pid)
+    period, used = int(time.monotonic() / _MOUNT_TABLE_SECONDS), {}
+    for namespace, pid in namespaces.items():
+        for device, path in _private_tmpfs(pid, namespace, period) if pid != os.getpid() else ():
+            with contextlib.suppress(OSError):
+                if os.stat(path).st_dev == device:  # Otherwise another mount covers it.
+                    size = os.statvfs(path)
+                    used[device] = (size.f_blocks - size.f_bfree) * size.f_frsize
+    return sum(used.values())
+
+
+@functools.lru_cache(maxsize=4096)
+def _private_tmpfs(pid: int, namespace: str, period: int) -> list[tuple[int, bytes]]:
+    """Devices and paths. `namespace` and `period` are cache keys."""
+    # Rootless Podman's client sees the /dev/shm of all containers, whose source is `shm`.
+    rows = [line.split() for line in _proc(f"{pid}/mountinfo").splitlines() if b" - tmpfs tmpfs " in line]
+    ours = {line.split()[2] for line in _proc("self/mountinfo").splitlines()}
+    return [
+        (
+            os.makedev(*map(int, row[2].split(b":"))),
+            b"/proc/%d/root" % pid + re.sub(rb"\\([0-7]{3})", lambda escape: bytes([int(escape[1], 8)]), row[4]),
+        )
+        for row in rows
+        if row[2] not in ours
+    ]
 
 
 def _tcp_table(process: int | str = "self") -> Iterator[tuple[int, int, bytes, str]]:

@@ -183,8 +183,9 @@ def send(process: Process, number: signal.Signals) -> bool:
 
 
 def memory(processes: Iterable[Process], enough: int) -> int:
-    """Bytes of anonymous and shared memory that a tree uses. Reading those is slow, so the sum of the resident
-    sizes, which is never smaller, is returned where that is below `enough`."""
+    """Bytes of anonymous and shared memory that a tree uses, with its own tmpfs mounts. Reading those is slow, so an
+    upper bound from the resident sizes is returned where that is below `enough`."""
     pids = [process.pid for process in processes]
-    resident = sum(map(host.resident_memory, pids))
-    return resident if resident < enough else sum(map(host.used_memory, pids))
+    in_tmpfs = host.tmpfs_memory(pids)
+    at_most = sum(map(host.resident_memory, pids)) + in_tmpfs
+    return at_most if at_most < enough else host.tree_memory(pids, in_tmpfs)

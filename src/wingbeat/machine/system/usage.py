@@ -34,7 +34,7 @@ def _cpu_seconds(pid: int) -> float:
 
 def _memory(pids: list[int]) -> int:
     """Forked workers share pages, which must count once. That is slow, and needless if one process dominates."""
-    resident = [host.resident_memory(pid) for pid in pids]
-    if sum(resident) <= 1.1 * max(resident):
+    resident, in_tmpfs = [host.resident_memory(pid) for pid in pids], host.tmpfs_memory(pids)
+    if sum(resident) + in_tmpfs <= 1.1 * max(resident):
         return sum(resident)
-    return max(*resident, sum(map(host.used_memory, pids)))
+    return max(*resident, host.tree_memory(pids, in_tmpfs))
