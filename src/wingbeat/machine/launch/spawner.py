@@ -132,6 +132,7 @@ class Spawner:
             log_path=spec.log_path,
             log_limit=spec.log_limit,
             cgroups=self.memory.enter(spec),
+            memory_limit=self.memory.enforced(spec),
             secret_files=spec.secret_files,
             view=[] if spec.view and await self._mount_problem(AT_THE_TOP) else spec.view,
             ports=spec.ports,
