@@ -309,3 +309,26 @@ def test_the_folder_behaves_like_the_bucket(s3: S3, storage: Storage, tmp_path: 
     command = [sys.executable, HERE / "bucket_parity.py", folder, storage.base_uri, "60"]
     done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables, cwd=tmp_path)
     assert (done.returncode, done.stdout) == (0, "no difference\n"), done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.needs("sandboxes")
+def test_a_sandboxed_task_uses_the_servers_aws_profile_and_sees_no_other(s3: S3, tmp_path: pathlib.Path) -> None:
+    server = Server(tmp_path / "data", tmp_path / "home", "--isolation=sandbox", f"--storage=s3://{BUCKET}/profile")
+    (aws := server.home / ".aws").mkdir()
+    (aws / "config").write_text("[profile lab]\nregion=us-east-1")
+    (aws / "credentials").write_text(
+        f"[lab]\naws_access_key_id={s3.access_key}\naws_secret_access_key={s3.secret_key}\n"
+        "[admin]\naws_access_key_id=ADMIN\naws_secret_access_key=x"
+    )
+    (tmp_path / "profile_task.py").write_text(
+        "import boto3, flyte\nenv = flyte.TaskEnvironment('profile')\n"
+        "@env.task\ndef main() -> None:\n    assert boto3.Session().available_profiles == []\n"
+    )
+    endpoints = dict.fromkeys(("FLYTE_AWS_ENDPOINT", "AWS_METADATA_ENDPOINT"), s3.variables["FLYTE_AWS_ENDPOINT"])
+    server.up(AWS_PROFILE="lab", AWS_CONFIG_FILE=str(aws / "config"), AWS_EC2_METADATA_DISABLED="true", **endpoints)
+    try:
+        run = server.start("profile_task", "main", cwd=tmp_path)
+        assert server.finish(run)["phase"] == SUCCEEDED
+    finally:
+        server.stop()

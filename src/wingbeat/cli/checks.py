@@ -31,7 +31,7 @@ from wingbeat.installation import app_proxy, extra_command, install_command
 from wingbeat.sdk.internals import FEATURES
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.quantities import format_size
-from wingbeat.server.config.settings import Settings
+from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
 from wingbeat.tls import EXPIRY_WARNING
 
@@ -362,6 +362,7 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
 
 def _isolation(settings: Settings) -> Iterator[Finding]:
     from wingbeat.server.local.isolation import sandbox_obstacle, wants_sandbox
+    from wingbeat.server.local.sandbox_credentials import sandbox_access
 
     if not wants_sandbox(settings, DataFolder(settings.data_dir)):
         if settings.auth:
@@ -372,7 +373,12 @@ def _isolation(settings: Settings) -> Iterator[Finding]:
         level = Level.FAIL if settings.isolation == "sandbox" else Level.WARN
         yield Finding("isolation", level, "tasks and apps cannot run in sandboxes", obstacle)
     else:
-        yield Finding("isolation", Level.OK, "sandboxes work")
+        try:
+            sandbox_access(settings.storage_uri)
+        except SettingsError as error:
+            yield Finding("isolation", Level.FAIL, "sandboxes cannot use the bucket", str(error))
+        else:
+            yield Finding("isolation", Level.OK, "sandboxes work")
 
 
 def _budget(settings: Settings) -> Iterator[Finding]:

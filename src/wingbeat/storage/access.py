@@ -30,19 +30,17 @@ _TWINS = {
 }
 """Arrow, with which the SDK reads tables, has an S3 client of its own that only knows Amazon's names."""
 
-_KINDS = (
-    frozenset(["FLYTE_AWS_ENDPOINT", "AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"]),
-    frozenset(
-        [
-            "FLYTE_AWS_ACCESS_KEY_ID",
-            "FLYTE_AWS_SECRET_ACCESS_KEY",
-            "AWS_ACCESS_KEY_ID",
-            "AWS_SECRET_ACCESS_KEY",
-            "AWS_SESSION_TOKEN",
-            "AWS_PROFILE",
-        ]
-    ),
+AWS_IDENTITY = frozenset(
+    [
+        "FLYTE_AWS_ACCESS_KEY_ID",
+        "FLYTE_AWS_SECRET_ACCESS_KEY",
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        "AWS_SESSION_TOKEN",
+        "AWS_PROFILE",
+    ]
 )
+_KINDS = (frozenset(["FLYTE_AWS_ENDPOINT", "AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"]), AWS_IDENTITY)
 """Variables that only make sense together: half a key of one account and half of another opens nothing."""
 
 
@@ -60,6 +58,12 @@ def store_config(access: Mapping[str, str]) -> dict[str, str]:
     if style := access.get(_S3_STYLE):
         config["virtual_hosted_style_request"] = "true" if style == "virtual" else "false"
     return config
+
+
+def aws_profile(access: Mapping[str, str], config: Mapping[str, str]) -> str:
+    """The profile that the SDK uses, given this `store_config`; empty if it uses none."""
+    has_key = {"access_key_id", "secret_access_key"} <= config.keys()
+    return access.get("AWS_PROFILE", "") if "AWS_CONFIG_FILE" in access and not has_key else ""
 
 
 def task_variables(access: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:

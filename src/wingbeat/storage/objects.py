@@ -13,7 +13,7 @@ from typing import Any
 import obstore
 from obstore.exceptions import BaseError, NotFoundError
 
-from wingbeat.storage.access import access_variables, store_config
+from wingbeat.storage.access import access_variables, aws_profile, store_config
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
@@ -56,8 +56,7 @@ def _hint(base_uri: str) -> str:
 
 def _profile_options(base_uri: str, access: dict[str, str], config: dict[str, str]) -> dict[str, Any]:
     """Use an AWS profile when the SDK does, so that the server and its tasks have the same identity."""
-    profile = access.get("AWS_PROFILE")
-    if not profile or "AWS_CONFIG_FILE" not in access or {"access_key_id", "secret_access_key"} <= config.keys():
+    if not (profile := aws_profile(access, config)):
         return {}
     try:
         session = importlib.import_module("boto3").Session(profile_name=profile, region_name=access.get("AWS_REGION"))

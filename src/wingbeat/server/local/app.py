@@ -51,6 +51,7 @@ from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.image_access import build_access, confined_containers
 from wingbeat.server.local.images import care_for
 from wingbeat.server.local.process_metrics import ProcessMetrics
+from wingbeat.server.local.sandbox_credentials import task_storage_variables
 from wingbeat.server.local.sandboxes import sandboxes
 from wingbeat.server.runtime import (
     configure_logging as configure_logging,
@@ -59,7 +60,7 @@ from wingbeat.server.runtime import (
     run_until_told,
 )
 from wingbeat.server.web.gate import seen_from_here
-from wingbeat.server.wiring import NAMESPACE, TaskSecrets, run_is_active, storage_variables
+from wingbeat.server.wiring import NAMESPACE, TaskSecrets, run_is_active
 from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.stores import SqlStore
 
@@ -138,7 +139,7 @@ class Server(Assembly):
         )
         processes = ProcessSettings(
             contract=self._contract,
-            storage_access=storage_variables(settings.storage_uri, data),
+            storage_access=task_storage_variables(settings),
             places=self._places,
             log_path=logs.path,
             log_tail=logs.tail,

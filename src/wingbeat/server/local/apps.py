@@ -33,8 +33,8 @@ from wingbeat.scheduling.eviction import evictor_of
 from wingbeat.server.config.fields import DEFAULT_APPS_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_free
+from wingbeat.server.local.sandbox_credentials import task_storage_variables
 from wingbeat.server.web.gate import is_loopback, seen_from_here
-from wingbeat.server.wiring import storage_variables
 
 log = structlog.get_logger("wingbeat.apps")
 
@@ -168,7 +168,7 @@ def app_serving(
     launch = LaunchSettings(
         interpreter=str(settings.python),
         places=places,
-        storage_access=storage_variables(settings.storage_uri, data),
+        storage_access=task_storage_variables(settings),
         log_limit=settings.log_limit,
     )
     backend = LocalBackend(

@@ -19,6 +19,7 @@ from wingbeat.plugins.process import Places
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.local.sandbox_credentials import sandbox_access
 from wingbeat.server.local.sandboxes import program_paths
 from wingbeat.storage import access_variables
 
@@ -27,9 +28,9 @@ _HOST_ONLY = re.compile(r"TMPDIR|XDG_.*|(DOCKER|CONTAINERS?)_.*|REGISTRY_AUTH_FI
 
 def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | None]:
     """The builder's private variables, and its isolation under `--isolation sandbox`."""
-    variables, storage = build_variables(os.environ), access_variables(settings.storage_uri, os.environ)
+    variables = build_variables(os.environ)
     if settings.isolation != "sandbox":
-        return variables | storage, None
+        return variables | access_variables(settings.storage_uri, os.environ), None
     # Apart from the projects' download caches, which their tasks can write.
     caches, managed = settings.data_dir / "caches" / "_builds", pythons.managed_folder()
     caches.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -52,7 +53,8 @@ def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | N
         per_project=settings.auth,
     )
     paths = {"HOME": Path.home(), "UV_PYTHON_INSTALL_DIR": managed, "UV_CACHE_DIR": caches / BASE_CACHE}
-    return variables | {name: str(path) for name, path in paths.items()} | storage, isolation
+    variables |= {name: str(path) for name, path in paths.items()}
+    return variables | sandbox_access(settings.storage_uri), isolation
 
 
 def _index_configuration(variables: Mapping[str, str]) -> Iterator[Path]:

@@ -25,8 +25,8 @@ from wingbeat.server.config.shares import SharedPath, parse_paths, parse_ports
 from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.isolation import find_slirp4netns
+from wingbeat.server.local.sandbox_credentials import sandbox_access
 from wingbeat.server.local.sandbox_storage import storage_mounts
-from wingbeat.storage import access_variables
 
 _ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *sys.path]))"
 
@@ -36,9 +36,10 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
     paths, ports = parse_paths(settings.share), parse_ports(settings.share_port)
     hidden = [*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder])]
     hidden_paths = tuple(sorted({os.path.realpath(path) for path in hidden}))
-    access = access_variables(settings.storage_uri, os.environ)
+    access = sandbox_access(settings.storage_uri)
     endpoints = [urlsplit(value) for name, value in access.items() if "ENDPOINT" in name]
-    programs = functools.cache(lambda: [*program_paths(str(settings.python)), *_named_by_variables(access)])
+    named = _named_by_variables(access)
+    programs = functools.cache(lambda: [*program_paths(str(settings.python)), *named])
 
     def shared(project: str) -> list[SharedPath]:
         return sorted((each for each in paths if each.project in ("", project)), key=lambda each: each.writable)
@@ -63,7 +64,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
             *(Forward("127.0.0.1", each.port) for each in ports if each.project in ("", project)),
         ]
 
-    revision = [settings.share, settings.auth, settings.storage_uri, settings.domains, hidden_paths]
+    revision = [settings.share, settings.auth, settings.storage_uri, settings.domains, hidden_paths, named]
     return Sandboxes(
         slirp4netns=find_slirp4netns() or "slirp4netns",
         default=Scope(DEFAULT_ORG, settings.project),
