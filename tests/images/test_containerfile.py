@@ -66,6 +66,7 @@ def test_a_task_in_a_container_sees_the_storage_its_variables_and_nothing_secret
     made = place.within(launch(secret_env={"TOKEN": "moss"}))
     assert made.argv[:3] == ("podman", "run", "--rm") and "--volume=/data/storage:/data/storage" in made.argv
     assert {"--env=TOKEN", "--env=COLOR", "--env=PATH=/own", "--env=WINGBEAT_TOKEN"} <= set(made.argv)
+    assert "--security-opt=label=disable" in made.argv
     assert "moss" not in " ".join(made.argv) and made.env["PATH"] != "/own"
     assert made.argv[-4:] == ("/run/wingbeat/sdk/adapter.py", "a0", "--inputs", "x")
 

@@ -1,8 +1,12 @@
 """What runs a container's command, as command lines."""
 
-import msgspec
+import subprocess
 
-from wingbeat.plugins.container.engines import INPUTS, OUTPUTS, Container, _sandbox, words
+import msgspec
+import pytest
+from structlog.testing import capture_logs
+
+from wingbeat.plugins.container.engines import INPUTS, OUTPUTS, Container, _sandbox, choose, words
 
 CONTAINER = Container(
     name="c1",
@@ -38,3 +42,23 @@ def test_a_sandbox_has_gpu_devices_only_when_the_task_requests_some():
         container = msgspec.structs.replace(CONTAINER, gpus=gpus)
         line = _sandbox(container, lambda folder: [("/dev/nvidia3", ""), ("/dev/sda", "")], lambda path: True)
         assert ("/dev/nvidia3" in line, "/dev/sda" in line) == (bool(gpus), False)
+
+
+PODMAN = """#!/bin/sh
+case "$*" in *--volume=*) case "$*" in *label=disable*) ;; *) echo 'Permission denied' >&2; exit 1;; esac;; esac
+case "$*" in *--cpus=*) [ "$CONTROLLER" = cpu ] || { echo 'controller `cpu` is not available' >&2; exit 126; };; esac
+"""
+
+
+@pytest.mark.parametrize("controller", ["", "cpu"])
+async def test_podman_runs_a_task_under_selinux_and_limits_cpus_only_where_it_can(tmp_path, monkeypatch, controller):
+    (tmp_path / "podman").write_text(PODMAN)
+    (tmp_path / "podman").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("CONTROLLER", controller)
+    container = msgspec.structs.replace(CONTAINER, cpus=2, mounts=(("/in", "/var/inputs"),))
+    with capture_logs() as logs:
+        line = words(await choose("auto"), container)
+    assert subprocess.run(line).returncode == 0
+    assert ("--cpus=2" in line) == bool(controller) and "--memory=1073741824" in line
+    assert [each["event"] for each in logs] == ([] if controller else ["container_cpu_limits_ignored"])

@@ -34,6 +34,7 @@ from wingbeat.machine import DATA_VARIABLE, SECRETS_FOLDER, TOKEN_VARIABLE, Laun
 from wingbeat.machine.launch.variables import FOR_CONTAINERS
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.container import client_variables, ending
+from wingbeat.plugins.container.engines import NO_SELINUX_LABEL
 from wingbeat.plugins.process import Place
 from wingbeat.plugins.process.frameworks import DRIVER
 from wingbeat.storage import COPYING_SCRIPT
@@ -139,6 +140,7 @@ class ContainerBuilder:
         secrets += [f"--secret=id={name},type=env,src=_SECRET_{name}" for name in values]
         variables = {f"_SECRET_{name}": value for name, value in values.items()}
         arguments = ["build", "--network=host", f"--tag={image}", f"--file={file}", *(["--no-cache"] if force else [])]
+        arguments += [NO_SELINUX_LABEL] if self._engine == "podman" else []  # BuildKit refuses the option.
         ended = self._run([*arguments, *secrets, str(folder)], variables)
         if ended.code and NO_ROOM in ended.said:
             raise DiskFull
@@ -206,7 +208,7 @@ class Containers:
         # Who it is for the server and its files: podman's root is whoever started it, docker's is the real one.
         user = "0:0" if self.engine == "podman" else f"{os.getuid()}:{os.getgid()}"
         argv = [
-            *(self.engine, "run", "--rm", f"--name={spec.token}", "--network=host", f"--user={user}"),
+            *(self.engine, "run", "--rm", f"--name={spec.token}", "--network=host", f"--user={user}", NO_SELINUX_LABEL),
             *(f"--env={name}" for name in names),
             *(f"--env={name}={value}" for name, value in own.items()),
             *(f"--volume={volume}" for volume in volumes),

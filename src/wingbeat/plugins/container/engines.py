@@ -10,13 +10,16 @@ from pathlib import Path
 from typing import Literal
 
 import msgspec
+import structlog
 
 from wingbeat.machine.system.seen import explain
 
 Choice = Literal["auto", "podman", "docker", "sandbox", "host"]
+NO_SELINUX_LABEL = "--security-opt=label=disable"
+"""SELinux denies labelled containers their volumes. Relabelling would permanently change the storage folder."""
 TRIALS = {
     # This computer's own files as an image: podman may be there and yet unable to start anything.
-    "podman": ("podman", "run", "--rm", "--network=host", "--rootfs", "/:O", "true"),
+    "podman": ("podman", "run", "--rm", "--network=host", NO_SELINUX_LABEL, "--rootfs", "/:O", "true"),
     "docker": ("docker", "version", "--format", "{{.Server.Version}}"),
     "sandbox": ("bwrap", "--ro-bind", "/", "/", "--dev", "/dev", "true"),
 }
@@ -32,6 +35,8 @@ INSTALL = {
     "docker": "apt-get install docker.io",
     "sandbox": "apt-get install bubblewrap",
 }
+_applies_cpu_limits: dict[str, bool] = {}
+"""By engine, as `choose` found it. Rootless Podman refuses `--cpus` unless it is delegated the cpu controller."""
 
 
 class NoEngine(Exception):
@@ -58,7 +63,10 @@ class Container(msgspec.Struct, frozen=True, kw_only=True):
 
 async def works(engine: str) -> str:
     """Why an engine does not work here; empty when it does."""
-    trial = TRIALS[engine]
+    return await _problem(TRIALS[engine])
+
+
+async def _problem(trial: Sequence[str]) -> str:
     if shutil.which(trial[0]) is None:
         return f"{trial[0]} is not installed"
     process = await asyncio.create_subprocess_exec(
@@ -83,6 +91,8 @@ async def choose(choice: Choice) -> str:
     for engine in wanted:
         why = await works(engine)
         if not why:
+            if engine == "podman":
+                await _try_cpu_limit(engine)
             return engine
         problems.append(explain(why) if engine == "sandbox" and shutil.which("bwrap") else why)
     missing = [engine for engine in wanted if shutil.which(TRIALS[engine][0]) is None]
@@ -91,6 +101,15 @@ async def choose(choice: Choice) -> str:
         f"{'; '.join(problems)}. {advice}. Or run such commands directly on this machine, without isolation: wingbeat "
         "up --containers host"
     )
+
+
+async def _try_cpu_limit(engine: str) -> None:
+    program, verb, *rest = TRIALS[engine]
+    problem = await _problem((program, verb, "--cpus=1", *rest))
+    _applies_cpu_limits[engine] = not problem
+    if problem:
+        remedy = "delegate the cpu cgroup controller to the server's user; see docs/tasks/containers.md"
+        structlog.get_logger(__name__).warning("container_cpu_limits_ignored", problem=problem, remedy=remedy)
 
 
 def words(engine: str, container: Container) -> list[str]:
@@ -119,7 +138,7 @@ def ending(engine: str, name: str) -> list[str]:
 
 
 def _engine(engine: str, container: Container) -> list[str]:
-    limits = [f"--cpus={container.cpus:g}"] if container.cpus else []
+    limits = [f"--cpus={container.cpus:g}"] if container.cpus and _applies_cpu_limits.get(engine, True) else []
     limits += [f"--memory={container.memory}"] if container.memory else []
     devices = [GPU.format(number) for number in range(container.gpus)]
     if engine == "podman":
@@ -128,7 +147,7 @@ def _engine(engine: str, container: Container) -> list[str]:
         limits.append(f'--gpus="device={",".join(devices)}"')  # Docker parses the value as CSV
     entry = [f"--entrypoint={container.command[0]}"] if container.command else []
     return [
-        *(engine, "run", "--rm", f"--name={container.name}", "--network=host"),
+        *(engine, "run", "--rm", f"--name={container.name}", "--network=host", NO_SELINUX_LABEL),
         *limits,
         *(f"--env={name}" for name in container.variables),
         *(f"--volume={placeholder}:{path}" for placeholder, path in container.mounts),
