@@ -1,6 +1,9 @@
 """What Knative is given to run, as Flyte's own server gives it; and what is refused before Knative sees it."""
 
 import pytest
+from flyte.app import Parameter
+from flyte.app._parameter import SerializableParameterCollection
+from flyte.io import Dir, File
 from flyteidl2.app.app_definition_pb2 import (
     AutoscalingConfig,
     Concurrency,
@@ -322,3 +325,38 @@ def test_what_knative_has_noted_stays_and_what_a_stop_has_left_goes(convert):
 def test_a_stop_never_touches_the_upper_limit_which_knative_takes_for_none_at_zero() -> None:
     (scale,) = [stopped()["spec"]["template"]["metadata"]["annotations"]]
     assert scale == {"autoscaling.knative.dev/min-scale": "0", "autoscaling.knative.dev/initial-scale": "0"}
+
+
+def downloading(*mounts):
+    given = [Parameter(name=f"p{n}", value=kind(path="s3://b/x"), mount=at) for n, (kind, at) in enumerate(mounts)]
+    return ["fserve", "--parameters", SerializableParameterCollection.from_parameters(given).to_transport, "--"]
+
+
+@pytest.mark.parametrize(
+    ("mounts", "folders"),
+    [
+        ([(File, "/models/")], ["/models"]),
+        ([(Dir, "/mnt/a"), (Dir, "/models/b/"), (File, "//models/"), (File, "/models/c.bin")], ["/mnt/a", "/models"]),
+        ([(File, "/service/config.json"), (File, "/model.bin"), (Dir, "model")], []),
+        ([(Dir, at) for at in ("/", "/dev", "/app", "/usr/local/", "/home/flyte/", "/tmp/m", "/x/../root")], []),
+    ],
+)
+def test_a_mounted_folder_gets_a_volume_unless_that_could_hide_files_of_the_image(convert, mounts, folders):
+    spec = convert(container=container(args=downloading(*mounts))).template["spec"]
+    mounted = spec["containers"][0].get("volumeMounts", [])
+    assert [each["mountPath"] for each in mounted] == folders
+    assert spec.get("volumes", []) == [{"name": each["name"], "emptyDir": {}} for each in mounted]
+    assert len({each["name"] for each in mounted}) == len(folders)
+
+
+def test_the_volumes_and_working_folder_of_a_pod_template_are_not_covered(convert):
+    own = {
+        "name": "app",
+        "args": downloading((Dir, "/data"), (Dir, "/data/model"), (File, "/service/"), (Dir, "/models")),
+        "workingDir": "/service/web",
+        "volumeMounts": [{"name": "data", "mountPath": "/data/"}],
+    }
+    body = {"containers": [{"name": "side", "image": "x"}, own], "volumes": [{"name": "data", "emptyDir": {}}]}
+    side, app = convert(Spec(pod=K8sPod(pod_spec=ParseDict(body, Struct())))).template["spec"]["containers"]
+    assert [each["mountPath"] for each in app["volumeMounts"]] == ["/data/", "/models"]
+    assert "volumeMounts" not in side

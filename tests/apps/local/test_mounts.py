@@ -113,3 +113,47 @@ def test_a_mount_that_would_hide_what_the_app_needs_is_refused(mount: str) -> No
 
 def test_a_relative_mount_needs_no_namespace() -> None:
     assert parameter_view(with_parameter(Path("code"), Dir(path="/a"), "model"), sys.executable, {}) == ()
+
+
+MODEL_SERVER = """
+import http.server, os, shutil, sys
+
+remote, local = (os.environ[f"FLYTE_MODEL_LOADER_{end}_MODEL_PATH"] for end in ("REMOTE", "LOCAL"))
+shutil.copytree(remote, local, dirs_exist_ok=True)
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(" ".join(os.listdir(sys.argv[1])).encode())
+
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+
+
+@pytest.mark.parametrize("namespaces", [pytest.param(True, marks=pytest.mark.needs("user namespaces")), False])
+async def test_streamed_models_do_not_share_the_loaders_folder(house: House, monkeypatch, namespaces: bool) -> None:
+    """The parameter, variable and command are those of the vLLM plugin with `stream_model=True`."""
+
+    async def blocked(self: Spawner, folder: str) -> str:
+        return "creating a mount namespace: Operation not permitted"
+
+    if not namespaces:
+        monkeypatch.setattr(Spawner, "_mount_problem", blocked)
+    program = "import flyte.app\napp = flyte.app.AppEnvironment(name='hello')"
+    code = bundle(house.root, program=program, engine=MODEL_SERVER)
+    with tempfile.TemporaryDirectory(dir="/tmp") as shared:
+        folder = f"{shared}/flyte/model"
+        env = {**ENDPOINT, "FLYTE_MODEL_LOADER_LOCAL_MODEL_PATH": folder}
+        async with house.open(mode="zygote") as backend:
+            for app in (HELLO, OTHER):
+                (model := house.root / f"model-{app.name}").mkdir()
+                (model / f"{app.name}.jinja").touch()
+                source = "FLYTE_MODEL_LOADER_REMOTE_MODEL_PATH"
+                parameter = Parameter(name="model_path", value=str(model), env_var=source, download=False)
+                given = SerializableParameterCollection.from_parameters([parameter]).to_transport
+                name, *options = fserve(code, sys.executable, "engine.py", folder)
+                await backend.apply(revision(app=app, argv=(name, "--parameters", given, *options), env=env))
+                await house.ready(app=app)
+            assert [await house.plane.ask(app) for app in (HELLO, OTHER)] == ["hello.jinja", "other.jinja"]
+        assert not Path(folder).exists()

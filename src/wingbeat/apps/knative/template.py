@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import copy
 import math
+import posixpath
+from pathlib import PurePosixPath
 from typing import Any
 
 import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Revision
+from wingbeat.apps.mounts import private_mounts
 from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.plugins.pod import (
     LABEL_SECRETS,
@@ -42,6 +45,8 @@ RESERVED_PORTS = frozenset([8008, 8012, 8013, 8022, 9090, 9091])
 RESERVED_VARIABLES = frozenset(["PORT", "K_SERVICE", "K_CONFIGURATION", "K_REVISION"])
 _CONTAINER_SECURITY = ("runAsUser", "runAsGroup", "runAsNonRoot", "seccompProfile")
 """Fields of a pod's security context that containers have too."""
+_IMAGE_FOLDERS = "app bin code dev etc home lib lib64 opt proc root run sbin src srv sys tmp usr var workspace"
+"""Top-level folders in which images keep their files. They include the mount paths that Knative reserves."""
 
 
 class TemplateSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,6 +95,7 @@ class Templates:
             pod, labels = apply_platform(pod, labels, pods, primary=primary, extended=extended)
         except PermanentPluginError as error:
             raise InvalidRequest(f"the app {app.name!r} cannot run as a pod: {error.message}") from None
+        _mount_volumes(pod, primary, revision)
         _secure_containers(pod)
         account = spec.security_context.run_as.k8s_service_account or self._settings.default_service_account
         if account:
@@ -165,6 +171,29 @@ def _variables(revision: Revision, given: list[Json]) -> list[Json]:
                 f"the app {revision.app.name!r} sets the environment variable {name}, which Knative reserves; rename it"
             )
     return [*filled, *({"name": name, "value": value} for name, value in revision.env.items())]
+
+
+def _mount_volumes(pod: Json, primary: str, revision: Revision) -> None:
+    """A container's files are private already, but a user other than root can write to few folders. An `emptyDir` is
+    writable, but hides what the image has there, so only a folder that the app names for its downloads gets one."""
+    try:
+        mounts = private_mounts(revision.argv, revision.env)
+    except ValueError:
+        return  # The image's `fserve` may be able to read them, and reports it otherwise.
+    own = next(each for each in pod["containers"] if each.get("name") == primary or len(pod["containers"]) == 1)
+    folders = {PurePosixPath("/", posixpath.normpath(each.path).lstrip("/")) for each in mounts if each.is_folder}
+    for number, folder in enumerate(sorted(folders)):
+        mounted = own.get("volumeMounts") or []
+        if (
+            folder == folder.parent
+            or folder.parts[1] in _IMAGE_FOLDERS.split()
+            or PurePosixPath(own.get("workingDir") or "/").is_relative_to(folder)
+            or any(folder.is_relative_to(each.get("mountPath", "")) for each in mounted)
+        ):
+            continue
+        name = f"wingbeat-mount-{number}"
+        pod["volumes"] = [*(pod.get("volumes") or []), {"name": name, "emptyDir": {}}]
+        own["volumeMounts"] = [*mounted, {"name": name, "mountPath": str(folder)}]
 
 
 def _with_gpu(container: Json, gpu: str) -> None:

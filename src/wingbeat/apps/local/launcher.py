@@ -19,7 +19,7 @@ from flyteidl2.core.tasks_pb2 import Container, RuntimeMetadata, TaskTemplate
 
 from wingbeat.apps.backend import AppId, Revision, Secrets
 from wingbeat.apps.local.commands import at_port, checks_port, with_main_command
-from wingbeat.apps.local.mounts import downloaded_paths, parameter_view
+from wingbeat.apps.local.mounts import downloaded_paths, parameter_view, with_relative_model_folder
 from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
 from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
@@ -88,6 +88,14 @@ class Launcher:
     async def launch(self, revision: Revision, instance: Instance, log_path: str) -> str:
         """Have the replica started, or return what it waits for. Raises LaunchError where it never can be, and OSError
         where it cannot now."""
+        try:
+            return await self._launch(revision, instance, log_path)
+        except LaunchError as error:
+            if error.code != "MountUnsupported" or (moved := with_relative_model_folder(revision)) is revision:
+                raise
+        return await self._launch(moved, instance, log_path)
+
+    async def _launch(self, revision: Revision, instance: Instance, log_path: str) -> str:
         template = _template(revision)
         id, token = action_of(revision.app, instance.name), token_of(instance.name)
         try:
@@ -105,9 +113,9 @@ class Launcher:
             # The port stays, and it listens for this computer only.
             ports = {} if instance.by_command else {seen: seen}
         env = {**place.variables, **revision.env, "PORT": str(seen)}
+        mounts = parameter_view(argv, place.interpreter, self._settings.storage_access, env)
         if revision.read_only_parameters:
             env[LINKED_VARIABLE] = json.dumps(downloaded_paths(argv))
-        mounts = parameter_view(argv, place.interpreter, self._settings.storage_access)
         launch = {**place.launch, "view": (*place.launch.get("view", ()), *mounts)}
         # It holds what it has for as long as it likes, like a task that waits: nothing may count on its end.
         self._machine.set_waiting(id, True)

@@ -1,23 +1,20 @@
-"""`Parameter(mount=...)`: the folders that `fserve` downloads into, which each replica must have to itself."""
+"""Renders an app's private mounts on this machine, as entries of a mount namespace."""
 
 from __future__ import annotations
 
-import base64
-import gzip
 import os
 import tempfile
-import zlib
 from collections.abc import Mapping, Sequence
-from io import BytesIO
-from itertools import pairwise
 from pathlib import Path
 
 import msgspec
 
+from wingbeat.apps.backend import Revision
+from wingbeat.apps.mounts import MODEL_FOLDER, parameters, private_mounts
 from wingbeat.machine import LaunchError
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE, STORAGE_VARIABLE, local_path
 
-_MAX_BYTES = 16 << 20
+_RELATIVE_MODEL_FOLDER = "./.flyte-model"
 _SYSTEM = {
     Path(top, name)
     for top in ("/", "/usr", "/usr/local")
@@ -27,38 +24,27 @@ _SYSTEM = {
 """No program runs once these are replaced with an empty folder."""
 
 
-class _Parameter(msgspec.Struct):
-    name: str
-    value: str = ""
-    type: str = "string"
-    download: bool = False
-    dest: str | None = None
-
-
-class _Parameters(msgspec.Struct):
-    parameters: list[_Parameter] = []
-
-
 def parameter_view(
-    argv: Sequence[str], interpreter: str, storage_access: Mapping[str, str]
+    argv: Sequence[str], interpreter: str, storage_access: Mapping[str, str], env: Mapping[str, str] | None = None
 ) -> tuple[tuple[str, str], ...]:
-    """The entries of `LaunchSpec.view` for an app's command. Raises LaunchError."""
+    """The entries of `LaunchSpec.view` for an app's command and environment. Raises LaunchError."""
     storage, launches = (storage_access.get(name) for name in (STORAGE_VARIABLE, LAUNCHES_VARIABLE))
     reserved = [Path(interpreter).parent.parent.resolve()]
     reserved = [path for path in reserved if path not in _SYSTEM]
     data = [Path(launches).parent.resolve()] if launches else []
     reserved += data + ([Path(storage).resolve()] if storage else [])
     folders = set()
-    for parameter in _parameters(argv):
-        mount = parameter.dest or ""
-        if not parameter.download or not mount.startswith("/") or "\0" in mount:
-            continue  # A relative path is in the replica's own working folder.
-        is_folder = parameter.type == "directory" or mount.endswith("/") or os.path.isdir(mount)  # noqa: PTH112 (never raises)
-        folder = Path(os.path.realpath(mount if is_folder else Path(mount).parent))
+    try:
+        mounts = private_mounts(argv, env or {})
+    except ValueError as error:
+        raise LaunchError("InvalidCommand", str(error)) from None
+    for mount in mounts:
+        is_folder = mount.is_folder or os.path.isdir(mount.path)  # noqa: PTH112 (never raises)
+        folder = Path(os.path.realpath(mount.path if is_folder else Path(mount.path).parent))
         if folder in _SYSTEM or any(map(folder.is_relative_to, reserved)):
             raise LaunchError(
                 "InvalidMount",
-                f"its parameter {parameter.name!r} is mounted at {mount}, but a replica cannot have its own {folder}, "
+                f"its {mount.origin} is mounted at {mount.path}, but a replica cannot have its own {folder}, "
                 "which the system or the server needs. Mount it in a folder of its own: mount='/models/'",
             )
         folders.add(folder)
@@ -70,22 +56,14 @@ def parameter_view(
 
 
 def downloaded_paths(argv: Sequence[str]) -> list[str]:
-    """The stored files and folders that an app's command downloads. Raises LaunchError."""
-    return [os.path.normpath(local_path(each.value)) for each in _parameters(argv) if each.download]
+    """The stored files and folders that an app's command downloads. Call `parameter_view` first: it checks `argv`."""
+    return [os.path.normpath(local_path(each.value)) for each in parameters(argv) if each.download]
 
 
-def _parameters(argv: Sequence[str]) -> list[_Parameter]:
-    if not argv or Path(argv[0]).name != "fserve":
-        return []
-    options = argv[: argv.index("--")] if "--" in argv else argv
-    given = [value for name, value in pairwise(options) if name in ("--parameters", "-p")]
-    given += [word.partition("=")[2] for word in options if word.startswith("--parameters=")]
-    if not given or not given[-1]:
-        return []
-    try:
-        with gzip.GzipFile(fileobj=BytesIO(base64.b64decode(given[-1]))) as file:
-            return msgspec.json.decode(file.read(_MAX_BYTES), type=_Parameters).parameters
-    except (ValueError, OSError, EOFError, zlib.error, msgspec.MsgspecError) as error:
-        raise LaunchError(
-            "InvalidCommand", f"the --parameters of its command cannot be read ({error}); deploy it with the Flyte SDK"
-        ) from None
+def with_relative_model_folder(revision: Revision) -> Revision:
+    """For hosts without mount namespaces: the model plugins, unlike a parameter's `mount`, let no user choose it."""
+    folder = revision.env.get(MODEL_FOLDER)
+    if folder is None:
+        return revision
+    argv = tuple(_RELATIVE_MODEL_FOLDER if word == folder else word for word in revision.argv)
+    return msgspec.structs.replace(revision, argv=argv, env={**revision.env, MODEL_FOLDER: _RELATIVE_MODEL_FOLDER})
