@@ -12,29 +12,20 @@ import os
 import re
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote, quote_plus
 
 from . import internals
+from .secret_forms import forms
 
 FEATURE = "secret masking"
 SOURCES_VARIABLE = "_WINGBEAT_SECRET_SOURCES"
 """A JSON list of the variable names and absolute file paths that hold the task's secrets."""
 MASK = "***"
-_SHORTEST_LINE = 8
-"""Shorter lines of a multi-line secret, such as the braces of a JSON key, are not masked on their own."""
 _values: set[bytes] = set()
 
 
 def masked(text: str, values: set[bytes]) -> str:
-    """`text` without the values and their lines, whether they are plain, escaped by repr or JSON, or URL-encoded."""
-    forms: set[str] = set()
-    for value in values:
-        lines = [line.strip() for line in value.splitlines() if len(line.strip()) >= _SHORTEST_LINE]
-        for part in (value.strip(), *lines):
-            plain = part.decode(errors="replace")
-            forms |= {plain, repr(plain)[1:-1], repr(plain + '"')[1:-2], repr(part)[2:-1], json.dumps(plain)[1:-1]}
-            forms |= {quote(part), quote(part, safe=""), quote_plus(part)}
-    present = sorted((form for form in forms if form and form in text), key=len, reverse=True)
+    """`text` without any of the values' forms."""
+    present = sorted({form for value in values for form in forms(value) if form in text}, key=len, reverse=True)
     return re.sub("|".join(map(re.escape, present)), MASK, text) if present else text
 
 

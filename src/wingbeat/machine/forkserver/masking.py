@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
-from urllib.parse import quote, quote_plus
+
+from ...sdk.secret_forms import MIN_LENGTH as MIN_LENGTH
+from ...sdk.secret_forms import MIN_LINE_LENGTH as MIN_LINE_LENGTH
+from ...sdk.secret_forms import forms
 
 MASK = b"***"
-MIN_LENGTH = 4
-"""Masking a shorter value would garble ordinary text, and give the value away by where the masks appear."""
-MIN_LINE_LENGTH = 8
-"""The same for one line of a multi-line value, such as the brace of a JSON file."""
 
 
 def spellings(value: bytes) -> set[bytes]:
-    """How a value appears in a line of output: as it is, or escaped by repr, JSON or a URL."""
+    """How a value appears in output. A binary value and its lines also appear undecoded."""
     value = value.strip()
     if len(value) < MIN_LENGTH:
         return set()
-    text = value.decode(errors="replace")
-    escaped = (repr(text)[1:-1], repr(value)[2:-1], json.dumps(text)[1:-1], quote(value), quote(value, safe=""))
     lines = {line.strip() for line in value.splitlines() if len(line.strip()) >= MIN_LINE_LENGTH}
-    return {value, quote_plus(value).encode(), *lines, *(each.encode() for each in escaped)}
+    return {value, *lines, *(each.encode() for each in forms(value))}
 
 
 class Masker:
