@@ -383,7 +383,12 @@ def _isolation(settings: Settings) -> Iterator[Finding]:
 
 def _budget(settings: Settings) -> Iterator[Finding]:
     from wingbeat.machine import BudgetSettings
+    from wingbeat.machine.system import gpus
 
+    if settings.gpus != 0 and not gpus.load_driver():
+        detail = "an NVIDIA driver is installed, but /dev/nvidia-uvm is missing, so tasks cannot use CUDA"
+        todo = "run `sudo nvidia-modprobe -u -c 0` and `nvidia-smi`, then restart the server; or set --gpus 0"
+        yield Finding("GPUs", Level.WARN, detail, todo)
     found = BudgetSettings.of_this_computer()
     yield Finding(
         "resources", Level.OK, f"CPUs: {found.cpus:g}, memory: {format_size(found.memory)}, GPUs: {found.gpus}"

@@ -2,11 +2,32 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import shutil
+import subprocess
 from pathlib import Path
 
 VARIABLE = "CUDA_VISIBLE_DEVICES"
+_LOADERS = (("nvidia-modprobe", "-u", "-c", "0"), ("nvidia-smi", "-L"))
+"""The first creates `/dev/nvidia-uvm`, the second the node of every GPU."""
+_LOAD_SECONDS = 30
+
+
+def load_driver() -> bool:
+    """Create the device nodes that the driver leaves to its first user after a reboot. That takes a setuid program,
+    which tasks cannot run in a sandbox or user namespace. False if a driver is installed and CUDA still lacks nodes."""
+    if os.environ.get(VARIABLE) == "" or Path("/dev/dxg").exists():  # WSL has no other node.
+        return True
+    nodes, cards = list(Path("/dev").glob("nvidia[0-9]*")), list(Path("/proc/driver/nvidia/gpus").glob("*"))
+    if Path("/dev/nvidia-uvm").exists() and len(nodes) >= max(1, len(cards)):
+        return True  # `nvidia-smi` can take seconds.
+    commands = [command for command in _LOADERS if shutil.which(command[0])]
+    for command in commands:
+        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_LOAD_SECONDS)
+    return Path("/dev/nvidia-uvm").exists() or not (commands or Path("/dev/nvidiactl").exists())
 
 
 def visible() -> tuple[str, ...]:
@@ -28,6 +49,8 @@ def visible() -> tuple[str, ...]:
 
 def select(count: int | None) -> tuple[str, ...]:
     """The first `count` visible GPUs, or all. Raises ValueError if fewer are known to be visible."""
+    if count != 0:
+        load_driver()
     devices = visible()
     if count is None or count <= len(devices):
         return devices[:count]
