@@ -1,9 +1,11 @@
 """The confidential parts of a secret are masked once a program has parsed it, in logs and errors alike."""
 
+import io
 import json
 
 import pytest
 
+from wingbeat.images.running import Log
 from wingbeat.machine.forkserver.masking import Masker
 from wingbeat.sdk.masking import masked
 
@@ -11,8 +13,10 @@ LOGIN = {"user": "reporting", "password": "made-up", "port": 5432, "ssl": True, 
 HARMLESS = "reporting 5432 true True db-1.example.com orders require Bearer https://example.com/token my-project-123456"
 
 
-@pytest.fixture(params=["log", "error"])
+@pytest.fixture(params=["log", "error", "build log"])
 def mask(request):
+    if request.param == "build log":
+        return lambda text, secret: Log(io.StringIO(), [secret]).clean(text)
     if request.param == "log":
         return lambda text, secret: Masker([secret.encode()]).mask(text.encode()).decode()
     return lambda text, secret: masked(text, {secret.encode()})

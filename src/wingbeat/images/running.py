@@ -11,12 +11,12 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
-from urllib.parse import quote
 
 import msgspec
 
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.limits import Limits, size_text
+from wingbeat.sdk.secret_forms import forms
 
 _LOOK_SECONDS = 0.2
 PROGRESS_SECONDS = 10.0
@@ -40,8 +40,8 @@ class Log:
             self.hide(value)
 
     def hide(self, value: str) -> None:
-        """Never show this value, nor its lines, nor its form in a URL."""
-        for part in {value, quote(value, safe=""), *value.splitlines()}:
+        """Never show this value, nor its lines, confidential parts or escaped forms."""
+        for part in {value, *value.splitlines(), *forms(value.encode(errors="replace"))}:
             if len(part.strip()) >= 3:
                 self._hidden.append(part)
         self._hidden.sort(key=len, reverse=True)
