@@ -11,4 +11,4 @@ install, main = _adapter["install"], _adapter["main"]
 
 
 def install_downloads() -> str:
-    return str(_adapter["_module"]("storage").install())
+    return str(_adapter["load"]("sdk.storage").install())

@@ -34,20 +34,13 @@ def main() -> None:
     folder = __file__.rpartition("/")[0]
     sys.path[:] = [entry for entry in sys.path if entry != folder]
 
-    import importlib.machinery
-    import importlib.util
     import json
+    import runpy
 
-    package = importlib.machinery.ModuleSpec("_wingbeat", None, is_package=True)
-    package.submodule_search_locations = [folder.rpartition("/")[0]]
-    sys.modules["_wingbeat"] = importlib.util.module_from_spec(package)
-    # An empty package, because the real one imports the server's dependencies.
-    package = importlib.machinery.ModuleSpec("_wingbeat.machine", None, is_package=True)
-    package.submodule_search_locations = [folder]
-    sys.modules["_wingbeat.machine"] = importlib.util.module_from_spec(package)
+    load = runpy.run_path(f"{folder.rpartition('/')[0]}/sdk/adapter.py")["load"]
     configuration = json.loads(sys.argv[-1])
     module, name = _ROLES[configuration.get("role", "host")]
-    getattr(importlib.import_module(f"_wingbeat.machine.{module}"), name)(configuration).run()
+    getattr(load(f"machine.{module}"), name)(configuration).run()
 
 
 if __name__ == "__main__":

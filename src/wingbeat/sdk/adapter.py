@@ -1,5 +1,6 @@
 """The entry to this package for interpreters that do not have Wingbeat installed. It is loaded by path:
 
+- other scripts call `load()` to import Wingbeat's modules;
 - a process that has the SDK calls `install()` or `require()`;
 - `python adapter.py a0 --inputs ...` does so and runs the SDK's own command in the same process.
 """
@@ -20,24 +21,26 @@ _FOLDER = Path(__file__).absolute().parent
 _STARTUP = str(_FOLDER / "startup")
 
 
-def _module(name: str) -> Any:
-    if "_wingbeat" not in sys.modules:
-        package = importlib.machinery.ModuleSpec("_wingbeat", None, is_package=True)
-        package.submodule_search_locations = [str(_FOLDER.parent)]
-        sys.modules["_wingbeat"] = importlib.util.module_from_spec(package)
-    return importlib.import_module(f"_wingbeat.sdk.{name}")
+def load(name: str) -> Any:
+    """Import `wingbeat.<name>` as `_wingbeat.<name>`, without the two `__init__.py` that need the server's packages."""
+    for package, folder in (("_wingbeat", _FOLDER.parent), ("_wingbeat.machine", _FOLDER.with_name("machine"))):
+        if package not in sys.modules:
+            spec = importlib.machinery.ModuleSpec(package, None, is_package=True)
+            spec.submodule_search_locations = [str(folder)]
+            sys.modules[package] = importlib.util.module_from_spec(spec)
+    return importlib.import_module(f"_wingbeat.{name}")
 
 
 def install() -> str:
     """Patch the SDK, once. Returns "" on success, otherwise why this SDK does not fit."""
-    return str(_module("task").install())
+    return str(load("sdk.task").install())
 
 
 def require() -> None:
     """Patch the SDK, and exit with an explanation if this launch cannot run safely."""
     if _STARTUP in sys.path:  # in a fork; a new interpreter has removed it at its start
         sys.path.remove(_STARTUP)
-    _module("task").require()
+    load("sdk.task").require()
 
 
 def extend_to_children(env: MutableMapping[str, str]) -> None:

@@ -1,6 +1,6 @@
 """Puts the editor of `flyte run --debug` behind a password. The SDK would serve it to the whole network without one.
 
-Pods get this file as `python -c SOURCE a0 ...`, so it imports nothing of Wingbeat's.
+Pods get this file through `bundle.py`, as `python -c PROGRAM a0 ...`.
 """
 
 from __future__ import annotations

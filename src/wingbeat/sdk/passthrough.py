@@ -1,7 +1,7 @@
 """Lets `flyte.init_passthrough()` reach the server's endpoint for workloads, which is plain HTTP.
 
 The SDK either insists on TLS or, with `insecure=True`, sends no credentials, so that the app would act as itself. Pods
-get this file as `python -c SOURCE fserve ...`, so it imports nothing of Wingbeat's.
+get this file through `bundle.py`, as `python -c PROGRAM fserve ...`.
 """
 
 from __future__ import annotations

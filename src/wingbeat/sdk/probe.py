@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import importlib.machinery
 import importlib.metadata
-import importlib.util
 import json
+import runpy
 import sys
 
 
@@ -16,10 +15,7 @@ def _is_installed(distribution: str) -> bool:
 def main() -> None:
     folder = __file__.rpartition("/")[0]
     sys.path[:] = [entry for entry in sys.path if entry != folder]
-    package = importlib.machinery.ModuleSpec("_wingbeat_sdk", None, is_package=True)
-    package.submodule_search_locations = [folder]
-    sys.modules[package.name] = importlib.util.module_from_spec(package)
-    internals = importlib.import_module(f"{package.name}.internals")
+    internals = runpy.run_path(f"{folder}/adapter.py")["load"]("sdk.internals")
     names = [name for name, row in internals.FEATURES.items() if not row.plugin or _is_installed(row.plugin)]
     print("\n" + json.dumps({name: internals.problem(name) for name in names}))  # Imports may have printed, too.
 

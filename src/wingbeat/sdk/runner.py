@@ -17,9 +17,9 @@ import base64
 import contextlib
 import datetime as dt
 import glob
-import importlib.util
 import json
 import os
+import runpy
 import shutil
 import signal
 import subprocess
@@ -452,11 +452,7 @@ STEPS = {"run": run, "before": before, "after": after}
 def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
     request = json.loads(argv[0])
     if "adapter" in request:
-        spec = importlib.util.spec_from_file_location("_wingbeat_adapter", request["adapter"])
-        assert spec is not None and spec.loader is not None
-        module = importlib.util.module_from_spec(spec)
-        spec.loader.exec_module(module)
-        module.install()
+        runpy.run_path(request["adapter"])["install"]()
     ready()
     code = asyncio.run(STEPS[request.get("step", "run")](request))
     with contextlib.suppress(Exception):

@@ -8,10 +8,7 @@ the pod has finished when they are stored. While other containers keep the pod a
 
 from __future__ import annotations
 
-import base64
 import json
-import zlib
-from functools import cache
 from typing import Any
 
 from wingbeat.execution import TaskExecutionContext
@@ -20,6 +17,7 @@ from wingbeat.plugins.container import RUNNER, data_request
 from wingbeat.plugins.pod.pods import UPLOADER, Pod
 from wingbeat.plugins.pod.settings import CoPilot, Json
 from wingbeat.plugins.pod.targets import Target
+from wingbeat.sdk.bundle import bundle
 
 DOWNLOADER = "flyte-copilot-downloader"
 INPUTS, OUTPUTS, SIGNS = "flyte-inputs", "flyte-outputs", "flyte-copilot"
@@ -43,7 +41,7 @@ def add_copilot(
         return {
             "name": name,
             "image": settings.image,
-            "command": ["python", "-c", _program()],
+            "command": ["python", "-c", bundle(RUNNER)],
             "args": [escape(json.dumps({**request, "step": step}))],
             "volumeMounts": [*mounts, {"name": SIGNS, "mountPath": SIGNS_PATH}],
             "resources": {"requests": resources, "limits": dict(resources)},
@@ -69,10 +67,3 @@ def uploaded(pod: Pod) -> bool:
     return UPLOAD in pod.metadata.annotations and any(
         each.terminated and not each.terminated.exit_code for each in states
     )
-
-
-@cache
-def _program() -> str:
-    """The script, as a pod can carry it."""
-    packed = base64.b64encode(zlib.compress(RUNNER.read_bytes(), 9)).decode()
-    return f"import base64, zlib; exec(zlib.decompress(base64.b64decode('{packed}')))"

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import inspect
+from pathlib import Path
 from types import ModuleType
 
 from wingbeat.plugins.pod.settings import Json
+from wingbeat.sdk.bundle import bundle
 
 
 def run_patched(container: Json, program: str, patch: ModuleType) -> bool:
@@ -13,5 +15,5 @@ def run_patched(container: Json, program: str, patch: ModuleType) -> bool:
     part = "command" if container.get("command") else "args"
     if (container.get(part) or [""])[0] != program:
         return False
-    container[part] = ["python", "-c", inspect.getsource(patch), *container[part]]
+    container[part] = ["python", "-c", bundle(Path(inspect.getfile(patch))), *container[part]]
     return True

@@ -21,11 +21,10 @@ import asyncio
 import contextlib
 import hashlib
 import hmac
-import importlib
-import importlib.util
 import itertools
 import json
 import os
+import runpy
 import shutil
 import socket
 import sys
@@ -248,12 +247,7 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
         )
         sys.exit(UNABLE)
     for adapter in adapters:
-        spec = importlib.util.spec_from_file_location("_wingbeat_adapter", adapter)
-        assert spec is not None and spec.loader is not None
-        module = importlib.util.module_from_spec(spec)
-        spec.loader.exec_module(module)
-        why_not = module.install()
-        if why_not:
+        if why_not := runpy.run_path(adapter)["install"]():
             print(f"wingbeat: {adapter}: {why_not}", file=sys.stderr)
     follow_attempts()
     follow_threads()
@@ -268,3 +262,8 @@ def main(argv: list[str], ready: Callable[[], None] = lambda: None) -> None:
     # Threads of user code may never end; nothing here waits for them.
     code = asyncio.run(serve())
     os._exit(code)
+
+
+if __name__ == "__main__":  # in a pod
+    del sys.path[0]
+    main(sys.argv[1:])
