@@ -1,12 +1,14 @@
 """What runs a container's command, as command lines."""
 
+import functools
 import subprocess
 
 import msgspec
 import pytest
 from structlog.testing import capture_logs
 
-from wingbeat.plugins.container.engines import INPUTS, OUTPUTS, Container, _sandbox, choose, words
+from wingbeat.machine.sandbox import bubblewrap
+from wingbeat.plugins.container.engines import INPUTS, OUTPUTS, SCRATCH, Container, choose, words
 
 CONTAINER = Container(
     name="c1",
@@ -30,18 +32,24 @@ def test_on_this_computer_itself_the_folders_stand_where_their_paths_are_named()
     assert words("host", CONTAINER) == ["sh", "-c", f"cat {INPUTS}/a > {OUTPUTS}/b"]
 
 
-def test_a_sandbox_makes_room_for_paths_that_are_not_there():
-    there = {"/var": [("/var/log", ""), ("/var/run", "/run")]}
-    line = " ".join(_sandbox(CONTAINER, lambda folder: there[folder], lambda path: path in ("/", "/var")))
-    assert "--ro-bind / / --tmpfs /var --ro-bind-try /var/log /var/log --symlink /run /var/run" in line
-    assert line.endswith(f"--bind {INPUTS} /var/inputs --bind {OUTPUTS} /var/outputs -- sh -c {CONTAINER.args[1]}")
+@pytest.mark.needs("bubblewrap")
+@pytest.mark.parametrize("parent", ["/var", ""])
+def test_a_sandbox_makes_room_for_paths_that_are_not_there(tmp_path, parent):
+    script = f"cp {parent}/new-in/a {parent}/new-out/b && test -d /var/log && ! touch /etc/new"
+    mounts = ((INPUTS, f"{parent}/new-in"), (OUTPUTS, f"{parent}/new-out"))
+    line = words("sandbox", msgspec.structs.replace(CONTAINER, args=("-c", script), mounts=mounts))
+    (tmp_path / "a").write_text("text")
+    subprocess.run([str(tmp_path) if word in (INPUTS, OUTPUTS, SCRATCH) else word for word in line], check=True)
+    assert (tmp_path / "b").read_text() == "text"
 
 
-def test_a_sandbox_has_gpu_devices_only_when_the_task_requests_some():
+def test_a_sandbox_has_gpu_devices_only_when_the_task_requests_some(tmp_path, monkeypatch):
+    for name in ("nvidia3", "sda"):
+        (tmp_path / name).touch()
+    monkeypatch.setattr(bubblewrap, "gpu_devices", functools.partial(bubblewrap.gpu_devices, tmp_path))
     for gpus in (0, 1):
-        container = msgspec.structs.replace(CONTAINER, gpus=gpus)
-        line = _sandbox(container, lambda folder: [("/dev/nvidia3", ""), ("/dev/sda", "")], lambda path: True)
-        assert ("/dev/nvidia3" in line, "/dev/sda" in line) == (bool(gpus), False)
+        line = words("sandbox", msgspec.structs.replace(CONTAINER, gpus=gpus))
+        assert (f"{tmp_path}/nvidia3" in line, f"{tmp_path}/sda" in line) == (bool(gpus), False)
 
 
 PODMAN = """#!/bin/sh

@@ -4,7 +4,6 @@ SEEN is the path of machine/system/seen.py. bubblewrap mounts overlays itself on
 whole disk when it unmounts them. Standard library only.
 """
 
-import ctypes
 import os
 import runpy
 import signal
@@ -12,14 +11,16 @@ import sys
 
 
 def main(seen: str, folder: str, work: str, *command: str) -> None:
-    runpy.run_path(seen)["enter"](work)
+    module = runpy.run_path(seen)
+    module["enter"](work)
     # By descriptor, because paths may contain the separators of mount options.
     layers = {"lowerdir": folder, "upperdir": f"{work}/upper", "workdir": f"{work}/work"}
     options = [f"{name}=/proc/self/fd/{os.open(path, os.O_RDONLY)}" for name, path in layers.items()]
     options += ["userxattr", "index=off", "volatile"]
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.mount(b"overlay", os.fsencode(folder), b"overlay", ctypes.c_ulong(0), ",".join(options).encode()):
-        sys.exit(f"mounting an overlay: {os.strerror(ctypes.get_errno())}")
+    try:
+        module["kernel"].mount_new("overlay", folder, ",".join(options))
+    except OSError as error:
+        sys.exit(f"mounting an overlay: {os.strerror(error.errno or 0)}")
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the command would inherit that.
         signal.signal(number, signal.SIG_DFL)
     os.execve(command[0], command, {})

@@ -16,6 +16,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
 
+from wingbeat.machine.sandbox import bubblewrap, layout
+from wingbeat.machine.sandbox.bubblewrap import Entry
 from wingbeat.machine.system.seen import explain
 
 VENV = "/opt/venv"
@@ -27,7 +29,7 @@ _CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETGID", 
 power to mount, everything that is read-only could be made writable again."""
 OVERRIDE = ("--cap-add", "CAP_DAC_OVERRIDE")
 """Lets any user edit their own write-protected files, as root can."""
-SYSTEM = frozenset({"usr", "etc", "bin", "sbin", "lib", "lib32", "lib64", "libx32", "nix", "gnu"})
+SYSTEM = frozenset(path.split("/")[1] for path in layout.SYSTEM)
 _NEVER = frozenset({"proc", "dev", "sys", "run", "tmp", "boot", "lost+found"})
 
 
@@ -67,14 +69,9 @@ def host_entries(root: Path = Path("/")) -> list[tuple[str, str]]:
 
 def minimal(visible: Sequence[Path]) -> list[str]:
     """The words before a command that can read the system's folders and `visible`, and has no other access."""
-    words = [shutil.which("bwrap") or "bwrap", "--unshare-all", "--cap-drop", "ALL", "--die-with-parent"]
-    system = [(name, target) for name, target in host_entries() if name in SYSTEM]
-    for name, target in system:
-        words += ["--symlink", target, f"/{name}"] if target else ["--ro-bind", f"/{name}", f"/{name}"]
-    for path in sorted(set(visible)):
-        if path != path.parent and path.parts[1] not in dict(system):
-            words += ["--ro-bind-try", str(path), str(path)]
-    return [*words, "--proc", "/proc", "--"]
+    others = sorted({x for x in visible if x != x.parent and not any(map(x.is_relative_to, layout.SYSTEM))})
+    mounts = [*bubblewrap.mirror(layout.SYSTEM), *(Entry("ro-bind-try", path, path) for path in others)]
+    return [*bubblewrap.command([*mounts, Entry("proc", "/proc")], "--cap-drop", "ALL", unshare="all"), "--"]
 
 
 def etc_entries() -> list[tuple[str, str]]:
@@ -117,37 +114,31 @@ def arguments(
     are files below /etc: path and the descriptor that holds the value; `etc` is what else is there. `root` tells
     whether root runs it. `writable` are further folders that it may change. With `override`, it may edit
     write-protected files. `programs` appear in `PROGRAMS`."""
-    result = ["bwrap", "--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts"]
-    result += ["--as-pid-1"]  # Then all of its processes are gone when bwrap exits.
+    options = ["--new-session", "--as-pid-1", "--chdir", folder]  # As process 1, it takes all others with it.
     if root:
-        result += ["--cap-drop", "ALL", *(word for name in _CAPABILITIES for word in ("--cap-add", f"CAP_{name}"))]
+        options += ["--cap-drop", "ALL", *(word for name in _CAPABILITIES for word in ("--cap-add", f"CAP_{name}"))]
     elif override:
-        result += OVERRIDE
-    result += ["--bind", str(tree), "/"]
-    over = [(name, target) for name, target in entries if name != "etc" or not secrets]
+        options += OVERRIDE
+    mounts = [Entry("bind", "/", tree)]
+    over = [(f"/{name}", link) for name, link in entries if name != "etc" or not secrets]
     if secrets:
         # Nothing can be added to a folder that is bound read-only, so /etc is put together in memory.
-        result += ["--tmpfs", "/etc"]
-        over += [(f"etc/{name}", target) for name, target in etc]
-    for name, target in over:
-        result += ["--symlink", target, f"/{name}"] if target else ["--ro-bind", f"/{name}", f"/{name}"]
-    result += ["--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/run"]
-    for source, link_target in _resolver_files(entries):
-        result += ["--ro-bind", str(source), str(link_target)]
-    for program in programs:
-        result += ["--ro-bind", str(program), f"{PROGRAMS}/{program.name}"]
-    # Root could set the kernel's parameters, whatever else it may not.
-    result += ["--ro-bind-try", "/proc/sys", "/proc/sys"]
+        mounts.append(Entry("tmpfs", "/etc"))
+        over += [(f"/etc/{name}", link) for name, link in etc]
+    mounts += [Entry("symlink", path, link) if link else Entry("ro-bind", path, path) for path, link in over]
+    mounts += [Entry("proc", "/proc"), Entry("dev", "/dev"), Entry("tmpfs", "/tmp"), Entry("tmpfs", "/run")]
+    mounts += [Entry("ro-bind", target, source) for source, target in _resolver_files(entries)]
+    mounts += [Entry("ro-bind", f"{PROGRAMS}/{program.name}", program) for program in programs]
+    mounts += bubblewrap.mirror(["/proc/sys"])  # Root could set the kernel's parameters, whatever else it may not.
     for path in sorted({*visible, *hidden, *writable}):
-        kind = "--bind" if path in writable else "--ro-bind"
-        result += ["--tmpfs", str(path)] if path in hidden else [kind, str(path), str(path)]
+        bound = Entry("bind" if path in writable else "ro-bind", path, path)
+        mounts.append(Entry("tmpfs", path) if path in hidden else bound)
     # At its own path too: that is what its scripts and links say.
-    result += ["--bind", str(environment), str(environment), "--bind", str(environment), VENV]
+    mounts += [Entry("bind", path, environment) for path in (environment, VENV)]
     # What is ready, and which files there are, is not for a command to say.
-    result += ["--tmpfs", f"{environment}/tree", "--tmpfs", f"{VENV}/tree"]
-    for file, descriptor in secrets:
-        result += ["--perms", "0400", "--file", str(descriptor), file]
-    return [*result, "--chdir", folder]
+    mounts += [Entry("tmpfs", f"{path}/tree") for path in (environment, VENV)]
+    mounts += [Entry("file", file, str(descriptor)) for file, descriptor in secrets]
+    return bubblewrap.command(mounts, *options, unshare="pid ipc uts", program="bwrap")
 
 
 def tidy(tree: Path, entries: Sequence[tuple[str, str]], mounted: Sequence[Path]) -> None:

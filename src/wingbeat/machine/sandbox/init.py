@@ -15,8 +15,8 @@ from typing import Any, NoReturn
 
 from ..forkserver.child import SECRETS_FOLDER, exit_after, reset_signals, run_program
 from ..forkserver.runtime import Runtime, Start
-from ..system import host, seen
-from . import kernel, layout
+from ..system import host, kernel, seen
+from . import layout
 from .channel import Channel
 from .layout import is_below
 

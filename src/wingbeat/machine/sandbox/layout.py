@@ -11,6 +11,8 @@ CACHES = "/var/cache/wingbeat"
 PRIVATE = "/run/wingbeat/private"
 """Backs a launch's private folders other than HOME and TMP, and holds its socket."""
 SOCKET = "worker.sock"
+SYSTEM = ("/usr", "/etc", "/sys", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/gnu/store")
+"""The host's programs, libraries and configuration, which are visible read-only."""
 OWN = (HOME, TMP, "/dev")
 """Each launch mounts its own folder over these."""
 IN_MEMORY = ("/dev", "/dev/shm")

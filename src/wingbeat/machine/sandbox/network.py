@@ -11,9 +11,12 @@ import ipaddress
 import os
 import socket
 import struct
-from collections.abc import Container
+from collections.abc import Callable, Container
+from concurrent.futures import Future
+from threading import Thread
+from typing import TypeVar
 
-from . import kernel
+from ..system import kernel
 
 NETWORK = ipaddress.IPv4Network("169.254.0.0/20")
 """Link-local, so that it shadows no private network. The clouds' metadata and DNS addresses are outside it."""
@@ -23,6 +26,25 @@ _MTU = 65520
 _NEW_LINK, _NEW_ADDRESS, _NEW_ROUTE, _NEW_RULE, _SET_NEIGHBOUR_TABLE = 16, 20, 24, 32, 67
 """This and the attribute numbers below are from <linux/rtnetlink.h> and the headers that it includes."""
 _MAIN_TABLE = 254
+T = TypeVar("T")
+
+
+def in_thread(function: Callable[[], T], network: int | None = None) -> T:
+    """Call `function` in a new thread, in that network namespace. Its sockets stay there, whoever uses them."""
+    result: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            if network is not None:
+                kernel.join(network)
+            result.set_result(function())
+        except BaseException as error:
+            result.set_exception(error)
+
+    thread = Thread(target=run, daemon=True)
+    thread.start()
+    thread.join()
+    return result.result()
 
 
 def resolver_configuration(host: str) -> str:
@@ -74,7 +96,7 @@ class Router:
     def __init__(self, slirp4netns: str) -> None:
         self._program = slirp4netns
         self._last = 0
-        self._namespace = kernel.in_thread(self._create)
+        self._namespace = in_thread(self._create)
         self._exit, self._alive = os.pipe()
 
     @staticmethod
@@ -110,7 +132,7 @@ class Router:
             if not pipe.read(1):
                 with open(output, errors="replace") as said:
                     raise OSError(0, f"slirp4netns failed: {' '.join(said.read().split())[-300:]}")
-        kernel.in_thread(self._answer_for_launches, self._namespace)
+        in_thread(self._answer_for_launches, self._namespace)
         return output
 
     @staticmethod
@@ -153,4 +175,4 @@ class Router:
             if reserved:
                 _sysctl("ipv4/ip_local_reserved_ports", ",".join(map(str, reserved)))
 
-        kernel.in_thread(configure, self._namespace)
+        in_thread(configure, self._namespace)

@@ -6,9 +6,9 @@ import os
 import tempfile
 from typing import Any
 
+from ..system import kernel
 from ..system.seen import explain
-from . import kernel
-from .network import Router
+from .network import Router, in_thread
 from .supervisor import enter_namespaces, run_sandboxed
 
 
@@ -21,7 +21,7 @@ class Probe:
             enter_namespaces()
             router = Router(self._slirp4netns)
             router.connect()
-            router.attach(kernel.in_thread(_new_network), router.allocate(()), [])
+            router.attach(in_thread(_new_network), router.allocate(()), [])
             kernel.unshare(kernel.PID)
             if os.fork() == 0:
                 run_sandboxed(tempfile.gettempdir(), {"mounts": [], "hidden": []}, lambda _: 0)

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from . import kernel
+from .network import in_thread
 
 BACKLOG = 4096
 FLUSH_SECONDS = 5.0
@@ -60,7 +60,7 @@ class Relay:
         def create() -> dict[socket.socket, tuple[str, int, str]]:
             return {socket.create_server(x[:2], family=_family(x[0]), backlog=BACKLOG): x for x in forwards}
 
-        return kernel.in_thread(create, self._namespace)
+        return in_thread(create, self._namespace)
 
     def forward(self, listener: socket.socket, destination: tuple[str, int, str]) -> None:
         """Accept one connection from the sandbox."""
@@ -81,7 +81,7 @@ class Relay:
 
         def run() -> None:
             while True:
-                address = kernel.in_thread(partial(self._await_listener, port), self._namespace)
+                address = in_thread(partial(self._await_listener, port), self._namespace)
                 try:
                     with socket.create_server(("127.0.0.1", host_port), backlog=BACKLOG) as listener:
                         on_listen()
@@ -104,7 +104,7 @@ class Relay:
     def _admit(self, outer: socket.socket, address: str, port: int) -> bool:
         """False if nothing listens inside any more."""
         try:
-            inner = kernel.in_thread(partial(_connect, address, port), self._namespace)
+            inner = in_thread(partial(_connect, address, port), self._namespace)
         except OSError:
             with outer:
                 _abort(outer)

@@ -7,11 +7,11 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from . import kernel, layout
+from ..system import kernel
+from . import layout
 from .layout import is_below
 from .network import resolver_configuration
 
-_SYSTEM = ("/usr", "/etc", "/sys", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/gnu/store")
 _LINKS = {
     "/var/run": "/run",
     "/var/tmp": layout.TMP,
@@ -30,7 +30,7 @@ def enter(root: str, mounts: list[list[Any]], hidden: list[str]) -> list[str]:
     does not exist or has a symbolic link in its path is skipped: a task could have made that link. `hidden` paths are
     empty, apart from the mounts below them. Returns the topmost mounts below `layout.OWN`."""
     kernel.mount("none", "/", kernel.RECURSIVE | kernel.PRIVATE)
-    system = [[path, path, False] for path in _SYSTEM] + [[f"/dev/{x}", f"/dev/{x}", True] for x in layout.DEVICES]
+    system = [[x, x, False] for x in layout.SYSTEM] + [[f"/dev/{x}", f"/dev/{x}", True] for x in layout.DEVICES]
     binds = {target: (source, writable) for source, target, writable in (*system, *mounts) if _is_plain(source)}
     empty = {"/", *layout.OWN}
     for path in hidden:
@@ -46,7 +46,7 @@ def enter(root: str, mounts: list[list[Any]], hidden: list[str]) -> list[str]:
             binds |= dict.fromkeys(aliases, (os.devnull, False))
     generated = _generated_files()
     binds |= {path: (f"{root}{_GENERATED}/{number}", False) for number, path in enumerate(generated)}
-    links = {path: os.readlink(path) for path in _SYSTEM if os.path.islink(path)}
+    links = {path: os.readlink(path) for path in layout.SYSTEM if os.path.islink(path)}
     binds = {target: bind for target, bind in binds.items() if not any(is_below(target, link) for link in links)}
     links |= {link: to for link, to in _LINKS.items() if not any(is_below(target, link) for target in binds)}
 

@@ -10,7 +10,8 @@ import signal
 import socket
 from typing import Any
 
-from . import kernel, layout
+from ..system import kernel
+from . import layout
 from .channel import LAUNCH, Channel
 from .network import Router
 from .relay import Relay

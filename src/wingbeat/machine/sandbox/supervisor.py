@@ -18,8 +18,8 @@ from ..forkserver.child import Environment, claim, close_descriptors, detach, ex
 from ..forkserver.monitor import Child
 from ..forkserver.sdk import Unforkable
 from ..forkserver.supervisor import ChildMain, Supervisor
-from ..system import host
-from . import kernel, layout, root, shim
+from ..system import host, kernel
+from . import layout, root, shim
 from .channel import QUERY, Channel
 from .network import Router
 
@@ -148,6 +148,7 @@ class SandboxZygote(Supervisor):
 def enter_namespaces() -> None:
     """Gain the capabilities to build sandboxes. Files, processes and the network remain the host's."""
     kernel.new_user_namespace(kernel.MOUNT, os.geteuid(), os.getegid())
+    kernel.keep_capabilities()
     kernel.mount("none", "/", kernel.RECURSIVE | kernel.SLAVE)
 
 
@@ -191,6 +192,7 @@ def run_sandboxed(scratch: str, sandbox: dict[str, Any], function: Callable[[lis
     kernel.leave_session_keyring()
     others = kernel.MOUNT | kernel.PID | kernel.NET | kernel.IPC | kernel.UTS
     kernel.new_user_namespace(others, layout.USER_ID, layout.USER_ID)
+    kernel.keep_capabilities()
 
     def main() -> int:
         kernel.mount_new("proc", "/proc")

@@ -10,8 +10,8 @@ import socket
 from typing import Any
 
 from ..forkserver.runtime import Runtime
-from ..system import host
-from . import init, kernel
+from ..system import host, kernel
+from . import init
 from .channel import LAUNCH, Channel
 
 

@@ -5,25 +5,24 @@ process gets a view of the file system of its own (a mount namespace) with them 
 user's. Secrets are in memory only, and all of it goes with the last process of the tree.
 
 Standard library only: loaded by the zygote, see there, and run by it in the child. Needs Linux, and for users other
-than root a kernel that lets them make namespaces. Numbers are from <linux/sched.h>, <linux/mount.h> and <asm/unistd.h>.
+than root a kernel that lets them make namespaces.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import glob
 import os
 import shutil
 import sys
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING
 
-_NEW_MOUNTS, _NEW_USER = 0x00020000, 0x10000000
-_BIND, _MOVE, _RECURSIVE, _UNBINDABLE, _PRIVATE = 0x1000, 0x2000, 0x4000, 0x20000, 0x40000
-_DETACH = 2
-_CAPABILITY_VERSION = 0x20080522
-_PIVOT_ROOT = {"x86_64": 155, "aarch64": 41}
+if TYPE_CHECKING or __package__:
+    from . import kernel
+else:  # Run by its path.
+    sys.path.append(os.path.dirname(__file__))
+    import kernel
 
 _RESTRICTIONS = (
     # A sysctl, the value that blocks user namespaces, and one that allows them.
@@ -45,12 +44,6 @@ def explain(problem: str) -> str:
     return problem
 
 
-def _check(result: int, what: str) -> None:
-    if result != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{what}: {os.strerror(number)}")
-
-
 def enter(
     scratch: str, *, files: tuple[str, dict[str, bytes]] | None = None, folders: Iterable[tuple[str, str]] = ()
 ) -> None:
@@ -62,22 +55,12 @@ def enter(
 
     A pair without a source is a private, writable folder, kept on disk in `scratch`. It hides what the host has at that
     path, except what the process needs to run and the source of any pair without a target."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    if not hasattr(libc, "unshare"):
-        raise OSError(0, "mount namespaces need Linux")
     work = os.getcwd()
-
-    def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str = "") -> None:
-        words = [os.fsencode(word) or None for word in (source, target, kind, options)]
-        _check(libc.mount(words[0], words[1], words[2], ctypes.c_ulong(flags), words[3]), f"mounting {target}")
-
-    user, group = os.getuid(), os.getgid()
-    _check(libc.unshare(_NEW_MOUNTS | (_NEW_USER if user else 0)), "creating a mount namespace")
-    if user:
-        for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
-            with open(f"/proc/self/{name}", "w") as file:
-                file.write(text)
-    mount("none", "/", flags=_RECURSIVE | _PRIVATE)
+    if os.getuid():
+        kernel.new_user_namespace(kernel.MOUNT, os.getuid(), os.getgid())
+    else:
+        kernel.unshare(kernel.MOUNT)
+    kernel.mount("none", "/", kernel.RECURSIVE | kernel.PRIVATE)
     pairs = list(folders)
     folders = [(source, target) for source, target in pairs if source and target]
     targets = [target for _, target in folders] + ([files[0]] if files else [])
@@ -86,15 +69,15 @@ def enter(
         if not os.path.isdir(target):
             missing.setdefault(_deepest(target), []).append(target)
     for above, paths in missing.items():
-        _make_room(libc, mount, above, paths, scratch)
+        _make_room(above, paths, scratch)
     for source, target in folders:
-        mount(source, target, flags=_BIND | _RECURSIVE)
+        kernel.mount(source, target)
     needed = [scratch, *targets, *(source for source, target in pairs if not target)]
     for number, target in enumerate(sorted(target for source, target in pairs if not source)):
-        _make_private(libc, mount, os.path.realpath(target), os.path.join(scratch, str(number)), needed, targets)
+        _make_private(os.path.realpath(target), os.path.join(scratch, str(number)), needed, targets)
     if files:
         folder, contents = files
-        mount("tmpfs", folder, "tmpfs", options="mode=0700,size=64m")
+        kernel.mount_new("tmpfs", folder, "mode=0700,size=64m")
         for name, content in contents.items():
             path = os.path.join(folder, name)
             os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
@@ -106,28 +89,21 @@ def enter(
 
 def hide(hidden: list[str], visible: list[str]) -> None:
     """After `enter`: cover the `hidden` files and folders, except for the `visible` folders. Raises OSError."""
-    libc = ctypes.CDLL(None, use_errno=True)
-
-    def mount(source: str, target: str, kind: bytes | None, flags: int, options: bytes | None = None) -> None:
-        result = libc.mount(os.fsencode(source), os.fsencode(target), kind, ctypes.c_ulong(flags), options)
-        _check(result, f"mounting {target}")
-
     work = os.getcwd()
     handles = {path: os.open(path, os.O_RDONLY) for path in visible if os.path.isdir(path)}
     for path in hidden:
         if os.path.isdir(path):
-            mount("tmpfs", path, b"tmpfs", 0, b"mode=0700,size=1m")
+            kernel.mount_new("tmpfs", path, "mode=0700,size=1m")
         elif os.path.exists(path):
-            mount(os.devnull, path, None, _BIND)
+            kernel.mount(os.devnull, path)
     for path, handle in handles.items():
         os.makedirs(path, exist_ok=True)
-        mount(f"/proc/self/fd/{handle}", path, None, _BIND | _RECURSIVE)
+        kernel.mount(f"/proc/self/fd/{handle}", path)
         os.close(handle)
     os.chdir(work)  # The old working folder leads back through `..`.
     if os.getuid():
         # A fork keeps the capabilities of its new user namespace, with which it could unmount all of this.
-        header, nothing = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()
-        _check(libc.capset(header, nothing), "dropping capabilities")
+        kernel.set_capabilities(0)
 
 
 def in_other_user_namespace(pid: int) -> bool:
@@ -156,13 +132,13 @@ def _is_within(path: str, folder: str) -> bool:
     return os.path.join(path, "").startswith(os.path.join(folder, ""))
 
 
-def _make_private(libc: Any, mount: Any, folder: str, own: str, needed: list[str], images: list[str]) -> None:
+def _make_private(folder: str, own: str, needed: list[str], images: list[str]) -> None:
     """Put `own` in the place of `folder`. Entries that lead to a `needed` path stay, as do the files of `images`."""
     os.makedirs(own)
-    mount(own, own, flags=_BIND)
+    kernel.mount(own, own, kernel.BIND)
     if not os.path.isdir(folder):
         above = _deepest(folder)
-        _replace(libc, mount, above, _entries(above), [folder], own)
+        _replace(above, _entries(above), [folder], own)
         return
     kept = _entries(folder)
     if any(_is_within(folder, image) for image in images):
@@ -178,23 +154,21 @@ def _make_private(libc: Any, mount: Any, folder: str, own: str, needed: list[str
             paths += glob.glob(os.path.join(glob.escape(folder), ".*"))  # configuration and caches
         paths += [os.path.realpath(path) for path in paths]
         kept = [entry for entry in kept if any(_is_within(path, entry.path) for path in paths)]
-    _replace(libc, mount, folder, kept, [], own)
+    _replace(folder, kept, [], own)
 
 
-def _make_room(libc: Any, mount: Any, above: str, paths: list[str], scratch: str) -> None:
+def _make_room(above: str, paths: list[str], scratch: str) -> None:
     """Make `paths` be there, without a trace on the disk: the folder `above` them is made anew, in memory, with all
     that it has."""
     os.makedirs(scratch, mode=0o700, exist_ok=True)
-    mount("tmpfs", scratch, "tmpfs", options="mode=0755")
-    _replace(libc, mount, above, _entries(above), paths, scratch)
+    kernel.mount_new("tmpfs", scratch, "mode=0755")
+    _replace(above, _entries(above), paths, scratch)
 
 
-def _replace(
-    libc: Any, mount: Any, above: str, entries: list[os.DirEntry[str]], paths: list[str], scratch: str
-) -> None:
+def _replace(above: str, entries: list[os.DirEntry[str]], paths: list[str], scratch: str) -> None:
     """Move the mount at `scratch` over the folder `above`, with these of its entries and the new folders `paths`."""
     # Or it would be bound into itself when it lies below `above`.
-    mount("none", scratch, flags=_UNBINDABLE)
+    kernel.mount("none", scratch, kernel.UNBINDABLE)
     for entry in entries:
         there = os.path.join(scratch, entry.name)
         if entry.is_symlink():
@@ -205,21 +179,14 @@ def _replace(
         else:
             os.close(os.open(there, os.O_CREAT, 0o600))
         with contextlib.suppress(OSError):  # sockets, and what this user may not see
-            mount(entry.path, there, flags=_BIND | _RECURSIVE)
+            kernel.mount(entry.path, there)
     for path in paths:
         os.makedirs(os.path.join(scratch, os.path.relpath(path, above)), exist_ok=True)
-    mount("none", scratch, flags=_PRIVATE)
-    if above != "/":
-        mount(scratch, above, flags=_MOVE)
-        return
-    # What is mounted on the root is not seen by those whose root it was. The old one ends up below the new, and goes.
-    os.chdir(scratch)
-    number = _PIVOT_ROOT.get(os.uname().machine)
-    if number is None:
-        raise OSError(0, f"top-level folders cannot be added on {os.uname().machine}")
-    _check(libc.syscall(number, b".", b"."), "changing the root")
-    _check(libc.umount2(b".", _DETACH), "unmounting the old root")
-    os.chdir("/")
+    kernel.mount("none", scratch, kernel.PRIVATE)
+    if above == "/":
+        kernel.change_root(scratch)  # A process does not see what is mounted over its root.
+    else:
+        kernel.mount(scratch, above, kernel.MOVE)
 
 
 if __name__ == "__main__":

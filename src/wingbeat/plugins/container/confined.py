@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -14,12 +13,14 @@ import msgspec
 from flyteidl2.core import tasks_pb2
 
 from wingbeat.machine.launch.variables import DEFAULT_PATH
-from wingbeat.plugins.container.engines import SCRATCH, Container
+from wingbeat.machine.sandbox import bubblewrap
+from wingbeat.machine.sandbox.bubblewrap import Entry
+from wingbeat.machine.sandbox.layout import SYSTEM
+from wingbeat.plugins.container.engines import Container, scratch_mounts
 from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.resources import ActionId
 from wingbeat.storage.layout import is_within
 
-_SYSTEM = ("/usr", "/etc", "/sys", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/gnu/store")
 _SANDBOX_IMAGE = re.compile(r"\bsandbox-[0-9a-f]{12}:")
 
 
@@ -79,29 +80,21 @@ def confined_command(
 ) -> list[str]:
     """`own` are the task's variables, which win over the image's."""
     commands = Path(place.interpreter).parent
-    # By its full path, because the task chooses PATH.
-    words = [shutil.which("bwrap") or "bwrap", "--die-with-parent", "--new-session", "--cap-drop", "ALL"]
-    words += ["--unshare-pid", "--unshare-ipc", "--unshare-uts", *([] if network else ["--unshare-net"])]
-    for path in _SYSTEM:
-        link = Path(path)
-        words += ["--symlink", str(link.readlink()), path] if link.is_symlink() else ["--ro-bind-try", path, path]
-    words += ["--proc", "/proc", "--dev", "/dev", "--bind", SCRATCH, "/tmp", "--chdir", "/tmp"]
+    mounts = [*bubblewrap.mirror(SYSTEM), Entry("proc", "/proc"), *scratch_mounts(container)]
     for source, target in place.launch.get("view", ()):
-        if not is_within(target, _SYSTEM) or Path(target).is_dir():
-            words += ["--ro-bind", source, target]
-    programs = [x for x in (*confined.programs(), os.path.realpath("/etc/resolv.conf")) if not is_within(x, _SYSTEM)]
-    mounts = {path: ["--ro-bind-try", path, path] for path in programs}
+        if not is_within(target, SYSTEM) or Path(target).is_dir():
+            mounts.append(Entry("ro-bind", target, source))
+    programs = [x for x in (*confined.programs(), os.path.realpath("/etc/resolv.conf")) if not is_within(x, SYSTEM)]
+    of_host = {path: Entry("ro-bind-try", path, path) for path in programs}
     for path in confined.hidden:
-        if is_within(path, [*_SYSTEM, *programs]) and Path(path).exists():
-            mounts[path] = ["--tmpfs", path] if Path(path).is_dir() else ["--ro-bind", os.devnull, path]
-    words += [word for path in sorted(mounts) for word in mounts[path]]
+        if is_within(path, [*SYSTEM, *programs]) and Path(path).exists():
+            of_host[path] = Entry("tmpfs", path) if Path(path).is_dir() else Entry("ro-bind", path, os.devnull)
+    mounts += [of_host[path] for path in sorted(of_host)]
     if container.image.startswith("env:"):
-        words += ["--ro-bind", str(commands.parent), str(commands.parent)]
-        words += ["--ro-bind", str(commands.parent), "/opt/venv"]
-    for device in (*Path("/dev").glob("nvidia*"), Path("/dev/dxg")) if container.gpus else ():
-        words += ["--dev-bind-try", str(device), str(device)]
-    for placeholder, target in container.mounts:
-        words += ["--bind", placeholder, target]
+        mounts += [Entry("ro-bind", target, commands.parent) for target in (commands.parent, "/opt/venv")]
+    mounts += [Entry("bind", target, placeholder) for placeholder, target in container.mounts]
+    options = ("--new-session", "--cap-drop", "ALL", "--chdir", "/tmp")
+    words = bubblewrap.command(mounts, *options, unshare="pid ipc uts" if network else "pid ipc uts net")
     variables = {"HOME": "/tmp", "TMPDIR": "/tmp"}
     variables |= {name: value.replace(place.home or "/tmp", "/tmp") for name, value in place.variables.items()}
     variables = {name: value for name, value in variables.items() if name not in own}

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 import structlog
 
+from wingbeat.machine.sandbox import bubblewrap
+from wingbeat.machine.sandbox.bubblewrap import Entry
 from wingbeat.machine.system.seen import explain
 
 Choice = Literal["auto", "podman", "docker", "sandbox", "host"]
@@ -117,7 +119,7 @@ def words(engine: str, container: Container) -> list[str]:
     if engine in ("podman", "docker"):
         return _engine(engine, container)
     if engine == "sandbox":
-        return _sandbox(container, _entries, lambda path: Path(path).is_dir())
+        return _sandbox(container)
     # Its paths are not there, so the folders themselves stand in their place, wherever they are named.
     replaced = []
     for word in (*container.command, *container.args):
@@ -158,39 +160,23 @@ def _engine(engine: str, container: Container) -> list[str]:
     ]
 
 
-def _sandbox(
-    container: Container, entries: Callable[[str], Iterable[tuple[str, str]]], is_folder: Callable[[str], bool]
-) -> list[str]:
+def scratch_mounts(container: Container) -> list[Entry]:
+    """The /dev and /tmp of a command in bubblewrap."""
+    return [Entry("dev", "/dev"), *(bubblewrap.gpu_devices() if container.gpus else ()), Entry("bind", "/tmp", SCRATCH)]
+
+
+def _sandbox(container: Container) -> list[str]:
     """This computer's files, which cannot be written, with the container's folders at their paths.
 
     A path that is not there cannot be mounted upon. So the folder above it is made anew in memory, of all that it has
     and of what is mounted."""
-    rebuilt = set()
-    for _, path in container.mounts:
-        if not is_folder(path):
-            above = Path(path).parent
-            while not is_folder(str(above)):
-                above = above.parent
-            rebuilt.add(str(above))
-    result = ["bwrap", "--die-with-parent"] + ([] if "/" in rebuilt else ["--ro-bind", "/", "/"])
-    for folder in sorted(rebuilt, key=len):
-        result += ["--tmpfs", folder] if folder != "/" else []
-        for there, link in entries(folder):
-            result += ["--symlink", link, there] if link else ["--ro-bind-try", there, there]
-    for folder in container.hidden:
-        result += ["--tmpfs", folder]
-    result += ["--dev", "/dev", "--bind", SCRATCH, "/tmp", "--chdir", "/tmp"]
-    if container.gpus:
-        # All of them, so that the indices in CUDA_VISIBLE_DEVICES mean the same as outside.
-        for device, _ in entries("/dev"):
-            if device.startswith(("/dev/nvidia", "/dev/dxg")):
-                result += ["--dev-bind", device, device]
-    for placeholder, path in container.mounts:
-        result += ["--bind", placeholder, path]
-    return [*result, "--", *container.command, *container.args]
-
-
-def _entries(folder: str) -> Sequence[tuple[str, str]]:
-    """What a folder holds: paths, and where a link leads (empty for all else)."""
-    found = sorted(Path(folder).iterdir())
-    return [(str(path), str(path.readlink()) if path.is_symlink() else "") for path in found]
+    missing = [Path(path) for _, path in container.mounts if not Path(path).is_dir()]
+    rebuilt = sorted({next(filter(Path.is_dir, path.parents), Path("/")) for path in missing})
+    mounts = [] if Path("/") in rebuilt else [Entry("ro-bind", "/", "/")]
+    for folder in rebuilt:
+        mounts += [Entry("tmpfs", folder)] if folder.name else []
+        mounts += bubblewrap.mirror(sorted(folder.iterdir()))
+    mounts += [*(Entry("tmpfs", folder) for folder in container.hidden), *scratch_mounts(container)]
+    mounts += [Entry("bind", path, placeholder) for placeholder, path in container.mounts]
+    # By its bare name, for which the runner forwards signals to the command.
+    return [*bubblewrap.command(mounts, "--chdir", "/tmp", program="bwrap"), "--", *container.command, *container.args]

@@ -1,18 +1,15 @@
-"""The Linux system calls for namespaces and mounts. All raise OSError."""
+"""The Linux system calls for namespaces and mounts. All raise OSError. Standard library only, Python 3.10 syntax."""
 
 from __future__ import annotations
 
 import ctypes
 import os
 import struct
-from collections.abc import Callable
-from concurrent.futures import Future
-from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 MOUNT, UTS, IPC, USER, PID, NET = 0x20000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000
 """Namespaces, from <linux/sched.h>."""
-BIND, RECURSIVE, UNBINDABLE, PRIVATE, SLAVE = 0x1000, 0x4000, 0x20000, 0x40000, 0x80000
+BIND, MOVE, RECURSIVE, UNBINDABLE, PRIVATE, SLAVE = 0x1000, 0x2000, 0x4000, 0x20000, 0x40000, 0x80000
 _NO_SUID_OR_DEVICES = 0x6
 _CWD, _AT_RECURSIVE, _DETACH = -100, 0x8000, 2
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
@@ -21,7 +18,6 @@ _SYS_ADMIN, _NET_ADMIN = 21, 12
 _NO_NEW_PRIVILEGES, _AMBIENT = 38, 47
 
 _libc = ctypes.CDLL(None, use_errno=True)
-T = TypeVar("T")
 
 
 def _call(what: str, function: str, *arguments: Any) -> int:
@@ -33,52 +29,39 @@ def _call(what: str, function: str, *arguments: Any) -> int:
 
 
 def unshare(kinds: int) -> None:
-    _call("creating a namespace", "unshare", kinds)
+    if not hasattr(_libc, "unshare"):
+        raise OSError(0, "mount namespaces need Linux")
+    _call("creating a mount namespace" if kinds & MOUNT else "creating a namespace", "unshare", kinds)
 
 
 def join(namespace: int) -> None:
     _call("entering a namespace", "setns", namespace, 0)
 
 
-def in_thread(function: Callable[[], T], network: int | None = None) -> T:
-    """Call `function` in a new thread, in that network namespace. Its sockets stay there, whoever uses them."""
-    result: Future[T] = Future()
-
-    def run() -> None:
-        try:
-            if network is not None:
-                join(network)
-            result.set_result(function())
-        except BaseException as error:
-            result.set_exception(error)
-
-    thread = Thread(target=run, daemon=True)
-    thread.start()
-    thread.join()
-    return result.result()
-
-
 def new_user_namespace(kinds: int, user: int, group: int) -> None:
-    """Become this user in a new user namespace, which owns the other new namespaces. Programs that this process
-    executes keep the capabilities to administer them."""
+    """Become this user in a new user namespace, which owns the other new namespaces."""
     outer_user, outer_group = os.geteuid(), os.getegid()
     unshare(USER | kinds)
     maps = {"setgroups": "deny", "uid_map": f"{user} {outer_user} 1", "gid_map": f"{group} {outer_group} 1"}
     for name, text in maps.items():
         with open(f"/proc/self/{name}", "w") as file:
             file.write(text)
-    _set_capabilities(0xFFFFFFFF)
+
+
+def keep_capabilities() -> None:
+    """Let the programs that this process executes administer its namespaces."""
+    set_capabilities(0xFFFFFFFF)
     for capability in (_SYS_ADMIN, _NET_ADMIN):
         _call("keeping capabilities", "prctl", _AMBIENT, 2, capability, 0, 0)
 
 
-def _set_capabilities(mask: int) -> None:
+def set_capabilities(mask: int) -> None:
     header = (ctypes.c_uint32 * 2)(0x20080522, 0)
     _call("setting capabilities", "capset", header, (ctypes.c_uint32 * 6)(mask, mask, mask))
 
 
 def drop_privileges() -> None:
-    _set_capabilities(0)
+    set_capabilities(0)
     _call("dropping privileges", "prctl", _NO_NEW_PRIVILEGES, 1, 0, 0, 0)
 
 
@@ -117,5 +100,5 @@ def attach_mount(descriptor: int, target: str) -> None:
 def change_root(path: str) -> None:
     os.chdir(path)
     _call("changing the root", "syscall", _PIVOT_ROOT, b".", b".")
-    _call("unmounting the host's root", "umount2", b".", _DETACH)
+    _call("unmounting the old root", "umount2", b".", _DETACH)
     os.chdir("/")
