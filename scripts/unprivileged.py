@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tool_cache import cached
 
-from wingbeat.machine.sandbox import kernel
+from wingbeat.machine.system import kernel
 
 SDK_FOLDER = "/tmp/flyte"
 """The SDK writes local runs there, and root owns it after any such run of its own."""
