@@ -377,6 +377,15 @@ def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
     return 128 - code if code < 0 else code
 
 
+def check_memory(request: dict[str, Any]) -> None:
+    """Remove a container that was kept for inspection. Raises Failure if it had a memory kill."""
+    if check := request.get("memory_check"):
+        killed = subprocess.run(check["command"], capture_output=True).stdout.strip() == b"true"
+        subprocess.run(request["end"], capture_output=True)
+        if killed:
+            raise Failure(check["code"], check["message"])
+
+
 async def run(request: dict[str, Any]) -> int:
     inputs, outputs = os.path.abspath("inputs"), os.path.abspath("outputs")
     for folder in (inputs, outputs):
@@ -390,6 +399,7 @@ async def run(request: dict[str, Any]) -> int:
                 f"wingbeat: running directly on this machine; the image {request['image']} is not used", file=sys.stderr
             )
         code = execute(request, inputs, outputs)
+        check_memory(request)
         check_said(outputs)
         if code == ENGINE_FAILED and request["engine"] in ("podman", "docker"):
             raise Failure(

@@ -82,7 +82,7 @@ class Templates:
             labels = {**dict(spec.pod.metadata.labels), **labels}
             annotations = {**dict(spec.pod.metadata.annotations), **annotations}
         else:
-            pod = _single(revision, spec.container)
+            pod = _single(revision, spec.container, self._settings.pods)
         extended, pods = spec.extended_resources, self._settings.pods
         other_class = extended.gpu_accelerator.device_class
         gpu = accelerator_class(extended, pods).resource_name if other_class else self._settings.gpu
@@ -122,14 +122,15 @@ def _limits(revision: Revision) -> Json:
 # -- pods --------------------------------------------------------------------------------------------------------------
 
 
-def _single(revision: Revision, container: Any) -> Json:
-    command, args = revision.argv[: len(container.command)], revision.argv[len(container.command) :]
+def _single(revision: Revision, container: Any, pods: PodSettings) -> Json:
+    argv = [pods.argument(word) for word in revision.argv]
+    command, args = argv[: len(container.command)], argv[len(container.command) :]
     own: Json = {
         "name": CONTAINER,
         "image": container.image,
         "command": list(command),
         "args": list(args),
-        "env": _variables(revision, []),
+        "env": [each | {"value": pods.variable(each["value"])} for each in _variables(revision, [])],
         "ports": [
             {"containerPort": port.container_port, **({"name": port.name} if port.name else {})}
             for port in container.ports

@@ -61,6 +61,8 @@ class Container(msgspec.Struct, frozen=True, kw_only=True):
     cpus: float = 0.0
     memory: int = 0
     gpus: int = 0
+    keep: bool = False
+    """Leave it to the caller to remove it, who can then inspect it."""
 
 
 async def works(engine: str) -> str:
@@ -139,6 +141,11 @@ def ending(engine: str, name: str) -> list[str]:
     return [engine, "rm", "--force", name] if engine in ("podman", "docker") else []
 
 
+def memory_check(engine: str, name: str) -> list[str]:
+    """The command that prints `true` if a process of an ended container was killed at its memory limit."""
+    return [engine, "inspect", "--format={{.State.OOMKilled}}", name] if engine in ("podman", "docker") else []
+
+
 def _engine(engine: str, container: Container) -> list[str]:
     limits = [f"--cpus={container.cpus:g}"] if container.cpus and _applies_cpu_limits.get(engine, True) else []
     limits += [f"--memory={container.memory}"] if container.memory else []
@@ -149,7 +156,14 @@ def _engine(engine: str, container: Container) -> list[str]:
         limits.append(f'--gpus="device={",".join(devices)}"')  # Docker parses the value as CSV
     entry = [f"--entrypoint={container.command[0]}"] if container.command else []
     return [
-        *(engine, "run", "--rm", f"--name={container.name}", "--network=host", NO_SELINUX_LABEL),
+        *(
+            engine,
+            "run",
+            *(() if container.keep else ["--rm"]),
+            f"--name={container.name}",
+            "--network=host",
+            NO_SELINUX_LABEL,
+        ),
         *limits,
         *(f"--env={name}" for name in container.variables),
         *(f"--volume={placeholder}:{path}" for placeholder, path in container.mounts),

@@ -19,6 +19,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.machine import SCRIPT, LaunchSpec, Machine, Mount
 from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.variables import FOR_CONTAINERS
+from wingbeat.plugins.attempt.outcome import Exit, exit_outcome
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.container.confined import (
     Confined,
@@ -36,6 +37,7 @@ from wingbeat.plugins.container.engines import (
     choose,
     client_variables,
     ending,
+    memory_check,
     words,
     works,
 )
@@ -119,6 +121,8 @@ class ContainerSpecs(Specs):
         secret = {name for name in spec.secret_env if name not in self._settings.storage_access}
         if spec.gpus:
             own.discard("CUDA_VISIBLE_DEVICES")  # a container numbers its devices from 0
+        # The engine gives the container a cgroup of its own, in which the machine counts no kills.
+        check = memory_check(engine, token) if spec.memory_limit else []
         container = Container(
             name=token,
             image=template.image,
@@ -132,6 +136,7 @@ class ContainerSpecs(Specs):
             cpus=spec.cpus if template.resources.limits else 0.0,
             memory=spec.memory_limit,
             gpus=spec.gpus,
+            keep=bool(check),
         )
         request = {
             **told,
@@ -143,6 +148,8 @@ class ContainerSpecs(Specs):
             "withheld": sorted(self._settings.storage_access),
             "adapter": str(COPYING_SCRIPT),
         }
+        if check and (error := exit_outcome(Exit(out_of_memory=True, memory_limit=spec.memory_limit)).error):
+            request["memory_check"] = {"command": check, "code": error.code, "message": error.message}
         if confined:
             request["command"] = await asyncio.to_thread(
                 confined_command,
