@@ -360,3 +360,10 @@ def test_the_volumes_and_working_folder_of_a_pod_template_are_not_covered(conver
     side, app = convert(Spec(pod=K8sPod(pod_spec=ParseDict(body, Struct())))).template["spec"]["containers"]
     assert [each["mountPath"] for each in app["volumeMounts"]] == ["/data/", "/models"]
     assert "volumeMounts" not in side
+
+
+@pytest.mark.parametrize(("expands", "expected"), [(True, "pa$$$word $(HOME)"), (False, "pa$$$word $$(HOME)")])
+def test_variables_are_escaped_for_the_kubelet(convert, expands, expected):
+    on = TemplateSettings(pods=PodSettings(expand_references=expands))
+    made = convert(on=on, container=container(env=[KeyValuePair(key="DSN", value="pa$$word $(HOME)")]))
+    assert {"name": "DSN", "value": expected} in made.template["spec"]["containers"][0]["env"]

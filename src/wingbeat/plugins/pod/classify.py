@@ -174,7 +174,7 @@ def _who_deleted(pod: Pod) -> str:
     return disrupted[1] if disrupted else f"pod {pod.metadata.name} was deleted externally"
 
 
-def _retryable(kind: ErrorKind, code: str, message: str, *, at: dt.datetime | None = None) -> Verdict:
+def _retryable(kind: str, code: str, message: str, *, at: dt.datetime | None = None) -> Verdict:
     error = ErrorInfo(message=message, code=code, kind=kind)
     return Verdict(phase=PluginPhase.RETRYABLE_FAILURE, error=error, ended=True, occurred_at=at, logs=True)
 
