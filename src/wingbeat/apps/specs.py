@@ -26,6 +26,7 @@ from wingbeat.control.rpc.errors import InvalidRequest, Unsupported
 from wingbeat.execution import ADDRESS_VARIABLES, app_environment, render
 from wingbeat.machine import impossible
 from wingbeat.plugins.common.quantities import parse_quantity
+from wingbeat.plugins.common.secrets import placement
 from wingbeat.resources import normalize_org
 
 MAX_NAME = 30
@@ -363,8 +364,7 @@ def _secrets(app: AppId, context: Any) -> tuple[SecretVariable, ...]:
         if secret.mount_requirement == type(secret).FILE:
             result.append(SecretVariable(secret.env_var, secret.key, secret.group, as_file=True))
             continue
-        default = "_".join(filter(None, (secret.group, secret.key))).upper().replace("-", "_")
-        result.append(SecretVariable(secret.env_var or default, secret.key, secret.group))
+        result.append(SecretVariable(placement(secret).variables[0], secret.key, secret.group))
     return tuple(result)
 
 

@@ -7,7 +7,6 @@ at rest keeps no task from starting, and a request can wake an app while tasks k
 
 from __future__ import annotations
 
-import base64
 import json
 import math
 from collections.abc import Mapping
@@ -15,16 +14,17 @@ from collections.abc import Mapping
 import msgspec
 from flyteidl2.app.app_definition_pb2 import Spec
 from flyteidl2.core.identifier_pb2 import Identifier
+from flyteidl2.core.security_pb2 import Secret
 from flyteidl2.core.tasks_pb2 import Container, RuntimeMetadata, TaskTemplate
 
-from wingbeat.apps.backend import AppId, Revision, Secrets
+from wingbeat.apps.backend import AppId, Revision, Secrets, SecretVariable
 from wingbeat.apps.local.commands import at_port, checks_port, with_main_command
 from wingbeat.apps.local.mounts import downloaded_paths, parameter_view, with_relative_model_folder
 from wingbeat.apps.local.state import Instance
 from wingbeat.images.resolve import sdk_too_old
-from wingbeat.machine import APP_TOKEN, SECRETS_FOLDER, LaunchError, LaunchSpec, Machine
+from wingbeat.machine import APP_TOKEN, LaunchError, LaunchSpec, Machine
 from wingbeat.plugins import PermanentPluginError
-from wingbeat.plugins.common.secrets import describe_missing, secret_files
+from wingbeat.plugins.common.secrets import deliver
 from wingbeat.plugins.process import Pending, Places
 from wingbeat.plugins.process.mounts import granted_mounts
 from wingbeat.resources import ActionId
@@ -166,24 +166,14 @@ class Launcher:
 
     async def _secrets_of(self, revision: Revision) -> tuple[dict[str, str], dict[str, str]]:
         """As variables and as files (base64)."""
-        variables: dict[str, str] = {}
-        files: dict[str, str] = {}
-        for secret in revision.secrets:
-            value = await self._secrets.value(revision.app, secret.group, secret.key)
-            app = revision.app
-            if value is None:
-                raise LaunchError("SecretNotFound", f"it needs {describe_missing(secret.key, app.project, app.domain)}")
-            if secret.as_file:
-                names = secret_files(secret.group, secret.key)
-                files.update(dict.fromkeys(names, base64.b64encode(value).decode()))
-                variables["FLYTE_SECRETS_DEFAULT_DIR"] = SECRETS_FOLDER
-                if secret.variable:
-                    variables[secret.variable] = f"{SECRETS_FOLDER}/{names[0]}"
-                continue
-            try:
-                variables[secret.variable] = value.decode()
-            except UnicodeDecodeError:
-                raise LaunchError(
-                    "SecretNotText", f"the secret {secret.key!r} is not text, so it cannot be an environment variable"
-                ) from None
-        return variables, files
+        app = revision.app
+        values = [(_message(each), await self._secrets.value(app, each.group, each.key)) for each in revision.secrets]
+        try:
+            return deliver(values, project=app.project, domain=app.domain, who="it")
+        except PermanentPluginError as error:
+            raise LaunchError(error.code, error.message) from error
+
+
+def _message(secret: SecretVariable) -> Secret:
+    kind = Secret.FILE if secret.as_file else Secret.ENV_VAR
+    return Secret(group=secret.group, key=secret.key, env_var=secret.variable, mount_requirement=kind)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+from collections.abc import Iterable
 from typing import Any, Protocol
 
 import msgspec
@@ -57,11 +58,11 @@ def describe_missing(name: str, project: str, domain: str) -> str:
     )
 
 
-def usable(secret: Any, value: bytes | None, *, project: str, domain: str) -> bytes:
+def usable(secret: Any, value: bytes | None, *, project: str, domain: str, who: str = "the task") -> bytes:
     """The value of a secret that a task asks for. Raises PermanentPluginError where there is none, and for a variable
     that no variable can hold."""
     if value is None:
-        raise PermanentPluginError("SecretNotFound", f"the task needs {describe_missing(secret.key, project, domain)}")
+        raise PermanentPluginError("SecretNotFound", f"{who} needs {describe_missing(secret.key, project, domain)}")
     if secret.mount_requirement != secret.FILE:
         try:
             value.decode()
@@ -76,11 +77,19 @@ def usable(secret: Any, value: bytes | None, *, project: str, domain: str) -> by
 
 async def secrets_of(context: TaskExecutionContext, secrets: Secrets) -> tuple[dict[str, str], dict[str, str]]:
     """Secrets the task names, as variables and as files (base64). A missing one ends the action with its name."""
+    id, asked = context.id, context.template.security_context.secrets
+    values = [(each, await secrets.value(id, each.group, each.key)) for each in asked]
+    return deliver(values, project=id.project, domain=id.domain)
+
+
+def deliver(
+    values: Iterable[tuple[Any, bytes | None]], *, project: str, domain: str, who: str = "the task"
+) -> tuple[dict[str, str], dict[str, str]]:
+    """The variables and files (base64) of a process, from each `core.Secret` and its value. Raises as `usable`."""
     variables: dict[str, str] = {}
     files: dict[str, str] = {}
-    for secret in context.template.security_context.secrets:
-        found = await secrets.value(context.id, secret.group, secret.key)
-        value = usable(secret, found, project=context.id.project, domain=context.id.domain)
+    for secret, found in values:
+        value = usable(secret, found, project=project, domain=domain, who=who)
         place = placement(secret)
         files.update(dict.fromkeys(place.files, base64.b64encode(value).decode()))
         if place.variables:
