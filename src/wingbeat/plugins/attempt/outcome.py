@@ -28,6 +28,8 @@ CRASHES = frozenset(
 NO_SPACE = "No space left on device"
 NO_OUTPUTS = frozenset({"OutputMissing", "OutputUploadFailed"})
 """Codes of failures to take the outputs; where the command itself has failed, that says more."""
+_SIGNALLED = 128
+"""What container runtimes and shells add to the number of the signal that ended a command."""
 _LATE_START = "Controller thread failed to start in time"
 
 
@@ -112,10 +114,10 @@ def exit_outcome(exit: Exit, tail: Sequence[str] = ()) -> Outcome:
         return disk_full()
     if exit.lost:
         return _system("ProcessLost", f"{subject} was lost: {exit.lost}{shown}")
+    if (signal := exit.signal or (exit.code or 0) - _SIGNALLED) in CRASHES:
+        return _user(signals.Signals(signal).name, f"the task crashed with {signals.Signals(signal).name}{shown}")
     if exit.signal is not None:
         name = signals.Signals(exit.signal).name if exit.signal in set(signals.Signals) else str(exit.signal)
-        if exit.signal in CRASHES:
-            return _user(name, f"the task crashed with {name}{shown}")
         return _system("ProcessKilled", f"{subject} was killed externally by {name}{shown}")
     if exit.code == 0:
         return Outcome()

@@ -27,8 +27,6 @@ KILLED_CODES = (137, 247)
 """Exit codes of what was ended with SIGKILL."""
 _UNSEEN = ("Unknown", "ContainerStatusUnknown")
 """Reasons that nodes give for containers that were there before they started anew."""
-_SIGNALLED = 128
-"""What a runtime adds to the number of the signal that ended a container."""
 _BY_THE_CLUSTER = ("Shutdown", "Terminated", "NodeShutdown", "NodeAffinity", "NodeLost", "Evicted", "Preempting")
 _STARTING = ("ContainerCreating", "PodInitializing", "ErrImagePull", "")
 STARTING = "the pod's containers are being created"
@@ -119,10 +117,9 @@ def _container_ended(pod: Pod, container: ContainerStatus, ended: Terminated) ->
     if ended.exit_code in KILLED_CODES and ended.reason != OOM_KILLED:
         message = f"the container of pod {pod.metadata.name} was killed externally (exit code {ended.exit_code}){last}"
         return _retryable(ErrorKind.SYSTEM, INTERRUPTED, message, at=at)
-    signal = ended.signal or ended.exit_code - _SIGNALLED
     exit = Exit(
         code=ended.exit_code,
-        signal=signal if signal in CRASHES else None,  # The code of another signal may be the program's own.
+        signal=ended.signal if ended.signal in CRASHES else None,
         out_of_memory=ended.reason == OOM_KILLED,
         memory_limit=int(parse_quantity(limit)) if (limit := container.resources.limits.get("memory")) else None,
         subject="container",
