@@ -39,8 +39,6 @@ class EngineState(msgspec.Struct, omit_defaults=True):
     """When the current attempt's process first ran."""
     first_queued_at: dt.datetime | None = None
     total_system_failures: int = 0
-    memory_raises: int = 0
-    """How often the task's memory was raised after `OOMKilled`."""
     cache_checked: bool = False
     """The catalog was asked for the current attempt; it is never asked after a launch."""
     plugin: dict[str, Any] | None = None
@@ -61,6 +59,8 @@ class EngineState(msgspec.Struct, omit_defaults=True):
     webhook_tries: int = 0
     checkpoint: int | None = None
     """The attempt whose checkpoint this launch resumes from; 0 if there is none, None if it was not looked up."""
+    memory_raises: int = 0
+    """How often the task's memory was raised after `OOMKilled`."""
 
 
 class _Envelope(msgspec.Struct, rename="camel", omit_defaults=True):
