@@ -11,7 +11,7 @@ PIECES = (
 
 def texts(seed: int, count: int) -> list[str]:
     generator = random.Random(seed)
-    return [*PIECES, "pa$$word", *("".join(generator.choices(PIECES, k=8)) for _ in range(count))]
+    return [*PIECES, "pa$$word", "$é", *("".join(generator.choices(PIECES, k=8)) for _ in range(count))]
 
 
 VARIABLES = {f"TEXT_{number}": text for number, text in enumerate(texts(1, 40))}

@@ -29,6 +29,7 @@ def kubelet(text):
 @given(texts)
 def test_escaped_text_arrives_unchanged(text):
     assert kubelet(escape(text)) == text
+    assert "$é" not in escape(text).replace("$$", ""), "the kubelet would split the character"
     assert expand(text, VARIABLES) == kubelet(text)
 
 

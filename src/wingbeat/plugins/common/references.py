@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Mapping
 _TOKEN = re.compile(r"\$\$|\$\([^)]*\)")
 """As the kubelet reads them. It leaves a reference that it cannot resolve as it is, with any `$$` inside."""
 _REFERENCE = re.compile(r"(\$+\([-._a-zA-Z][-._a-zA-Z0-9]*\))")
-_AMBIGUOUS = re.compile(r"\$(?=[$(])")
+_AMBIGUOUS = re.compile(r"\$(?=[$(]|[^\x00-\x7f])")
+"""The kubelet reads one byte after a `$`, which corrupts a longer character: the container then cannot start."""
 
 
 def escape(text: str) -> str:
