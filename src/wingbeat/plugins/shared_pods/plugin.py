@@ -14,7 +14,7 @@ import msgspec
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.logs.shared import SharedLines, log_number, without_marks
 from wingbeat.plugins.attempt import Exit
-from wingbeat.plugins.attempt.outcome import OOM_KILLED, TAIL_LINES, exit_outcome
+from wingbeat.plugins.attempt.outcome import OOM_KILLED, TAIL_LINES, decide, exit_outcome
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
 from wingbeat.plugins.pod.launches import STATE_VERSION
@@ -134,6 +134,8 @@ class SharedPodPlugin(PodPlugin):
         if error is not None and not end.verdict.ended:
             return Transition(phase=end.verdict.phase, error=error)  # it never began
         name = end.pod.metadata.name if end.pod is not None else "of this action"
+        if error is None and (context.state or {}).get("token") in end.started:  # An idle worker exits with 0 too.
+            error = decide(Exit(code=0, subject="container"), outputs=False, reported=None).error
         if end.ours:
             error = taken_along(f"the pod {name} was killed to terminate another action that shared it")
         elif error is None or error.code == f"ExitCode{CONTROLLER_LOST}":

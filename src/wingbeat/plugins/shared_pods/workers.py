@@ -70,6 +70,8 @@ class End(msgspec.Struct, frozen=True):
     """How many actions were in it."""
     ours: bool = False
     """The engine ended it, for another action."""
+    started: frozenset[str] = frozenset()
+    """The tokens of the actions that it is known to have started."""
 
 
 class PodWorkers(WarmProcesses[End]):
@@ -299,7 +301,7 @@ class PodWorkers(WarmProcesses[End]):
         connection = self.connections.get(name)
         if connection is None:
             return
-        end = self.how(pod, gone=gone, ours=ours)
+        end = msgspec.structs.replace(self.how(pod, gone=gone, ours=ours), started=frozenset(connection.runs))
         pool, left = self._ended(name, lambda company: msgspec.structs.replace(end, company=company))
         await self._drop(pool, name)
         if not gone and not pod.finished and not pod.all_ended:
