@@ -382,7 +382,7 @@ def check_memory(request: dict[str, Any]) -> None:
     if check := request.get("memory_check"):
         killed = subprocess.run(check["command"], capture_output=True).stdout.strip() == b"true"
         subprocess.run(request["end"], capture_output=True)
-        if killed:
+        if killed or os.path.exists("oom"):  # Podman 4.3 reports it only with this file in its working directory.
             raise Failure(check["code"], check["message"])
 
 
