@@ -3,14 +3,14 @@
 import json
 import os
 import pathlib
-import subprocess
 import sys
 
 import pytest
+from tests.support.podman import podman_store
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
-from base_image import configuration, make
+from base_image import make
 
 pytestmark = [pytest.mark.podman, pytest.mark.timeout(600)]
 
@@ -18,12 +18,9 @@ pytestmark = [pytest.mark.podman, pytest.mark.timeout(600)]
 @pytest.fixture
 def boxes(server_with, tmp_path):
     """A server whose podman has a store of its own, with the SDK's default image in it."""
-    variables = configuration(tmp_path / "podman")
-    try:
+    with podman_store() as variables:
         make("podman", tmp_path, {**os.environ, **variables})
         yield server_with(**variables, WINGBEAT_IMAGES="podman")
-    finally:
-        subprocess.run(["podman", "system", "reset", "--force"], env={**os.environ, **variables}, capture_output=True)
 
 
 def containers(server):

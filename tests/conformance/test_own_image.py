@@ -6,10 +6,11 @@ import subprocess
 import sys
 
 import pytest
+from tests.support.podman import podman_store
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
-from base_image import configuration, make
+from base_image import make
 
 pytestmark = [pytest.mark.podman, pytest.mark.timeout(900)]
 
@@ -26,8 +27,8 @@ def pip_as_here(folder: pathlib.Path) -> list[str]:
 
 
 def test_the_image_has_the_programs_of_a_cluster(tmp_path):
-    env = {**os.environ, **configuration(tmp_path / "podman")}
-    try:
+    with podman_store() as variables:
+        env = os.environ | variables
         base = make("podman", tmp_path, env)
         build = ["podman", "build", "--network=host", f"--build-arg=BASE={base}", *pip_as_here(tmp_path)]
         build.append("--build-arg=COMMIT=0123abc")
@@ -38,5 +39,3 @@ def test_the_image_has_the_programs_of_a_cluster(tmp_path):
         assert said.stdout.split()[-2:] == ["commit", "0123abc"]
         said = subprocess.run([*run, "wingbeat", "controller"], env=env, capture_output=True, text=True)
         assert "--storage" in said.stderr, "it has its options, and the packages for Kubernetes"
-    finally:
-        subprocess.run(["podman", "system", "reset", "--force"], env=env, capture_output=True)

@@ -1,12 +1,11 @@
 """The back ends of the attempt contract. To add one, write a fixture that yields a server, and list it in BACK_ENDS."""
 
 import contextlib
-import os
-import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.support.podman import podman_store
 from tests.support.server import Server
 
 from .programs.texts import SECRET
@@ -77,16 +76,14 @@ def sandbox(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def podman(tmp_path_factory):
-    from tests.conformance.cluster import base_image, image_archive
+    from tests.conformance.cluster import image_archive
 
     server = new_server(tmp_path_factory, "--images", "podman", "--containers", "podman")
-    server.env |= (variables := base_image.configuration(server.home / "podman"))
-    server.run("podman", "load", "--quiet", "--input", image_archive(), timeout=300)
-    try:
+    with podman_store() as variables:
+        server.env |= variables
+        server.run("podman", "load", "--quiet", "--input", image_archive(), timeout=300)
         with running(server):
             yield server
-    finally:
-        subprocess.run(["podman", "system", "reset", "--force"], env=os.environ | variables, capture_output=True)
 
 
 @pytest.fixture(scope="session")
