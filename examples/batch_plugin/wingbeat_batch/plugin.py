@@ -70,7 +70,8 @@ class BatchPlugin:
         if running or more:
             offset += len(output)
             self.watched[context.id] = job, offset
-            return Transition(phase=PluginPhase.RUNNING, state={"offset": offset}, again=more, logs_available=True)
+            state = {"v": self.state_version, "offset": offset}
+            return Transition(phase=PluginPhase.RUNNING, state=state, again=more, logs_available=True)
 
         if (code := job.number("exit")) is None:
             return await attempts.finish(context, Exit(lost="the job ended without an exit code"))

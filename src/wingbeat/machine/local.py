@@ -218,6 +218,10 @@ class LocalMachine:
     async def tokens(self) -> list[str]:
         return sorted({*self._launches, *await asyncio.to_thread(all_tokens, self._state_dir)})
 
+    def action_of(self, token: str) -> ActionId | None:
+        handle = self._launches.get(token)
+        return handle.spec.action if handle else None
+
     async def launch(self, spec: LaunchSpec) -> None:
         if not TOKEN.fullmatch(spec.token):
             raise LaunchError("InvalidToken", f"{spec.token!r} is not a valid launch name.")

@@ -11,6 +11,8 @@ from wingbeat.machine.protocol import LaunchSpec
 
 CREDENTIAL_VARIABLE = "_WINGBEAT_CREDENTIAL"
 _ENDPOINT_VARIABLE = "_U_EP_OVERRIDE"
+_CREDENTIAL_PATH = "/wbt_"
+"""A plugin's `Job` comes with a credential, which that of the launch replaces."""
 
 
 class Confinement(msgspec.Struct, frozen=True):
@@ -27,7 +29,8 @@ class Confinement(msgspec.Struct, frozen=True):
         if _ENDPOINT_VARIABLE not in spec.env:
             return {}
         token = self.credential(spec)
-        return {_ENDPOINT_VARIABLE: f"{spec.env[_ENDPOINT_VARIABLE]}/{token}", CREDENTIAL_VARIABLE: token}
+        endpoint = spec.env[_ENDPOINT_VARIABLE].partition(_CREDENTIAL_PATH)[0]
+        return {_ENDPOINT_VARIABLE: f"{endpoint}/{token}", CREDENTIAL_VARIABLE: token}
 
     def mounts(self, spec: LaunchSpec, folder: Path) -> dict[str, list[str]] | None:
         """Arguments for `seen.hide`. A container engine fails in a user namespace, and has its own file system."""

@@ -43,7 +43,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     """Includes secrets and credentials, so keep it out of logs, command lines and the plugin's state."""
     secret_files: dict[str, bytes]
     """By path below /etc/flyte/secrets."""
-    cpus: float | None
+    cpus: float
     memory: int
     memory_limit: int
     gpus: int
@@ -85,7 +85,7 @@ class Attempts:
             argv=(python, str(COPYING_SCRIPT), *attempt.argv) if python and attempt.argv[0] == "a0" else attempt.argv,
             env=env | task_variables(self._storage_access, env) | variables,
             secret_files={name: base64.b64decode(content) for name, content in files.items()},
-            cpus=attempt.cpus,
+            cpus=attempt.cpus or 0.0,
             memory=attempt.memory,
             memory_limit=attempt.memory_limit,
             gpus=attempt.gpus,

@@ -34,6 +34,7 @@ from wingbeat.machine.launch.variables import host_variables
 from wingbeat.machine.pool.sandboxes import Forward
 from wingbeat.machine.system import delegation, gpus
 from wingbeat.plugins.attempt import Attempts
+from wingbeat.plugins.common.tokens import is_launch_token
 from wingbeat.plugins.container import ContainerPlugin
 from wingbeat.plugins.inplace import EchoPlugin, SleepPlugin
 from wingbeat.plugins.loading import Services, load_plugins
@@ -299,11 +300,15 @@ class Server(Assembly):
         try:
             await self.controller.start()
             # As of now: no action has been looked at yet.
-            live = [read_state(action).plugin for action in self.controller.live_actions()]
+            actions = {action.id: action for action in self.controller.live_actions()}
+            live = [read_state(action).plugin for action in actions.values()]
         except Exception:
             log.exception("the engine could not start; shutting down")
             os.kill(os.getpid(), signal.SIGTERM)
             return
+        # While an action is live, a launch that an installed plugin made for it is that plugin's to end.
+        owners = {token: actions.get(id) if (id := self.machine.action_of(token)) else None for token in left}
+        left = [token for token, owner in owners.items() if owner is None or is_launch_token(token, owner)]
         try:
             if count := await plugin.sweep(left, live):
                 log.info("cleaned up after an earlier server", launches=count)
