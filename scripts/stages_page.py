@@ -48,7 +48,8 @@ def _table(stages: list[Stage]) -> str:
 def render() -> str:
     table = load(ROOT / ".ci" / "stages.toml")
     optional = [stage for stage in table.stages.values() if stage.optional]
-    return TEXT.format(gate=_table(table.gate()), slow=_table(table.slow()), optional=_table(optional))
+    slow = [stage for stage in table.stages.values() if not (stage.gate or stage.optional)]
+    return TEXT.format(gate=_table(table.gate()), slow=_table(slow), optional=_table(optional))
 
 
 if __name__ == "__main__":

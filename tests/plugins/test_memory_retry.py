@@ -13,7 +13,7 @@ from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import CacheStatus, ErrorInfo, PluginPhase
 
-OPT_IN = {FACTOR: "2", CEILING: "1Gi"}
+OPT_IN = {FACTOR: "2", CEILING: "1GiB"}
 
 
 def action_of(variables, memory="300Mi", *, pod=False, **spec):
@@ -56,13 +56,13 @@ def test_a_ceiling_below_the_request_takes_nothing_away():
     ("variables", "memory", "named"),
     [
         *(({**OPT_IN, FACTOR: bad}, "1Gi", FACTOR) for bad in ("", "0.5", "nan", "inf", "-2", "2x", "2Gi", "1,5")),
-        *(({**OPT_IN, CEILING: bad}, "1Gi", CEILING) for bad in ("", "16", "16GB", "lots")),
+        *(({**OPT_IN, CEILING: bad}, "1Gi", CEILING) for bad in ("", "16", "16 gigs", "lots")),
         (OPT_IN, "", "flyte.Resources(memory="),
     ],
 )
 def test_invalid_settings_fail_the_action_before_it_runs(variables, memory, named):
     problem = validation_problem(action_of(variables, memory)[0])
-    assert "task env.main" in problem and named in problem.partition("env_vars")[0]
+    assert "task env.main" in problem and named in problem.partition("For example")[0]
 
 
 def test_only_memory_kills_raise_it_and_other_failures_keep_it():

@@ -18,7 +18,7 @@ from wingbeat.resources import TaskAction
 
 FACTOR = "WINGBEAT_OOM_RETRY_FACTOR"
 CEILING = "WINGBEAT_OOM_RETRY_MAX_MEMORY"
-_EXAMPLE = f'env_vars={{"{FACTOR}": "2", "{CEILING}": "16Gi"}}'
+_EXAMPLE = f'For example: env_vars={{"{FACTOR}": "2", "{CEILING}": "16Gi"}}'
 _MIB = 2**20
 
 
@@ -69,9 +69,9 @@ def _policy(data: bytes, run_factor: str | None, run_ceiling: str | None) -> Mem
     if not (factor or ceiling):
         return None
     if not _number(factor) >= 1 or factor.strip()[-1].isalpha():
-        raise ValueError(f"{task} needs a number of at least 1 in {FACTOR}, not {factor[:50]!r}: {_EXAMPLE}")
+        raise ValueError(f"{task} needs a number of at least 1 in {FACTOR}, not {factor[:50]!r}. {_EXAMPLE}")
     if not _number(ceiling) >= _MIB:
-        raise ValueError(f"{task} needs a size with a unit in {CEILING}, not {ceiling[:50]!r}: {_EXAMPLE}")
+        raise ValueError(f"{task} needs a size such as 512Mi or 16Gi in {CEILING}, not {ceiling[:50]!r}. {_EXAMPLE}")
     try:
         limit = memory_limit(container)
     except PermanentPluginError as error:
@@ -83,6 +83,6 @@ def _policy(data: bytes, run_factor: str | None, run_ceiling: str | None) -> Mem
 
 def _number(text: str) -> float:
     try:
-        return parse_quantity(text.strip())
+        return parse_quantity(text.strip().removesuffix("B"))
     except ValueError:
         return math.nan
