@@ -307,8 +307,8 @@ class Server(Assembly):
             os.kill(os.getpid(), signal.SIGTERM)
             return
         # While an action is live, a launch that an installed plugin made for it is that plugin's to end.
-        owners = {token: actions.get(id) if (id := self.machine.action_of(token)) else None for token in left}
-        left = [token for token, owner in owners.items() if owner is None or is_launch_token(token, owner)]
+        owners = {token: actions[id] for token in left if (id := self.machine.action_of(token)) and id in actions}
+        left = [token for token in left if token not in owners or is_launch_token(token, owners[token])]
         try:
             if count := await plugin.sweep(left, live):
                 log.info("cleaned up after an earlier server", launches=count)
