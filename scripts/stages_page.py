@@ -17,8 +17,8 @@ TEXT = """\
 the paths that it guards, and what each need means.
 
 The seconds are those that `.ci/run` printed on two cores of an AMD EPYC, with Python 3.11.7 and the needed programs
-cached; `auth`, `spawn`, `lowest`, `newest`, `image-python`, `conformance`, `isolation`, `contract`, `cluster` and
-`cluster-guides` ran on a slower Intel Xeon at 2 GHz.
+cached; `default`, `kubernetes`, `browser`, `simulation-short`, `auth`, `spawn`, `lowest`, `newest`, `image-python`,
+`conformance`, `isolation`, `contract`, `cluster` and `cluster-guides` ran on a slower Intel Xeon at 2 GHz.
 Other stages ran at the same time, so a stage alone is faster. For `simulation`, which uses every core,
 the figure is its CPU time.
 
