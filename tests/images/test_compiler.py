@@ -20,6 +20,11 @@ PACKAGES = f"lib/python{MINOR}/site-packages"
 SOURCES = {"wren.py": "SONG = 'trill'", "nest/__init__.py": "", "nest/tests/deep/eggs.py": "COUNT = 4"}
 
 
+@pytest.fixture(autouse=True)
+def idle_machine(monkeypatch):
+    monkeypatch.setattr(module, "machine_is_busy", lambda: False)
+
+
 @pytest.fixture
 def store(tmp_path):
     return EnvironmentStore(tmp_path / "images")
@@ -99,6 +104,21 @@ def test_what_a_task_imports_is_compiled_first(store, monkeypatch):
     monkeypatch.setattr(module._Job, "_compile", record)
     compile_all(store, made)
     assert order[1:6] == ["wren", "shell", "first", "eggs", "__init__"] and len(order) == 11
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
+def test_on_a_busy_machine_only_imported_modules_are_compiled(store, monkeypatch):
+    made, polls = make(store, "a"), []
+
+    def is_busy():
+        polls.append(sorted(compiled(store, made)))
+        if len(polls) == 1:
+            python(store, made, "import wren")
+        return len(polls) < 4
+
+    monkeypatch.setattr(module, "machine_is_busy", is_busy)
+    compile_all(store, made)
+    assert polls[:4] == [[], ["wren"], ["wren"], ["wren"]] and len(compiled(store, made)) == 3
 
 
 def test_no_link_of_an_image_is_followed(store, tmp_path):

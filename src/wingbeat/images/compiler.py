@@ -2,7 +2,8 @@
 
 Python opens a source only if it has no bytecode. When a task opens one, the modules that it imports are compiled first,
 from the last backwards, so that the task and the compiler share the work. Then come those that the task had to compile
-itself, for the next run, and then all others.
+itself, for the next run. All others wait until the machine has idle cores: a low priority does not keep the compiler
+from slowing a task that shares its physical core or its disk.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ _MAX_SOURCE = 16 << 20
 _MAX_SCANNED = 1 << 16
 _MAX_CODE = 256 << 20
 _MAX_CRASHES = 5
+_POLL_SECONDS = 0.05
 
 
 class Compiler:
@@ -75,7 +77,11 @@ class Compiler:
                     break
                 if self._waiting and len(jobs) < AT_ONCE:
                     jobs.insert(0, _Job(self._store, self._waiting.pop()))
-            job = next((job for job in jobs if job.is_urgent()), jobs[0])
+            job = next((job for job in jobs if job.is_urgent()), None)
+            if job is None and not self._waiting and machine_is_busy():
+                time.sleep(_POLL_SECONDS)
+                continue
+            job = job or jobs[0]
             try:
                 if job.step():
                     continue
@@ -86,6 +92,15 @@ class Compiler:
             job.close()
         for job in jobs:
             job.close()
+
+
+def machine_is_busy() -> bool:
+    """Whether other threads are running on half of the CPUs, which are usually two to a core."""
+    try:
+        running = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0])
+    except (OSError, ValueError, IndexError):
+        return False
+    return 2 * (running - 1) >= (os.cpu_count() or 1)
 
 
 class _Job:
