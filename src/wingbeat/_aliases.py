@@ -85,6 +85,7 @@ _NAME_MOVES = (
     ("apps.local.proxy.application", "_legacy.helpers", "BELIEVED"),
     ("apps.local.proxy.door", "apps.local.proxy.http1", "MAX_HEAD"),
     ("apps.local.proxy.logins", "apps.access", "take_bearer take_session"),
+    ("backup.files", "_legacy.backup", "walk"),
     ("cli.cluster", "_legacy.commands", "cluster_options on_cluster pod_settings"),
     ("cli.why", "_legacy.story", "PAGE"),
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
@@ -158,6 +159,7 @@ _NAME_MOVES = (
     ("server.web.responses", "_legacy.site", "Answer MAX_NAME Problem page_answer read_request text_answer"),
     ("server.wiring", "logs.folder", "ENDED_POLL LogFolder"),
     ("server.wiring", "logs.sources", "BATCH"),
+    ("storage.folder", "_legacy.helpers", "open_regular"),
 )
 NAMES: dict[str, dict[str, str]] = {}
 """By module, the module that now has each of its former names."""

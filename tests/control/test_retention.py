@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import datetime as dt
+import os
 
 import pytest
 from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, DeleteArtifactRequest
@@ -96,6 +97,26 @@ async def test_one_run_can_go_whenever_it_ended_and_only_once_it_has(plane):
     with pytest.raises(Missing, match="run 'wrong' not found"):
         await pruning.prune(at_once, [plane.id("right").run_id, plane.id("wrong").run_id])
     assert await runs(plane) == {"right", "live"}
+
+
+async def test_a_file_that_cannot_be_removed_is_named_and_stops_no_other_run(plane, monkeypatch):
+    for name in ("r1", "r2", "r3"):
+        await run(plane, name, raw=b"data")
+    await plane.storage.put(stuck := plane.storage.join("raw", "default", "development", "r2", "foreign"), b"")
+    unlink = os.unlink
+
+    def refuse(name, **options):
+        if name == "foreign":
+            raise PermissionError(1, "Operation not permitted")
+        unlink(name, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "unlink", refuse)
+        done = await retention(plane).prune(ALL)
+    assert done.failures == [f"{stuck} cannot be removed: Operation not permitted"]
+    assert (await runs(plane), await files(plane, "/development/r")) == (set(), [stuck])
+    await retention(plane).finish()
+    assert not await files(plane, "foreign")
 
 
 async def test_nothing_is_removed_before_its_time(plane):

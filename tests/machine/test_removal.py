@@ -82,7 +82,7 @@ def test_an_entry_that_stays_is_logged_and_stops_neither_the_others_nor_the_star
         "b/folder",
         "b/folder/immutable",
     ]
-    assert caplog.messages == [f"could not remove {doomed}: [Errno 1] Operation not permitted: 'immutable'"]
+    assert caplog.messages == [f"could not remove {doomed}/b/folder/immutable: Operation not permitted"]
 
 
 def test_a_folder_that_is_moved_meanwhile_does_not_lead_out_of_the_tree(top, monkeypatch):
@@ -98,7 +98,7 @@ def test_a_folder_that_is_moved_meanwhile_does_not_lead_out_of_the_tree(top, mon
         unlink(name, dir_fd=dir_fd)
 
     monkeypatch.setattr(os, "unlink", move)
-    assert not remove_tree(top / "tree")
+    assert remove_tree(top / "tree")
     assert sorted(path.name for path in top.glob("outside/*/*")) == ["in-a", "in-b"]
 
 

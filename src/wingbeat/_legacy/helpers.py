@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import stat
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import msgspec
 from flyteidl2.core.artifact_id_pb2 import Granularity
@@ -14,6 +16,7 @@ from wingbeat.images.site import disk_size, size_problem
 from wingbeat.resources.taskaction import TaskAction
 from wingbeat.sdk.needs import unmet
 from wingbeat.sdk.reusable.execution import NEEDS
+from wingbeat.storage import ObjectMissing
 
 SECRET_LIMIT = 256 * 1024
 BELIEVED = (b"x-flyte-user", b"x-forwarded-prefix", b"x-script-name", b"x-forwarded-host", b"x-forwarded-proto")
@@ -56,3 +59,12 @@ def can_run() -> bool:
 
 def too_large(folder: Path, limits: Limits) -> str:
     return size_problem(disk_size(folder, shared=True), limits)
+
+
+def open_regular(path: Path, uri: str) -> BinaryIO:
+    """Raises ObjectMissing for anything but a regular file."""
+    handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    if not stat.S_ISREG(os.fstat(handle).st_mode):
+        os.close(handle)
+        raise ObjectMissing(f"{uri} is not an object")
+    return open(handle, "rb")

@@ -27,6 +27,7 @@ from typing import IO, Any
 import msgspec
 
 from wingbeat.backup import BackupError
+from wingbeat.sdk.walker import OnError, open_file, raise_errors, reporting
 
 FORMAT = 1
 MANIFEST, END = "manifest.json", "end"
@@ -71,20 +72,30 @@ class Writer:
         member.size, member.mode, member.mtime = len(data), 0o600, int(time.time())
         self._add(member, io.BytesIO(data))
 
-    def add_path(self, name: str, path: Path, found: os.stat_result) -> None:
-        """Sockets, pipes and devices are skipped."""
+    def add_path(
+        self,
+        name: str,
+        path: Path,
+        found: os.stat_result,
+        *,
+        dir_fd: int | None = None,
+        on_error: OnError = raise_errors,
+    ) -> None:
+        """Sockets, pipes, devices and what has vanished are skipped. `on_error` gets what cannot be opened."""
         member = tarfile.TarInfo(name)
         member.mode, member.mtime = found.st_mode & 0o777, int(found.st_mtime)
-        if stat.S_ISREG(found.st_mode):
-            with path.open("rb") as file:
-                member.size = os.fstat(file.fileno()).st_size
-                self._add(member, file)
-        elif stat.S_ISLNK(found.st_mode):
-            member.type, member.linkname = tarfile.SYMTYPE, str(path.readlink())
-            self._add(member, io.BytesIO())
-        elif stat.S_ISDIR(found.st_mode):
-            member.type = tarfile.DIRTYPE
-            self._add(member, io.BytesIO())
+        content: IO[bytes] | None = None
+        with reporting(on_error, name):
+            if stat.S_ISREG(found.st_mode):
+                content = open_file(dir_fd, str(path.resolve() if dir_fd is None else path))
+                member.size = os.fstat(content.fileno()).st_size
+            elif stat.S_ISLNK(found.st_mode):
+                member.type, member.linkname, content = tarfile.SYMTYPE, os.readlink(path, dir_fd=dir_fd), io.BytesIO()
+            elif stat.S_ISDIR(found.st_mode):
+                member.type, content = tarfile.DIRTYPE, io.BytesIO()
+        if content is not None:
+            with content:
+                self._add(member, content)
 
     def _add(self, member: tarfile.TarInfo, content: IO[bytes]) -> None:
         self._stream.write(member.tobuf(tarfile.PAX_FORMAT))

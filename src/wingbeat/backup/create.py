@@ -6,12 +6,12 @@ afterwards, so the files that are copied next include what the snapshot needs.
 
 from __future__ import annotations
 
-import contextlib
 import datetime as dt
 import gzip
 import os
 import stat
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -19,16 +19,22 @@ import msgspec
 from wingbeat import __version__
 from wingbeat.backup import BackupError
 from wingbeat.backup.archive import MANIFEST, Manifest, Writer
-from wingbeat.backup.files import is_excluded, walk
+from wingbeat.backup.files import is_excluded
 from wingbeat.backup.tables import columns_of, connect, migrations_of, sqlite_path
 from wingbeat.sdk.trees import MOUNT_STAGING
+from wingbeat.sdk.walker import OnError, raise_errors, reporting, walk, with_status
 from wingbeat.server.config.settings import Settings
 from wingbeat.storage.folder import INCOMING
 from wingbeat.storage.layout import SHARD
 
 
-def create_backup(settings: Settings, target: Path, *, compression: int = 1) -> Manifest:
-    """`target` appears complete or not at all, with mode 0600. Raises BackupError, OSError."""
+def create_backup(
+    settings: Settings, target: Path, *, compression: int = 1, on_unreadable: OnError = raise_errors
+) -> Manifest:
+    """`target` appears complete or not at all, with mode 0600. Raises BackupError, OSError.
+
+    `on_unreadable` gets the path of each entry in storage that cannot be read. If it returns, the entry is left out.
+    """
     storage = settings.storage_uri.removeprefix("file://").removeprefix("local://")
     folders = {"data": settings.data_dir}
     if "://" not in storage:
@@ -47,7 +53,7 @@ def create_backup(settings: Settings, target: Path, *, compression: int = 1) -> 
             with gzip.GzipFile("", "wb", compression, file) as stream:
                 writer = Writer(stream)
                 manifest = _add_database(writer, settings, storage)
-                _add_files(writer, folders, database)
+                _add_files(writer, folders, database, on_unreadable)
                 writer.finish()
             file.flush()
             os.fsync(handle)
@@ -79,7 +85,9 @@ def _add_database(writer: Writer, settings: Settings, storage: str) -> Manifest:
     return manifest
 
 
-def _add_files(writer: Writer, folders: dict[str, Path], database: Path | None) -> None:
+def _add_files(
+    writer: Writer, folders: dict[str, Path], database: Path | None, on_unreadable: OnError = raise_errors
+) -> None:
     separate = {*folders.values(), *(Path(f"{database}{suffix}") for suffix in ("", "-wal", "-shm") if database)}
     separate_names = set(map(str, separate))
     skips = {
@@ -91,14 +99,58 @@ def _add_files(writer: Writer, folders: dict[str, Path], database: Path | None) 
         ),
     }
     for section, root in folders.items():
-        last = ""
-        # An operator may link keys or logs to another disk. Links in storage were made by tasks, and stay links.
-        for name, found in walk(root, skips[section], follow_links=section == "data"):
-            if section == "storage" and _is_mount_point(name, found) and not last.startswith(name + "/"):
-                continue
-            last = name
-            with contextlib.suppress(FileNotFoundError):
-                writer.add_path(f"{section}/{name}", root / name, found)
+        _Section(writer, section, root, skips[section], on_unreadable).add(root.resolve(), "")
+
+
+class _Section:
+    """An operator may link keys or logs in `data` to another disk. Links in `storage` were made by tasks, and stay
+    links."""
+
+    def __init__(self, writer: Writer, name: str, root: Path, skip: Callable[[str], bool], on_unreadable: OnError):
+        self._writer, self._name, self._root, self._skip = writer, name, root, skip
+        self._on_unreadable = on_unreadable
+        self._last = ""
+
+    def add(self, top: Path, prefix: str, within: tuple[Path, ...] = ()) -> None:
+        """The content of `top`, under names that start with `prefix`. Links in `within` have led to it."""
+
+        def report(path: str, error: OSError) -> None:
+            self._report(prefix + path, error)
+
+        def leave(parent: int, name: str, path: str) -> None:
+            found = None
+            with reporting(report, path):
+                found = os.lstat(name, dir_fd=parent)
+            if found and stat.S_ISDIR(found.st_mode):
+                self._add(prefix + path, Path(name), found, parent)
+
+        for folder in walk(top, on_error=report, on_leave=leave):
+            below = prefix + folder.path
+            folder.entries[:] = [entry for entry in folder.entries if not self._skip(below + entry.name)]
+            for name, found in with_status(folder, report):
+                if stat.S_ISLNK(found.st_mode) and self._name == "data":
+                    self._follow(top / folder.path / name, below + name, (*within, top))
+                elif not stat.S_ISDIR(found.st_mode):
+                    self._add(below + name, Path(name), found, folder.descriptor)
+
+    def _follow(self, link: Path, name: str, within: tuple[Path, ...]) -> None:
+        found = None
+        with reporting(self._report, name):
+            found = link.stat()
+        if found and (real := link.resolve()) not in within:
+            self.add(real, name + "/", within)
+            self._add(name, real, found, None)
+
+    def _add(self, name: str, path: Path, found: os.stat_result, parent: int | None) -> None:
+        if self._name == "storage" and _is_mount_point(name, found) and not self._last.startswith(name + "/"):
+            return
+        self._last = name
+        member = f"{self._name}/{name}"
+        self._writer.add_path(member, path, found, dir_fd=parent, on_error=lambda _, error: self._report(name, error))
+
+    def _report(self, name: str, error: OSError) -> None:
+        """A backup without one task's file is worth having. One without the keys, or all of storage, is not."""
+        (self._on_unreadable if name and self._name == "storage" else raise_errors)(f"{self._root}/{name}", error)
 
 
 def _is_mount_point(name: str, found: os.stat_result) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from functools import lru_cache, partial
 from pathlib import Path
@@ -24,6 +25,8 @@ from wingbeat.control.data.cachekeys import root_cache_key
 from wingbeat.database import get_blob, put_blob, remove_unused_blobs
 from wingbeat.resources import ActionType
 from wingbeat.sdk.client.uris import Rewriter
+from wingbeat.sdk.walker import open_file
+from wingbeat.storage.descriptors import open_folder
 
 _NAME = "org project domain name"
 _ACTION = "org project domain run name"
@@ -104,9 +107,11 @@ def rekey_cache(tables: Tables, rewriter: Rewriter, storage: Path) -> None:
         if not rows:
             continue
         try:
-            inputs = Inputs.FromString((storage / Path(inputs_path(rows[0][0])).relative_to(rewriter.new)).read_bytes())
+            *parents, name = Path(inputs_path(rows[0][0])).relative_to(rewriter.new).parts
+            with open_folder(storage, parents) as folder, open_file(folder, name) as file:
+                inputs = Inputs.FromString(file.read(min(os.fstat(file.fileno()).st_size, MAX_READ_BYTES)))
             template = TaskSpec.FromString(rows[0][1]).task_template
-        except (FileNotFoundError, ValueError, DecodeError):
+        except (FileNotFoundError, NotADirectoryError, ValueError, DecodeError):
             continue
         new = _keys(template, inputs)[0]
         # The name of a pruned run can be used again. The old key proves that these are the entry's inputs.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import errno
 import os
 import secrets
 import shutil
@@ -24,11 +25,12 @@ from wingbeat.database.migrate import load
 from wingbeat.engine import read_state
 from wingbeat.resources import TaskAction
 from wingbeat.sdk.client.uris import Rewriter
+from wingbeat.sdk.removal import remove_tree
+from wingbeat.sdk.walker import READ, Cursor, change_mode
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.config.settings_yaml import load_yaml
 from wingbeat.server.local.folder import LAYOUT, DataFolder
-from wingbeat.storage.readonly import set_tree_writable
 from wingbeat.stores.sql.rows import decode_status, encode_status
 from wingbeat.text import read_text
 
@@ -83,12 +85,12 @@ def _staging(data_dir: Path) -> Iterator[Path]:
         raise BackupError(f"another process is using {data_dir}. Choose another --data-dir")
     with held:
         _check_empty(data_dir)
-        _remove(staging)  # of a restore that was killed
+        remove_tree(staging)  # of a restore that was killed
         try:
             staging.mkdir(mode=0o700)
             yield staging
         except BaseException:
-            _remove(staging)
+            remove_tree(staging)
             folder.lock_file.unlink()
             with contextlib.suppress(OSError):
                 for path in created:
@@ -102,11 +104,6 @@ def _staging(data_dir: Path) -> Iterator[Path]:
         os.sync()
 
 
-def _remove(folder: Path) -> None:
-    set_tree_writable(folder, True, files=False)
-    shutil.rmtree(folder, ignore_errors=True)
-
-
 def _unpack(source: Path, manifest: Manifest, tables: Tables, staging: Path, rewriter: Rewriter | None) -> None:
     migrations = migrations_of(manifest.migrations, str(source))
     tables.migrate(migrations)
@@ -115,37 +112,47 @@ def _unpack(source: Path, manifest: Manifest, tables: Tables, staging: Path, rew
         tables.session.execute(f"DELETE FROM {table}")  # initial rows
     if manifest.has_storage:
         (staging / "storage").mkdir(mode=0o700)
-    for member, content in members(source):
-        section, _, name = member.name.partition("/")
-        if section == "database":
-            batch = msgspec.msgpack.decode(content.read(), type=Batch)
-            if sorted(batch.columns) != sorted(columns.get(batch.table, ())) or not batch.columns:
-                raise BackupError(f"{member.name!r} in {source} does not match its schema. Use another backup")
-            tables.insert(batch)
-        elif section == "storage":
-            _extract(member, content, staging / member.name, rewriter)
-        elif section == "data" and not is_excluded(name):
-            member.mode |= 0o700 if member.isdir() else 0o600
-            _extract(member, content, staging / name, None)
+    with Cursor(staging) as cursor:
+        for member, content in members(source):
+            section, _, name = member.name.partition("/")
+            if section == "database":
+                batch = msgspec.msgpack.decode(content.read(), type=Batch)
+                if sorted(batch.columns) != sorted(columns.get(batch.table, ())) or not batch.columns:
+                    raise BackupError(f"{member.name!r} in {source} does not match its schema. Use another backup")
+                tables.insert(batch)
+            elif section == "storage":
+                member.mode |= READ if member.isdir() else 0o400
+                _extract(member, content, cursor, member.name, rewriter)
+            elif section == "data" and not is_excluded(name):
+                member.mode |= 0o700 if member.isdir() else 0o600
+                _extract(member, content, cursor, name, None)
 
 
-def _extract(member: tarfile.TarInfo, content: IO[bytes], path: Path, rewriter: Rewriter | None) -> None:
-    if os.path.realpath(path) != str(path):
-        raise BackupError(f"the member {member.name!r} is not allowed: it is behind a link. Use another backup")
-    path.parent.mkdir(parents=True, exist_ok=True)
-    if member.issym():
-        path.symlink_to(rewriter.text(member.linkname) if rewriter else member.linkname)
-        return
-    if member.isdir():
-        path.mkdir(exist_ok=True)
-    else:
-        with path.open("xb") as file:
-            if rewriter and (kind := message_type(member.name.partition("/")[2], member.size)):
-                file.write(rewritten(rewriter, kind, content.read()))
-            else:
-                shutil.copyfileobj(content, file, CHUNK)
-    path.chmod(member.mode & 0o777)
-    os.utime(path, (member.mtime, member.mtime))  # retention goes by age
+def _extract(member: tarfile.TarInfo, content: IO[bytes], cursor: Cursor, path: str, rewriter: Rewriter | None) -> None:
+    *parents, name = path.split("/")
+    try:
+        cursor.go_to([*parents, name] if member.isdir() else parents)
+        if member.issym():
+            os.symlink(rewriter.text(member.linkname) if rewriter else member.linkname, name, dir_fd=cursor.descriptor)
+            return
+        if member.isdir():
+            cursor.leave()
+        else:
+            with open(
+                os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=cursor.descriptor), "wb"
+            ) as file:
+                if rewriter and (kind := message_type(member.name.partition("/")[2], member.size)):
+                    file.write(rewritten(rewriter, kind, content.read()))
+                else:
+                    shutil.copyfileobj(content, file, CHUNK)
+    except OSError as error:
+        if error.errno not in (errno.ENOTDIR, errno.ELOOP, errno.EEXIST):
+            raise
+        raise BackupError(
+            f"the member {member.name[:200]!r} is not allowed: it is behind a link, or repeated. Use another backup"
+        ) from error
+    change_mode(cursor.descriptor, name, lambda _: member.mode & 0o777)
+    os.utime(name, (member.mtime, member.mtime), dir_fd=cursor.descriptor)  # retention goes by age
 
 
 def _without_process(encoded: bytes) -> bytes:

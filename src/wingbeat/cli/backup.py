@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +16,10 @@ from wingbeat.backup.locations import last_used
 from wingbeat.cli.errors import CliError, check_database_driver, explained
 from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.sdk.walker import printable
 from wingbeat.server.config.quantities import format_size
+
+_MAX_LISTED = 100
 
 
 @click.command()
@@ -27,18 +31,30 @@ def backup(file: Path, force: bool, compression: int, **values: Any) -> None:
     """Write the database, data, logs and keys to FILE. The server may keep running."""
     from wingbeat.backup.create import create_backup
 
-    settings = settings_of(values)
+    settings, unreadable = settings_of(values), []
+
+    def leave_out(path: str, error: OSError) -> None:
+        unreadable.append(error.errno)
+        if len(unreadable) <= _MAX_LISTED:
+            click.echo(f"Warning: cannot read {printable(path)}: {error.strerror}", err=True)
+
     with reported("backup", f"cannot back up to {file}", settings.data_dir):
         if file.exists() and not (force and file.is_file()):
             raise BackupError("it already exists. Choose another name, or pass --force to replace a regular file")
         settings = last_used(settings)
         check_database_driver(settings.database)
-        manifest = create_backup(settings, file.resolve(), compression=compression)
+        manifest = create_backup(settings, file.resolve(), compression=compression, on_unreadable=leave_out)
     click.echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
     click.echo("The backup holds the server's keys: keep it private.")
     warn_of_keys(file, "Copy it to another machine, then delete it here.")
     if not manifest.has_storage:
         click.echo(f"Warning: the objects in {manifest.storage} are not included. Back them up separately.", err=True)
+    if unreadable:
+        raise CliError(
+            f"the backup lacks the files and folders that could not be read ({len(unreadable)}). Give them to the "
+            "server's user, or prune their runs",
+            f"wingbeat backup --force {shlex.quote(str(file))}",
+        )
 
 
 @contextmanager

@@ -82,7 +82,8 @@ def prune(
         return server.post("/wingbeat/prune", {"policy": policy, "runs": named, "dry_run": dry}, patience=None)
 
     if output == "json":
-        click.echo(json.dumps(ask(dry_run), indent=2))
+        click.echo(json.dumps(done := ask(dry_run), indent=2))
+        _check_failures(done)
         return
     planned = ask(True)
     rows, total = _rows(planned)
@@ -99,6 +100,13 @@ def prune(
     done = ask(False)
     rows, total = _rows(done)
     click.echo("\n".join(["Removed:", *rows, f"Freed {format_size(total)}."]))
+    _check_failures(done)
+
+
+def _check_failures(pruned: Any) -> None:
+    if failures := pruned.get("failures"):
+        lines = "".join(f"\n  {failure}" for failure in failures[:20])
+        raise CliError(f"some files remain. Remove them as their owner, or as root:{lines}", "wingbeat usage")
 
 
 def _rows(pruned: Any) -> tuple[list[str], int]:

@@ -17,7 +17,8 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.images.file_store import FileStore, name_of
-from wingbeat.images.trees import identity, try_link, walk, writable
+from wingbeat.images.trees import identity, try_link
+from wingbeat.sdk.walker import raise_errors, walk, writable
 
 _LIBRARY = re.compile(r"lib/python3\.(\d+)t?/")
 
@@ -41,7 +42,7 @@ def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = l
     """Give an environment the bytecode that the store has, and return the modules that still have none. `check` is
     called before each folder is changed."""
     missing = []
-    for folder, entries in walk(directory):
+    for folder, _, entries in walk(directory, on_error=raise_errors):
         if not folder:
             entries[:] = [entry for entry in entries if entry.name == "lib"]
         library = _LIBRARY.match(folder)
@@ -60,7 +61,7 @@ def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = l
                 info = entry.stat(follow_symlinks=False)
                 stamp = struct.pack("<II", int(info.st_mtime) & 0xFFFFFFFF, info.st_size & 0xFFFFFFFF)
                 stored = f"{files.bytecode}/{name_of(folder + name, identity(info))}"
-                modules.append(Module(entry.path, f"{cache}/{name}", stored, stamp))
+                modules.append(Module(f"{directory}/{folder}{entry.name}", f"{cache}/{name}", stored, stamp))
         if modules:
             with writable(cache):
                 missing += [module for module in modules if not _link(module.stored, module)]

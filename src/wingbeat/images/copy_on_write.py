@@ -17,9 +17,10 @@ from pathlib import Path
 
 from wingbeat.images import mount_overlay, sandbox
 from wingbeat.images.inherited import for_interpreter
-from wingbeat.images.trees import copy_shared_files, restore_access, walk
+from wingbeat.images.trees import copy_shared_files
 from wingbeat.machine.system import seen
 from wingbeat.sdk.removal import remove_tree
+from wingbeat.sdk.walker import WRITE, grant, raise_errors, walk
 
 _problems: dict[Path, str] = {}
 
@@ -69,21 +70,21 @@ def _prepare(lower: Path, work: Path) -> list[str]:
 
 def _merge(upper: Path, directory: Path) -> None:
     """See "whiteouts and opaque directories" in the kernel's overlayfs documentation."""
-    restore_access(upper)
-    for folder, entries in walk(upper):
+    for folder, descriptor, entries in walk(upper, access=WRITE, on_error=raise_errors):
         merged = []
         for entry in entries:
-            target, info = directory / folder / entry.name, entry.stat(follow_symlinks=False)
+            source, target = f"{upper}/{folder}{entry.name}", directory / folder / entry.name
+            info = entry.stat(follow_symlinks=False)
             if stat.S_ISDIR(info.st_mode):
-                restore_access(entry.path)
-                if target.is_dir() and not target.is_symlink() and not _is_opaque(entry.path):
+                grant(descriptor, entry.name, WRITE)
+                if target.is_dir() and not target.is_symlink() and not _is_opaque(source):
                     target.chmod(info.st_mode | stat.S_IRWXU)
                     merged.append(entry)
                     continue
             if os.path.lexists(target) and not remove_tree(target):
                 raise OSError(f"could not replace {target}")
             if not stat.S_ISCHR(info.st_mode):
-                os.rename(entry, target)
+                os.rename(source, target)
         entries[:] = merged
 
 

@@ -13,9 +13,10 @@ import msgspec
 
 from wingbeat.images.bytecode import is_bytecode
 from wingbeat.images.file_store import FileStore, NewFile
-from wingbeat.images.trees import WRITE, Identity, identity, restore_access, walk
-from wingbeat.images.trees import writable as writable
+from wingbeat.images.trees import WRITE, Identity, identity
 from wingbeat.machine.system.processes import DATA_VARIABLE
+from wingbeat.sdk.walker import grant, raise_errors, walk
+from wingbeat.sdk.walker import writable as writable
 
 _ROOT_HOOK = "_wingbeat_read_only"
 _PACKAGES = re.compile(r"lib/python3[^/]*/site-packages/")
@@ -42,39 +43,37 @@ def scan(
 
     Bytecode is removed, because it may be older than its source, and so is uv's lock, which must not be shared."""
     found = Scan()
-    restore_access(directory)
+    grant(None, str(directory), stat.S_IRWXU)
     (directory / ".lock").unlink(missing_ok=True)
-    for folder, entries in walk(directory):
+    for folder, descriptor, entries in walk(directory, access=stat.S_IRWXU, on_error=raise_errors):
         if _PACKAGES.fullmatch(folder) and _add_root_hook(directory / folder):
-            entries[:] = os.scandir(directory / folder)
+            entries[:] = os.scandir(descriptor)
         for entry in entries:
             place, info = folder + entry.name, entry.stat(follow_symlinks=False)
             if stat.S_ISDIR(info.st_mode):
-                restore_access(entry.path)
                 found.folder_size += info.st_blocks * 512
             elif is_bytecode(folder, entry.name):
-                os.unlink(entry)
+                os.unlink(entry.name, dir_fd=descriptor)
                 continue
             elif identity(info) not in inherited:
-                target = _uv_target(entry, place, within) if follow and stat.S_ISLNK(info.st_mode) else ""
+                target = _uv_target(directory, place, within) if follow and stat.S_ISLNK(info.st_mode) else ""
                 if target:
                     info = entry.stat()
                 elif stat.S_ISREG(info.st_mode) and not info.st_mode & stat.S_IRUSR:
-                    os.chmod(entry, info.st_mode | stat.S_IRUSR)
-                    info = os.lstat(entry)
+                    grant(descriptor, entry.name, stat.S_IRUSR)
+                    info = os.lstat(entry.name, dir_fd=descriptor)
                 if stat.S_ISREG(info.st_mode):
                     found.new.append(NewFile(place, info, info.st_mode & 0o777 & ~(WRITE * read_only), target))
             found.size += info.st_blocks * 512
     return found
 
 
-def _uv_target(entry: os.DirEntry[str], place: str, within: Path | None) -> str:
+def _uv_target(directory: Path, place: str, within: Path | None) -> str:
     """Empty if the link is not one of uv's."""
-    target = os.readlink(entry)
+    target = os.readlink(link := f"{directory}/{place}")
     if not target.startswith(f"{within or ''}/") or _NOT_INSTALLED.fullmatch(place):
         return ""
-    entry.stat()  # Raises if the cache was cleaned meanwhile.
-    return target if entry.is_file() else ""
+    return target if stat.S_ISREG(os.stat(link).st_mode) else ""  # Raises if the cache was cleaned meanwhile.
 
 
 def _add_root_hook(packages: Path) -> bool:
@@ -100,5 +99,7 @@ def protect(directory: Path, files: FileStore) -> None:
 
 def protect_folders(directory: Path) -> None:
     """The environment's own comes last, because it marks the whole as protected."""
-    for folder in reversed([f"{directory}/{folder}" for folder, _ in walk(directory)]):
-        os.chmod(folder, os.stat(folder).st_mode & ~WRITE)
+    for folder in walk(directory, on_error=raise_errors):
+        if folder.path:
+            os.fchmod(folder.descriptor, os.fstat(folder.descriptor).st_mode & ~WRITE)
+    directory.chmod(directory.stat().st_mode & ~WRITE)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import posixpath
 from pathlib import Path
+from stat import S_ISDIR
 
 import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.images.failures import BadSpec
 from wingbeat.images.limits import Limits, size_text
+from wingbeat.sdk.walker import statuses
 
 HOME = "/root"
 """Where code lies in the SDK's images when no working folder is set."""
@@ -67,23 +68,8 @@ def size_problem(size: int, limits: Limits) -> str:
 
 def disk_size(folder: Path, *, shared: bool) -> int:
     """Bytes on the disk of all files below; with `shared` those too that have other names elsewhere (hard links)."""
-    total = 0
-    stack = [str(folder)]
-    while stack:
-        try:
-            with os.scandir(stack.pop()) as entries:
-                for entry in entries:
-                    try:
-                        info = entry.stat(follow_symlinks=False)
-                    except OSError:
-                        continue
-                    if entry.is_dir(follow_symlinks=False):
-                        stack.append(entry.path)
-                    elif shared or info.st_nlink == 1:
-                        total += info.st_blocks * 512
-        except OSError:
-            continue
-    return total
+    found = (info for _, info in statuses(folder.resolve(), lambda path, error: None))
+    return sum(info.st_blocks * 512 for info in found if not S_ISDIR(info.st_mode) and (shared or info.st_nlink == 1))
 
 
 forward_attributes(__name__)

@@ -12,7 +12,7 @@ from collections.abc import Container, Mapping
 from pathlib import Path
 
 from wingbeat.images.locks import write_durably
-from wingbeat.images.trees import walk
+from wingbeat.sdk.walker import statuses
 
 Inventory = tuple["array[int]", "array[int]"]
 """The inodes of an environment, each once, and their bytes on the disk."""
@@ -55,12 +55,9 @@ def inventory(directory: Path, saved: Path, recorded: int, records: Container[st
             numbers = array("Q", data[len(version) :])
             return numbers[: len(numbers) // 2], numbers[len(numbers) // 2 :]
     sizes, files = {info.st_ino: info.st_blocks * 512}, 0
-    for folder, entries in walk(directory, ignore_errors=True):
-        for entry in entries:
-            with contextlib.suppress(OSError):
-                found = entry.stat(follow_symlinks=False)
-                sizes[found.st_ino] = found.st_blocks * 512
-                files += stat.S_ISREG(found.st_mode) and folder + entry.name not in records
+    for path, found in statuses(directory):
+        sizes[found.st_ino] = found.st_blocks * 512
+        files += stat.S_ISREG(found.st_mode) and path not in records
     if not files:
         sizes = {info.st_ino: recorded}
     inodes, blocks = array("Q", sizes), array("Q", sizes.values())

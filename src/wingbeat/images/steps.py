@@ -35,6 +35,7 @@ from wingbeat.images.recipe import (
 from wingbeat.images.site import Site, inside_tree
 from wingbeat.images.tools import Tools
 from wingbeat.machine.launch.copying import copy_file, copy_tree
+from wingbeat.sdk.removal import remove_tree
 from wingbeat.text import read_text
 
 _INCLUDE = re.compile(r"\s*(-r|-c|-e|--requirement|--constraint|--editable)(?:[ =]+|(?=[^-\s]))(?P<path>\S+)")
@@ -232,7 +233,7 @@ class Steps:
                 shutil.copyfile(source, folder / source.name)
             yield folder
         finally:
-            shutil.rmtree(folder, ignore_errors=True)
+            remove_tree(folder)
 
 
 def _package_name(package: str) -> str:

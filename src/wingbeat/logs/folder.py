@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
-import shutil
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
 from pathlib import Path
@@ -15,6 +14,8 @@ from wingbeat.logs.files import append_output, follow_log, tail_log, write_outpu
 from wingbeat.logs.seek import scan
 from wingbeat.logs.sources import AttemptLogs
 from wingbeat.resources import ActionId, RunId
+from wingbeat.sdk.removal import remove_tree
+from wingbeat.sdk.walker import statuses
 
 ENDED_POLL = 0.25
 """Seconds between two checks of whether a followed attempt has ended."""
@@ -87,7 +88,8 @@ class LogFolder(AttemptLogs):
 
     async def size(self, run: RunId) -> int:
         """Bytes of all logs of a run."""
-        return await asyncio.to_thread(lambda: sum(path.stat().st_size for path in self._folder(run).rglob("*.log")))
+        found = statuses(self._folder(run))
+        return await asyncio.to_thread(sum, (info.st_size for path, info in found if path.endswith(".log")))
 
     async def remove(self, run: RunId) -> None:
-        await asyncio.to_thread(shutil.rmtree, self._folder(run), ignore_errors=True)
+        await asyncio.to_thread(remove_tree, self._folder(run))

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+
+from wingbeat.sdk.walker import open_entry
 
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY
 
@@ -19,7 +20,7 @@ def open_folder(root: str | Path, parts: Sequence[str], *, create: bool = False,
     try:
         for name in parts:
             try:
-                below = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+                below = open_entry(folder, name, _FOLDER)
             except FileNotFoundError:
                 if not create:
                     raise
@@ -27,29 +28,9 @@ def open_folder(root: str | Path, parts: Sequence[str], *, create: bool = False,
                     os.mkdir(name, dir_fd=folder)
                 if sync:
                     os.fsync(folder)
-                below = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+                below = open_entry(folder, name, _FOLDER)
             os.close(folder)
             folder = below
         yield folder
-    finally:
-        os.close(folder)
-
-
-def walk(parent: int | None, name: str, *, top_down: bool) -> Iterator[tuple[int, os.DirEntry[str]]]:
-    """Every entry below the folder `name`, with a descriptor of its folder. Nothing if `name` is not a folder."""
-    try:
-        folder = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=parent)
-    except OSError as error:
-        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EACCES):
-            raise
-        return
-    try:
-        for entry in list(os.scandir(folder)):
-            if top_down:
-                yield folder, entry
-            if entry.is_dir(follow_symlinks=False):
-                yield from walk(folder, entry.name, top_down=top_down)
-            if not top_down:
-                yield folder, entry
     finally:
         os.close(folder)

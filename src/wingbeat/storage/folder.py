@@ -11,29 +11,34 @@ import shlex
 import shutil
 import stat
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.sdk import staging
+from wingbeat.sdk.removal import remove_counting
 from wingbeat.sdk.trees import MOUNT_STAGING
-from wingbeat.storage.descriptors import open_folder, walk
+from wingbeat.sdk.walker import Folder, NotAFile, OnError, log_errors, open_file, printable, walk, with_status, writable
+from wingbeat.storage.descriptors import open_folder
 from wingbeat.storage.layout import MANY_PROJECTS, owner_of
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
+    EntryUnusable,
     ObjectInfo,
     ObjectMissing,
     OutsideStorage,
     StorageFull,
     StorageUnavailable,
 )
-from wingbeat.storage.readonly import adding_to, set_tree_writable, set_writable
+from wingbeat.storage.readonly import adding_to, set_writable
 
 INCOMING = staging.INCOMING
 """Where objects are written before they get their name; inside the root, so that a rename is enough. Not listed."""
 
 _SCHEMES = ("local://", "file://")
+_MAX_PATH = 4096
 
 
 def _without_scheme(uri: str) -> str:
@@ -82,7 +87,10 @@ class FolderStorage:
             raise OutsideStorage(f"{uri!r} is not a path under {self.base_uri}, {ELSEWHERE}")
         if ".." in name.split("/"):
             raise OutsideStorage(f"{uri!r} contains `..`; use the resolved path: realpath {shlex.quote(uri)}")
-        real = os.path.realpath(name)
+        try:
+            real = os.path.realpath(name)
+        except RecursionError:
+            raise OutsideStorage(f"{uri!r} leads through too many symbolic links; store a copy instead") from None
         if real != self._real and not real.startswith(self._real + "/"):
             raise OutsideStorage(f"{uri!r} is outside {self.base_uri}, {ELSEWHERE}")
         if self.isolated_domains and (named := self.relative(name)) != (found := real[len(self._real) + 1 :]):
@@ -108,7 +116,7 @@ class FolderStorage:
         """For reading. Raises ObjectMissing, OutsideStorage."""
         path = self._object(uri)
         with _missing(uri), self.open_folder(path.parent) as folder:
-            return open_regular(Path(path.name), uri, dir_fd=folder)
+            return open_file(folder, path.name)
 
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
         return await asyncio.to_thread(self._get, uri, limit)
@@ -170,7 +178,7 @@ class FolderStorage:
             found = os.lstat(path.name, dir_fd=folder)
         if not stat.S_ISREG(found.st_mode):
             raise ObjectMissing(f"{uri} is not an object")
-        return ObjectInfo(size=found.st_size, modified_at=dt.datetime.fromtimestamp(found.st_mtime, dt.UTC))
+        return ObjectInfo(size=found.st_size, modified_at=_modified_at(found))
 
     async def existing(self, *uris: str) -> set[str]:
         return await asyncio.to_thread(lambda: {uri for uri in uris if self._is_there(uri)})
@@ -208,28 +216,36 @@ class FolderStorage:
             shutil.copyfileobj(reader, writer, 1 << 20)
 
     async def list(self, prefix: str) -> list[str]:
-        return await asyncio.to_thread(lambda: sorted(self._walk(prefix)))
+        return await asyncio.to_thread(lambda: sorted(self._list(prefix)))
 
-    def _walk(self, prefix: str) -> Iterator[str]:
+    def _list(self, prefix: str) -> Iterator[str]:
         path = self.path(prefix)
-        with _problems(path):
-            for folder, folders, files in os.walk(path):
-                staged = INCOMING if folder == self._real else MOUNT_STAGING
-                folders[:] = [name for name in folders if name != staged]
-                below = folder[len(self._real) :]
-                yield from (f"{self.base_uri}{below}/{name}" for name in files)
+        for uri, folder in self._walk(path, log_errors(path)):
+            if len(uri) <= _MAX_PATH:
+                yield from (uri + entry.name for entry in folder.entries if _is_object(entry))
+
+    def _walk(self, path: Path, on_error: OnError) -> Iterator[tuple[str, Folder]]:
+        """Each folder with its URI, which ends in a slash."""
+        below = str(path)[len(self._real) :]
+        with _problems(path), suppress(ObjectMissing), _missing(""), self.open_folder(path) as top:
+            for folder in walk(".", dir_fd=top, on_error=on_error):
+                staged = MOUNT_STAGING if below or folder.path else INCOMING
+                folder.entries[:] = [entry for entry in folder.entries if entry.name != staged]
+                yield f"{self.base_uri}{below}/{folder.path}", folder
 
     async def stored(self) -> dict[str, ObjectInfo]:
         return await asyncio.to_thread(self._stored)
 
     def _stored(self) -> dict[str, ObjectInfo]:
+        """Files whose URIs would be too long to use count as one object."""
         found: dict[str, ObjectInfo] = {}
-        for uri in self._walk(self.base_uri):
-            try:
-                seen = os.lstat(uri)
-            except FileNotFoundError:
-                continue
-            found[uri] = ObjectInfo(size=seen.st_size, modified_at=dt.datetime.fromtimestamp(seen.st_mtime, dt.UTC))
+        report = log_errors(self._real)
+        for uri, folder in self._walk(Path(self._real), report):
+            for name, seen in with_status(folder, report):
+                if not stat.S_ISDIR(seen.st_mode):
+                    key = (uri + name)[:_MAX_PATH]
+                    size = seen.st_size + (found[key].size if key in found else 0)
+                    found[key] = ObjectInfo(size=size, modified_at=_modified_at(seen))
         return found
 
     async def delete_prefix(self, prefix: str) -> int:
@@ -241,44 +257,37 @@ class FolderStorage:
             path = self.path(str(name.parent), write=True) / name.name
         else:
             path = self._object(prefix, write=True)
-        with _problems(path), adding_to(self._upload_folders(path)):
-            try:
-                with self.open_folder(path.parent) as parent:
-                    return _remove(parent, path.name)
-            except FileNotFoundError:
-                return 0
+        removed = 0
+        errors: list[tuple[str, OSError]] = []
+
+        def record(below: str, error: OSError) -> None:
+            if not errors:
+                errors.append((below, error))
+
+        with (
+            _problems(path),
+            adding_to(self._upload_folders(path)),
+            suppress(FileNotFoundError),
+            self.open_folder(path.parent) as parent,
+            writable(parent),
+        ):
+            removed = remove_counting(parent, path.name, record)
+        for below, error in errors:
+            raise EntryUnusable(f"{printable(str(path / below))} cannot be removed: {error.strerror}") from error
+        return removed
 
 
-def _remove(parent: int, name: str) -> int:
-    """The number of files and links removed. What others take away or add meanwhile is no error."""
-    if not stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
-        return _remove_entry(parent, name)
-    set_tree_writable(Path(name), True, files=False, dir_fd=parent)
-    removed = sum(_remove_entry(folder, entry.name) for folder, entry in walk(parent, name, top_down=False))
-    return removed + _remove_entry(parent, name)
-
-
-def _remove_entry(folder: int, name: str) -> int:
+def _is_object(entry: os.DirEntry[str]) -> bool:
+    """A link counts unless it leads to a folder."""
     try:
-        if not stat.S_ISDIR(os.lstat(name, dir_fd=folder).st_mode):
-            os.unlink(name, dir_fd=folder)
-            return 1
-        os.rmdir(name, dir_fd=folder)
-    except OSError as error:
-        if error.errno not in (errno.ENOTEMPTY, errno.ENOENT, errno.EEXIST):
-            raise
-    return 0
+        return not entry.is_dir()
+    except OSError:
+        return True
 
 
-def open_regular(path: Path, uri: str, *, dir_fd: int | None = None) -> BinaryIO:
-    """The file at `path`, to read. Raises ObjectMissing for what is no file, FileNotFoundError and its like: a task may
-    leave a named pipe where a file should be, and who opens that to read waits for a writer that never comes."""
-    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | (0 if dir_fd is None else os.O_NOFOLLOW)
-    handle = os.open(path, flags, dir_fd=dir_fd)
-    if not stat.S_ISREG(os.fstat(handle).st_mode):
-        os.close(handle)
-        raise ObjectMissing(f"{uri} is not an object")
-    return open(handle, "rb")
+def _modified_at(found: os.stat_result) -> dt.datetime:
+    """A task can set times that `datetime` cannot hold."""
+    return dt.datetime.fromtimestamp(min(max(found.st_mtime, 0), 1e11), dt.UTC)
 
 
 def _name_once(temporary: Path, folder: int, name: str) -> None:
@@ -297,6 +306,8 @@ def _name_once(temporary: Path, folder: int, name: str) -> None:
 def _missing(uri: str) -> Iterator[None]:
     try:
         yield
+    except NotAFile:
+        raise ObjectMissing(f"{uri} is not an object") from None
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
         raise ObjectMissing(f"object {uri} not found") from None
     except OSError as error:
@@ -317,7 +328,10 @@ def _problems(path: Path | str) -> Iterator[None]:
                 f"{what} at {path}: free some space there, or move the data folder (--data-dir)"
             ) from error
         if error.errno in (errno.EROFS, errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE):
-            raise StorageUnavailable(
-                f"{path} cannot be used: {os.strerror(error.errno)}. Check its owner and mode"
+            raise (EntryUnusable if isinstance(error, PermissionError) else StorageUnavailable)(
+                f"{printable(str(path))} cannot be used: {os.strerror(error.errno)}. Check its owner and mode"
             ) from error
         raise
+
+
+forward_attributes(__name__)

@@ -53,10 +53,16 @@ def answer_of(error: Exception) -> str:
     return ": ".join(parts) if parts else text[:400]
 
 
+class EntryUnusable(StorageUnavailable):
+    """One file or folder cannot be read or removed, as when it belongs to another user. The others are unaffected."""
+
+
 class StorageFull(StorageUnavailable):
     """No space is left (or the quota is used up); what was being written is not there."""
 
 
+MAX_READ_BYTES = 256 * 1024 * 1024
+"""Of one inputs.pb or outputs.pb. Larger values belong in files."""
 ELSEWHERE = "the server's only storage location. To use another: wingbeat up --storage URI"
 """What OutsideStorage says after the place that is."""
 

@@ -10,9 +10,11 @@ import os
 import stat
 import threading
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
-from wingbeat.storage.descriptors import open_folder, walk
+from wingbeat.sdk.walker import READ, change_mode, is_folder, walk
+from wingbeat.storage.descriptors import open_folder
 
 _adding = threading.Lock()
 _ATTEMPT_DEPTH = 5
@@ -20,32 +22,26 @@ _ATTEMPT_DEPTH = 5
 
 
 def set_writable(path: Path, writable: bool) -> None:
-    """Best effort: some file systems have no modes, and a container may leave files of another user."""
-    _set_writable(None, str(path), writable)
+    """Best effort. Either way, the owner can read it afterwards."""
+    change_mode(None, str(path), partial(_mode, writable))
 
 
-def _set_writable(folder: int | None, name: str, writable: bool) -> None:
-    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-        if hasattr(os, "O_PATH"):  # A task may replace the entry with a link between the check and the change.
-            descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)
-            stack.callback(os.close, descriptor)
-            found, name = os.fstat(descriptor), f"/proc/self/fd/{descriptor}"
-        else:
-            found = os.lstat(name, dir_fd=folder)
-        is_directory = stat.S_ISDIR(found.st_mode)
-        # Through a symbolic or hard link, the change would reach a file outside the storage.
-        if is_directory or (stat.S_ISREG(found.st_mode) and found.st_nlink == 1):
-            mode = stat.S_IMODE(found.st_mode)
-            os.chmod(name, mode | (0o700 if is_directory else 0o200) if writable else mode & ~0o222, dir_fd=folder)
+def _mode(writable: bool, info: os.stat_result) -> int:
+    is_directory = stat.S_ISDIR(info.st_mode)
+    mode = info.st_mode | (READ if is_directory else stat.S_IRUSR)
+    if not is_directory and info.st_nlink > 1:  # The change could reach a file outside the storage.
+        return info.st_mode
+    return mode | stat.S_IWUSR if writable else mode & ~0o222
 
 
 def set_tree_writable(top: Path, writable: bool, *, files: bool = True, dir_fd: int | None = None) -> None:
-    """Apply `set_writable` to `top` and everything below it. Deleting a tree does not need its `files` writable."""
-    _set_writable(dir_fd, str(top), writable)
-    with contextlib.suppress(OSError):
-        for folder, entry in walk(dir_fd, str(top), top_down=True):
-            if files or entry.is_dir(follow_symlinks=False):
-                _set_writable(folder, entry.name, writable)
+    """Apply `set_writable` to `top` and everything below it, or without `files` only to folders."""
+    mode = partial(_mode, writable)
+    change_mode(dir_fd, str(top), mode)
+    for folder in walk(top, dir_fd=dir_fd):
+        for entry in folder.entries:
+            if files or is_folder(entry):
+                change_mode(folder.descriptor, entry.name, mode)
 
 
 def set_raw_data_writable(attempt: Path, writable: bool) -> None:

@@ -12,12 +12,11 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, NotNow
 from wingbeat.storage import ObjectMissing, Storage
 from wingbeat.storage.layout import OFFLOADED_INPUTS
+from wingbeat.storage.protocol import MAX_READ_BYTES as MAX_READ_BYTES
 
 INPUTS = "inputs.pb"
 RENEWED_AFTER = 1800
 """Seconds after which inputs that are there are written again: old ones that no run has yet may be removed."""
-MAX_READ_BYTES = 256 * 1024 * 1024
-"""Of one inputs.pb or outputs.pb. Larger values belong into files."""
 
 
 def inputs_path(uri: str) -> str:

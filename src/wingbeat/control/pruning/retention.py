@@ -27,7 +27,9 @@ from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Database, pending, remove_run, remove_unused_blobs, removed, run_ends
 from wingbeat.engine import settled
 from wingbeat.resources import RunId, TaskAction
+from wingbeat.sdk.walker import printable
 from wingbeat.storage import ObjectInfo, ObjectMissing, OutsideStorage, Storage
+from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable
 from wingbeat.stores import Conflict, NotFound, Selector, Store
 
 log = structlog.get_logger("wingbeat.retention")
@@ -102,6 +104,8 @@ class Pruned(msgspec.Struct, kw_only=True):
     """Old enough, but others refer to their data."""
     kept_uploads: int = 0
     """Old enough, but in use, or a client may still name them."""
+    failures: list[str] = []
+    """For each folder that could not be removed, the first path and the reason."""
 
     @property
     def bytes(self) -> int:
@@ -176,7 +180,7 @@ class Retention:
         """Remove what an earlier server had begun to."""
         async with self._one:
             for run, tops in (await self._db.read(pending)).items():
-                await self._clear(run, tops)
+                await self._clear(run, tops, [])
 
     async def prune(self, policy: Policy, runs: Collection[RunId] = (), *, dry_run: bool = False) -> Pruned:
         """Remove what the policy does not keep; if `runs` are named, of them alone. One at a time. Raises Missing and
@@ -266,8 +270,11 @@ class Retention:
 
     async def _named_in(self, uri: str, folders: Folders[Owner]) -> set[Owner]:
         try:
-            return folders.named_in(await self._storage.get(uri))
+            return folders.named_in(await self._storage.get(uri, limit=MAX_READ_BYTES))
         except (ObjectMissing, OutsideStorage):
+            return set()
+        except (EntryUnusable, ValueError) as error:  # No run can use this file as inputs or outputs either.
+            log.warning("skipped a file in the search for references", error=printable(str(error)))
             return set()
 
     async def _measured(self, plan: _Plan) -> Pruned:
@@ -306,7 +313,8 @@ class Retention:
             if upload in await self._newly_used(plan):
                 result.kept_uploads += 1
                 continue
-            await self._storage.delete_prefix(upload)
+            if not await self._delete(upload, result.failures):
+                continue
             result.uploads.add(plan.sizes[upload])
             GONE.labels("uploads").inc()
             FREED.inc(plan.sizes[upload])
@@ -350,7 +358,7 @@ class Retention:
         tops = plan.tops.get(run, [])
         if not await self._db.write(lambda c: remove_run(c, run, tops, records=whole)):
             return False
-        await self._clear(run, tops, logs=whole)
+        await self._clear(run, tops, plan.result.failures, logs=whole)
         return True
 
     async def _delete_actions(self, run: RunId, actions: Sequence[TaskAction]) -> bool:
@@ -364,13 +372,21 @@ class Retention:
                 return True
         return False
 
-    async def _clear(self, run: RunId, tops: list[str], *, logs: bool | None = None) -> None:
+    async def _clear(self, run: RunId, tops: list[str], failures: list[str], *, logs: bool | None = None) -> None:
         if logs or (logs is None and run not in await self._db.read(run_ends)):
             await self._logs.remove(run)
-        for top in tops:
-            await self._storage.delete_prefix(top)
-        self._make_room()
-        await self._db.write(lambda c: removed(c, run))
+        if all([await self._delete(top, failures) for top in tops]):  # Otherwise the next sweep tries again.
+            self._make_room()
+            await self._db.write(lambda c: removed(c, run))
+
+    async def _delete(self, folder: str, failures: list[str]) -> bool:
+        try:
+            await self._storage.delete_prefix(folder)
+        except EntryUnusable as error:
+            log.warning("could not prune a folder", error=str(error))
+            failures.append(str(error))
+            return False
+        return True
 
 
 def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:

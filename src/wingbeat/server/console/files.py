@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 from typing import TypedDict
 from urllib.parse import unquote
@@ -50,8 +51,11 @@ class Files:
             raise Missing(f"{uri} is empty, was deleted, or was never written")
         files: list[File] = []
         for each in map(self._authorized, found[: query.limit]):
-            size = (await self._storage.head(each)).size
-            files.append({"uri": each, "size": size, "url": self._links.download_url(each, _URL_LIFETIME) + "?save"})
+            # A pipe, a broken link or a name that is not UTF-8 does not hide the other files.
+            with contextlib.suppress(ObjectMissing, OutsideStorage, UnicodeError):
+                each.encode()
+                size, url = (await self._storage.head(each)).size, self._links.download_url(each, _URL_LIFETIME)
+                files.append({"uri": each, "size": size, "url": url + "?save"})
         return {"files": files, "total": len(found)}
 
     async def content(self, query: FileQuery) -> Response:
