@@ -334,6 +334,7 @@ export interface ProjectUsage {
   upload_bytes: number;
   cpu_seconds: number | null;
   tasks: TaskUsage[];
+  cache_bytes: number;
 }
 
 export interface Queue {

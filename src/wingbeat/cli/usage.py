@@ -40,6 +40,7 @@ def _text(projects: list[Json], seconds: float) -> str:
             each["project"],
             each["runs"],
             *(format_size(each[kind]) for kind in ("data_bytes", "log_bytes", "upload_bytes")),
+            _size(each.get("cache_bytes")),
             _cpu_time(each["cpu_seconds"]),
         )
         for each in projects
@@ -59,7 +60,7 @@ def _text(projects: list[Json], seconds: float) -> str:
     ]
     return "\n\n".join(
         [
-            table(("PROJECT", "RUNS", "DATA", "LOGS", "UPLOADS", "CPU TIME"), totals),
+            table(("PROJECT", "RUNS", "DATA", "LOGS", "UPLOADS", "CACHES", "CPU TIME"), totals),
             table(("PROJECT", "TASK", "DISK", "ATTEMPTS", "CPU TIME", "MEMORY REQUEST", "PEAK MEMORY"), tasks),
             f"Disk is current use, by root task. The other figures cover {describe_duration(seconds)}.",
         ]

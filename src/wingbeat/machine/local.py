@@ -218,6 +218,9 @@ class LocalMachine:
     async def tokens(self) -> list[str]:
         return sorted({*self._launches, *await asyncio.to_thread(all_tokens, self._state_dir)})
 
+    def busy_projects(self) -> set[str]:
+        return {handle.spec.owner[1] for handle in self._live()}
+
     def action_of(self, token: str) -> ActionId | None:
         handle = self._launches.get(token)
         return handle.spec.action if handle else None

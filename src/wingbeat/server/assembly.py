@@ -168,6 +168,10 @@ class Assembly(ABC):
     async def stop(self) -> None:
         await self._stack.aclose()
 
+    def cache_size(self, project: str) -> int:
+        """Bytes of the project's download caches. Called in a thread."""
+        return 0
+
     def background(self, name: str, loop: Loop) -> None:
         self._stack.push_async_callback(cancel, self.supervisor.start(name, loop))
 
@@ -350,7 +354,7 @@ class Assembly(ABC):
         routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))
         routes += BACKFILLS.bind(Backfills(self.database))
         routes += [*TRIGGERS.bind(self.database), *UPLOADS.bind(Uploads(self.storage, control.projects))]
-        routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs))
+        routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs, self.cache_size))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]
         services = [*control.apps, *self.apps.apps]
         accept_any_organization(services, self.database)

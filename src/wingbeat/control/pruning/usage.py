@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
+from collections.abc import Callable
 from functools import partial
 from typing import Annotated
 
@@ -54,11 +55,15 @@ class ProjectUsage(msgspec.Struct):
     upload_bytes: int = 0
     cpu_seconds: float | None = None
     tasks: list[TaskUsage] = []
+    cache_bytes: int = 0
+    """Downloads that its sandboxes and image builds keep."""
 
 
 class UsageReport:
-    def __init__(self, db: Database, storage: Storage, logs: RunLogs) -> None:
-        self._db, self._storage, self._logs = db, storage, logs
+    def __init__(
+        self, db: Database, storage: Storage, logs: RunLogs, cache_size: Callable[[str], int] = lambda project: 0
+    ) -> None:
+        self._db, self._storage, self._logs, self._cache_size = db, storage, logs, cache_size
         self._one_at_a_time = asyncio.Lock()
 
     async def of(self, request: UsageRequest) -> list[ProjectUsage]:
@@ -84,6 +89,7 @@ class UsageReport:
             folders.add(self._storage.join("runs", org, name, domain, "offloaded-inputs"), "uploads")
         sizes = await asyncio.to_thread(_sizes, stored, folders)
         result = ProjectUsage(name, len(roots), upload_bytes=sizes["uploads"])
+        result.cache_bytes = await asyncio.to_thread(self._cache_size, name)
         tasks: dict[str, TaskUsage] = {}
         requests: dict[str, int] = {}
         for run, root in roots.items():

@@ -328,6 +328,11 @@ class MachineFields:
     image_disk: Size = Field(
         100 << 30, description="Maximum total size of all environments. Above it, the least recently used are removed."
     )
+    cache_disk: Size | None = Field(
+        None,
+        description="Maximum size of each project's download caches in sandboxes; 0 for no limit. Default: a quarter "
+        "of the disk, but no limit in a data folder of release 0.2 or earlier.",
+    )
     zygote_idle: Seconds = Field(600.0, description="Idle timeout of an environment's warm process.")
     log_limit: Size = Field(64 << 20, description="Maximum log size kept per attempt.")
     allow_other_users: bool = Field(False, description="Accept other users of this machine. They can run code as you.")
@@ -380,7 +385,7 @@ class MachineFields:
         # Not resolved: a virtual environment's Python is a link, and has to stay one.
         return path / "bin" / "python" if os.path.isdir(path) else path  # noqa: PTH112 (raises nothing)
 
-    @field_validator("memory", "image_max_size", "image_disk", "log_limit")
+    @field_validator("memory", "image_max_size", "image_disk", "log_limit", "cache_disk")
     @classmethod
     def _unit_not_forgotten(cls, size: int | None, info: ValidationInfo) -> int | None:
         if size and size < (1000 if info.field_name == "log_limit" else 10**6):

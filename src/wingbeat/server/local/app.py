@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import shutil
 import signal
 import socket
 from functools import partial
@@ -47,6 +48,7 @@ from wingbeat.server.config.limits import parse_quotas
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.local.apps import app_serving, ingress, resolves
+from wingbeat.server.local.caches import Caches
 from wingbeat.server.local.confinement import confine
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.image_access import build_access, confined_containers
@@ -129,8 +131,19 @@ class Server(Assembly):
         self.budget = self.machine.budget
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
+        self._limit_caches()
         self._places, self._task_places = self._environments(self.folder.server())
         self.control_options = {"set_waiting": self._set_waiting, "images": self._task_places, "builder": self._builder}
+
+    def _limit_caches(self) -> None:
+        limit = self.settings.cache_disk
+        if limit is None and self.folder.has_new_defaults:
+            limit = shutil.disk_usage(self.folder.path).total // 4
+        if limit and self.settings.isolation == "sandbox":
+            self.background("cache limit", partial(Caches(self.folder.path).enforce, limit, self.machine.busy_projects))
+
+    def cache_size(self, project: str) -> int:
+        return Caches(self.folder.path).size(project)
 
     async def start_engine(self) -> None:
         settings, data, storage, logs = self.settings, self.settings.data_dir, self.storage, self.logs

@@ -17,6 +17,7 @@ from wingbeat.machine.launch.variables import host_variables
 from wingbeat.plugins.container.confined import Confined
 from wingbeat.plugins.process import Places
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.local.caches import BUILDS, Caches
 from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.sandbox_credentials import sandbox_access
@@ -32,7 +33,7 @@ def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | N
     if settings.isolation != "sandbox":
         return variables | access_variables(settings.storage_uri, os.environ), None
     # Apart from the projects' download caches, which their tasks can write.
-    caches, managed = settings.data_dir / "caches" / "_builds", pythons.managed_folder()
+    caches, managed = Caches(settings.data_dir).root / BUILDS, pythons.managed_folder()
     caches.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.suppress(OSError):  # Then no Python can be fetched, and the build says so.
         managed.mkdir(parents=True, exist_ok=True)

@@ -22,6 +22,7 @@ from wingbeat.machine.sandbox import layout
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.config.shares import SharedPath, parse_paths, parse_ports
+from wingbeat.server.local.caches import Caches
 from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.isolation import find_slirp4netns
@@ -45,7 +46,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
         return sorted((each for each in paths if each.project in ("", project)), key=lambda each: each.writable)
 
     def mounts(interpreter: str, scope: Scope) -> list[Mount]:
-        caches = folder.path / "caches" / scope.project
+        caches = Caches(folder.path).root / scope.project
         caches.mkdir(mode=0o700, parents=True, exist_ok=True)
         # By name alone: an image's commands can change the links and files in its environment.
         built = {Path(interpreter).parent.parent, *(Path(each).parent for each in scope.command_folders)}
