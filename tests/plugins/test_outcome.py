@@ -95,3 +95,14 @@ def test_a_job_that_succeeds_may_have_lost_only_workers_to_memory_kills(labels, 
     done = Verdict(phase=PluginPhase.SUCCESS, ended=True)
     error = with_pods(done, [pod(), pod(labels=labels, reason="OOMKilled")], PodSettings(), NOW).error
     assert (error and error.code) == expected
+
+
+@pytest.mark.parametrize("files", [(), ("outputs",)])
+@pytest.mark.parametrize("out_of_memory", [False, True])
+async def test_a_shared_worker_that_crashes_costs_no_retry_and_after_a_memory_kill_its_results_do_not_count(
+    ending, out_of_memory, files
+):
+    process = exit_of(ProcessStatus(state=ProcessState.EXITED, exit_code=3, out_of_memory=out_of_memory), 300 << 20)
+    for exit in (process, of_pod(pod(reason="OOMKilled" if out_of_memory else "Error", code=3))):
+        error = (await ending(msgspec.structs.replace(exit, shared=True), *files)).error
+        assert (error and error.code) == (None if files and not out_of_memory else "TakenAlong")

@@ -14,7 +14,7 @@ from flyteidl2.core import execution_pb2
 from google.protobuf.message import DecodeError
 
 from wingbeat.plugins.common.traceback import last_traceback
-from wingbeat.plugins.protocol import SERVER_STOPPED
+from wingbeat.plugins.protocol import SERVER_STOPPED, TAKEN_ALONG
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind
 from wingbeat.sdk.task import REFUSAL, REFUSED
 
@@ -55,6 +55,8 @@ class Exit(msgspec.Struct, frozen=True, kw_only=True):
     subject: str = "process"
     """What messages call the thing that ended."""
     at: dt.datetime | None = None
+    shared: bool = False
+    """It crashed while other actions ran in it, so this one may not be the cause."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -69,8 +71,13 @@ def decide(exit: Exit, *, outputs: bool, reported: Outcome | None, log: Sequence
     ending = exit_outcome(exit, log[-TAIL_LINES:])
     code = ending.error.code if ending.error else ""
     own = reported.error if reported else None
+    if exit.shared:
+        crashed = f"the {exit.subject} that it shared with other actions crashed; restarting it in one of its own"
+        ending = _system(TAKEN_ALONG, crashed)
     if ending.error and code == OOM_KILLED:
         # Its outputs may lack the work of a killed subprocess, and its error is a consequence of the kill.
+        if exit.shared:
+            return ending
         head, separator, tail = ending.error.message.partition(LOG_TAIL)
         cause = f". It then failed with {own.code}: {own.message}" if own else ""
         return _user(code, f"{head}{cause}{separator}{tail}")

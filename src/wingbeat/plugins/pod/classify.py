@@ -46,6 +46,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     recheck: float | None = None
     """Seconds until a grace period is over."""
     logs: bool = False
+    shared: bool = False
+    """As in `Exit`."""
 
 
 def classify(pod: Pod, primary: str, settings: PodSettings, now: dt.datetime) -> Verdict:

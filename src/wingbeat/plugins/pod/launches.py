@@ -329,6 +329,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             always_uploads=data_config(context.template) is not None,
             subject="container",
             at=verdict.occurred_at,
+            shared=verdict.shared,
         )
         transition = await conclude(self._storage, context, exit, partial(self._last_lines, context, source))
         return msgspec.structs.replace(transition, logs_available=verdict.logs, pod=pod)

@@ -48,12 +48,12 @@ class Results:
         self._log_tail = log_tail
 
     async def transition(
-        self, context: TaskExecutionContext, status: ProcessStatus, error: ErrorInfo | None = None
+        self, context: TaskExecutionContext, status: ProcessStatus, error: ErrorInfo | None = None, shared: bool = False
     ) -> Transition:
-        """The attempt's end, for the engine. `error` is as in `Exit`."""
+        """The attempt's end, for the engine. `error` and `shared` are as in `Exit`."""
         exit = exit_of(status, enforced_memory_limit(context) if status.out_of_memory else 0, error)
         log = partial(self._log_tail, self._log_path(context.id, context.attempt), SEARCHED_LINES)
-        transition = await conclude(self._storage, context, exit, log)
+        transition = await conclude(self._storage, context, msgspec.structs.replace(exit, shared=shared), log)
         if not status.sandboxed or transition.error is None:
             return transition
         message = with_sandbox_hint(transition.error.message, self._storage.base_uri)

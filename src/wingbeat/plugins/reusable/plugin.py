@@ -129,19 +129,15 @@ class ReusablePlugin:
 
     async def _process_ended(self, context: TaskExecutionContext, end: End) -> Transition:
         """Its process is gone. If other actions were in it, this one may not be the cause."""
-        status, error = end.status, None
+        status, error, shared = end.status, None, False
         if status.killed == "abort":
             error = taken_along("its shared process was killed to terminate another action")
         elif status.exit_code == CONTROLLER_LOST:
             error = taken_along("its process lost the connection to the server")
         elif not status.killed and end.company > 1:
             self.replicas.suspects.add(context.id)
-            error = taken_along(
-                f"the process that it shared with {end.company - 1} more crashed; restarting it in its own process"
-            )
-            if status.out_of_memory:  # Its result may be incomplete, so it does not count.
-                return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=error, logs_available=True)
-        transition = await self._results.transition(context, status, error)
+            shared = True
+        transition = await self._results.transition(context, status, error, shared)
         if transition.error is None or transition.error.code != TAKEN_ALONG:
             self.replicas.suspects.discard(context.id)
         return transition

@@ -14,7 +14,7 @@ import msgspec
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.logs.shared import SharedLines, log_number, without_marks
 from wingbeat.plugins.attempt import Exit
-from wingbeat.plugins.attempt.outcome import OOM_KILLED, TAIL_LINES, decide, exit_outcome
+from wingbeat.plugins.attempt.outcome import TAIL_LINES, decide, exit_outcome
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
 from wingbeat.plugins.pod.launches import STATE_VERSION
@@ -130,7 +130,7 @@ class SharedPodPlugin(PodPlugin):
 
     async def _pod_ended(self, context: TaskExecutionContext, end: End) -> Transition:
         """What the action wrote before stands; otherwise who was to blame decides."""
-        error = end.verdict.error
+        error, shared = end.verdict.error, False
         if error is not None and not end.verdict.ended:
             return Transition(phase=end.verdict.phase, error=error)  # it never began
         name = end.pod.metadata.name if end.pod is not None else "of this action"
@@ -142,15 +142,13 @@ class SharedPodPlugin(PodPlugin):
             error = taken_along(f"the pod {name} terminated before the action finished")
         elif error.kind == ErrorKind.USER and end.company > 1:
             self.workers.suspects.add(context.id)
-            out_of_memory = error.code == OOM_KILLED
-            error = taken_along(f"the shared pod {name} crashed; restarting the action in its own pod")
-            if out_of_memory:  # Its result may be incomplete, so it does not count.
-                pod = self.pod_record(end.pod)
-                return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=error, logs_available=True, pod=pod)
+            shared = True
         else:
             self.workers.suspects.discard(context.id)
             error = msgspec.structs.replace(error, message=without_marks(error.message))
-        verdict = msgspec.structs.replace(end.verdict, error=error, ended=True, phase=PluginPhase.RETRYABLE_FAILURE)
+        verdict = msgspec.structs.replace(
+            end.verdict, error=error, ended=True, phase=PluginPhase.RETRYABLE_FAILURE, shared=shared
+        )
         return await self._transition(context, end.pod, verdict, None)
 
     async def abort(self, context: TaskExecutionContext) -> None:
