@@ -9,7 +9,6 @@ import socket
 from abc import ABC, abstractmethod
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypedDict
-from urllib.parse import urlsplit
 
 import structlog
 from prometheus_client import REGISTRY
@@ -185,11 +184,10 @@ class Assembly(ABC):
         settings.check_auth()
         if self.has_control_plane:
             settings.check_auth_not_forgotten()
-        urls = (self.endpoint, settings.client_url) if settings.auth or settings.public_url else (self.endpoint,)
         gate = Gate(
             allow_remote=settings.allow_remote or settings.auth or not self.has_control_plane,
             allow_other_users=settings.allow_other_users or settings.auth,
-            extra_hosts=(*(urlsplit(url).netloc for url in urls), *settings.allow_host),
+            extra_hosts=settings.advertised_hosts(self.endpoint),
         )
         gate.check_host(settings.host)
         await self._stack.enter_async_context(self.supervisor)
@@ -240,7 +238,7 @@ class Assembly(ABC):
         self.storage = open_storage(settings.storage_uri)
         await self._check_storage()
         if self.has_control_plane:
-            options: dict[str, Any] = {"allow_hosts": settings.allow_host, **self.data_options}
+            options: dict[str, Any] = {"allow_hosts": settings.advertised_hosts(self.endpoint), **self.data_options}
             if settings.auth:
                 from wingbeat.server.access.service import Access
 

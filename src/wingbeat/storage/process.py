@@ -8,7 +8,6 @@ import logging
 import socket
 import sys
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from wingbeat.storage.protocol import StorageUnavailable
 from wingbeat.storage.signing import Signer
@@ -46,8 +45,7 @@ class DataServer:
         self._host = host
         self._port = port
         self._url = url.rstrip("/")
-        own_name = urlsplit(url).hostname
-        self._allow_hosts = (*allow_hosts, *((own_name,) if own_name else ()))
+        self._allow_hosts = (*allow_hosts, url)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.signer = Signer.load(folder / "signing.key")
         self._process: asyncio.subprocess.Process | None = None

@@ -28,6 +28,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult, quote, urlsplit
 
+from wingbeat.host_names import LOOPBACK as LOOPBACK
+from wingbeat.host_names import HostNames
 from wingbeat.sdk import staging
 from wingbeat.storage.folder import FolderStorage
 from wingbeat.storage.leftovers import sweep_projects
@@ -37,7 +39,6 @@ from wingbeat.storage.signing import AGAIN, BadToken, Grant, Signer
 from wingbeat.storage.transfer import Interrupted, digest_of, open_file, reading, receive, renew, storing
 from wingbeat.tls import HANDSHAKE, ServerCertificate
 
-LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _PROBED = ("/", "/healthz", "/readyz")
 """Paths of load balancers' health checks, which send host names of their own."""
 _CONNECTIONS = 128
@@ -95,7 +96,7 @@ class DataHTTPServer(ThreadingHTTPServer):
         self.storage = storage
         self.signer = signer
         self.incoming = folder / "incoming"
-        self.hosts = {*LOOPBACK, *hosts}
+        self.hosts = HostNames(address[0], hosts)
         self.transfers = threading.BoundedSemaphore(_TRANSFERS)
         self._connections = threading.BoundedSemaphore(_CONNECTIONS)
         self.busy = 0
@@ -205,8 +206,8 @@ class DataHandler(BaseHTTPRequestHandler):
     def _check_caller(self) -> None:
         """A web page that was opened in a browser here must get nowhere, whatever name it gives this host."""
         host = _parts(f"//{self.headers.get('Host', '')}", "Host").hostname or ""
-        if host not in self.server.hosts:
-            raise Refused(HTTPStatus.FORBIDDEN, f"the host name {host!r} is not allowed: use 127.0.0.1 or localhost")
+        if not self.server.hosts.accepts(host):
+            raise Refused(HTTPStatus.FORBIDDEN, f"the host name {host!r} is not allowed; add it with --allow-host")
         origin = self.headers.get("Origin")
         if origin is not None and _parts(origin, "Origin").netloc != self.headers.get("Host"):
             raise Refused(HTTPStatus.FORBIDDEN, f"cross-origin requests (from {origin!r}) are not allowed")

@@ -31,6 +31,7 @@ from wingbeat.control.rpc.codec import intercept, mount, paths_of
 from wingbeat.control.rpc.errors import ErrorInterceptor
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
+from wingbeat.host_names import HostNames
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.access import app_login
 from wingbeat.server.access.certificate import Certificate
@@ -46,7 +47,6 @@ from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.web.application import Application
 from wingbeat.server.web.routing import Mounts
 from wingbeat.storage import DataServer, Signer
-from wingbeat.storage.server import LOOPBACK
 from wingbeat.supervisor import supervise
 
 
@@ -84,8 +84,7 @@ class Access:
         self.guard.authenticators.append(delegation.authenticate)
         editors, key = Editors(database, self.vault, logins=True), self.vault.derive("app logins")
         self.apps = app_login.AppLogin(settings.client_url, self.guard, self.sessions, key, delegation, editors)
-        urls = (endpoint, settings.client_url, settings.data_endpoint, *(f"//{name}" for name in settings.allow_host))
-        self.host_names = (*LOOPBACK, socket.gethostname().lower(), *filter(None, (urlsplit(u).hostname for u in urls)))
+        self.host_names = HostNames(settings.host, (socket.gethostname(), *settings.advertised_hosts(endpoint))).names
         self.certificate = self._load_certificate()
 
     def _load_certificate(self) -> Certificate | None:

@@ -135,6 +135,11 @@ class Settings(AllFields, BaseSettings):
         host = socket.gethostname().lower() if self.host in ("", "0.0.0.0", "::") else self.host
         return f"https://{f'[{host}]' if ':' in host else host}:{self.port}"
 
+    def advertised_hosts(self, endpoint: str) -> tuple[str, ...]:
+        """Each `HOST` or `HOST:PORT` at which clients or, with `endpoint`, tasks are told to reach this server."""
+        urls = endpoint, self.client_url if self.auth else self.public_url, self.data_endpoint
+        return *(urlsplit(url).netloc for url in urls if url), *self.allow_host
+
     @property
     def tls_files(self) -> list[Path]:
         """The given certificate and key."""

@@ -27,6 +27,7 @@ from wingbeat.control.rpc.errors import Missing
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Database
 from wingbeat.execution import Contract
+from wingbeat.host_names import host_name
 from wingbeat.machine import BudgetSettings, Machine
 from wingbeat.plugins.process import Places
 from wingbeat.scheduling.eviction import evictor_of
@@ -76,7 +77,7 @@ def ingress(settings: Settings, folder: DataFolder) -> Ingress:
         internal_port=internal,
         base_domain=settings.apps_domain,
         namespace=settings.apps_namespace,
-        names=settings.allow_host,
+        names=tuple(seen_from_here(host_name(each)) for each in (host, *settings.allow_host)),
         certificate=_file(settings.apps_certificate) if settings.apps_certificate != "local" else None,
         key=_file(settings.apps_certificate_key),
         authority=settings.apps_certificate == "local",

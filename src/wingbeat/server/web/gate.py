@@ -19,6 +19,9 @@ from collections.abc import Iterable, MutableMapping
 from pathlib import Path
 from typing import Any
 
+from wingbeat.host_names import HostNames
+from wingbeat.host_names import is_loopback as is_loopback
+
 Scope = MutableMapping[str, Any]
 
 LOOPBACK_NAMES = ("127.0.0.1", "localhost", "[::1]")
@@ -29,18 +32,6 @@ TCP_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
 
 class ListenRefused(Exception):
     """The address is not a loopback one, and nobody said that this is meant."""
-
-
-def is_loopback(host: str) -> bool:
-    """Whether `host` (a name or an address, as one would bind it) is reachable from this machine only."""
-    if host == "localhost":
-        return True
-    try:
-        address = ipaddress.ip_address(host.strip("[]"))
-    except ValueError:
-        return False
-    mapped = getattr(address, "ipv4_mapped", None)
-    return address.is_loopback or bool(mapped and mapped.is_loopback)
 
 
 def seen_from_here(host: str) -> str:
@@ -138,6 +129,7 @@ class Gate:
         self._allow_remote = allow_remote
         self._uid = uid if uid is not None else (os.getuid() if hasattr(os, "getuid") else -1)
         self._hosts: frozenset[str] = frozenset()
+        self._names = HostNames("127.0.0.1")
         self._port = 0
         self._local_only = True
         self._knows_owners = False
@@ -146,12 +138,10 @@ class Gate:
         """Learn where the server listens (after binding, when the port is known)."""
         self._port = port
         self._local_only = is_loopback(host)
-        names = list(LOOPBACK_NAMES)
-        if not self._local_only:
-            names.append(socket.gethostname().lower())
+        self._names = HostNames(host)
         self._hosts = frozenset(
             [
-                *(accepted for name in names for accepted in self._with_port(name)),
+                *(accepted for name in self._names.names for accepted in self._with_port(name)),
                 *self._extra,
                 *(f"{name}:{port}" for name in self._extra if ":" not in name.rpartition("]")[2]),
             ]
@@ -159,6 +149,7 @@ class Gate:
         self._knows_owners = hasattr(socket, "AF_NETLINK") and any(path.exists() for path in TCP_TABLES)
 
     def _with_port(self, name: str) -> tuple[str, ...]:
+        name = f"[{name}]" if ":" in name else name
         return (f"{name}:{self._port}", name) if self._port in (80, 443) else (f"{name}:{self._port}",)
 
     def check_host(self, host: str) -> None:
@@ -208,7 +199,7 @@ class Gate:
         if len(hosts) != 1:
             return f"a request needs exactly one Host header, this one has {len(hosts)}"
         host = hosts[0].decode("latin-1").lower()
-        if not self._known_host(host):
+        if host not in self._hosts and not self._names.accepts_at_any_port(re.sub(r":[0-9]+\Z", "", host)):
             return (
                 f"the host name {host[:200]!r} is not allowed. Use {LOOPBACK_NAMES[0]}:{self._port}, or add the name "
                 "with --allow-host"
@@ -220,16 +211,3 @@ class Gate:
         if site in (b"cross-site", b"same-site") and not (mode == b"navigate" and scope["method"] == "GET"):
             return "cross-site requests are not allowed"
         return ""
-
-    def _known_host(self, host: str) -> bool:
-        if host in self._hosts:
-            return True
-        if self._local_only:
-            return False
-        # A name can be rebound to our address, an address cannot. Port forwarding and NodePorts change the port.
-        name = re.sub(r":[0-9]+\Z", "", host)
-        try:
-            ipaddress.ip_address("::1" if name == "localhost" else name.strip("[]"))
-        except ValueError:
-            return False
-        return True

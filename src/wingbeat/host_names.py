@@ -1,0 +1,55 @@
+"""The host names at which a listener answers. It refuses others, because a web page can rebind its own name to us."""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from collections.abc import Iterable
+from urllib.parse import urlsplit
+
+LOOPBACK = ("127.0.0.1", "localhost", "::1")
+EVERYWHERE = ("", "0.0.0.0", "::")
+
+
+def is_loopback(host: str) -> bool:
+    """Whether `host` (a name or an address, as one would bind it) is reachable from this machine only."""
+    if host == "localhost":
+        return True
+    address = _address(host)
+    mapped = getattr(address, "ipv4_mapped", None)
+    return bool(address and (address.is_loopback or (mapped and mapped.is_loopback)))
+
+
+def host_name(text: str) -> str:
+    """The host of a URL, `HOST:PORT` or `HOST`, in lower case and without brackets. Empty if there is none."""
+    if _address(text):
+        return text.strip("[]").lower()
+    try:
+        return urlsplit(text if "://" in text else f"//{text}").hostname or ""
+    except ValueError:
+        return ""
+
+
+class HostNames:
+    """A listener accepts the loopback names, the address that it `listens` on, and the hosts that the server has
+    `advertised`. If other machines can reach it, it also accepts this machine's name and any IP address."""
+
+    def __init__(self, listens: str, advertised: Iterable[str] = ()) -> None:
+        remote = not is_loopback(listens)
+        own = (*LOOPBACK, "" if listens in EVERYWHERE else listens, socket.gethostname() if remote else "")
+        self.names = tuple(dict.fromkeys(filter(None, map(host_name, (*own, *advertised)))))
+        self._remote = remote
+
+    def accepts(self, name: str) -> bool:
+        return name in self.names or self.accepts_at_any_port(name)
+
+    def accepts_at_any_port(self, name: str) -> bool:
+        """An address cannot be rebound, and port forwarding or a NodePort changes both it and the port."""
+        return self._remote and (name == "localhost" or _address(name) is not None)
+
+
+def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(host.strip("[]"))
+    except ValueError:
+        return None
