@@ -285,6 +285,16 @@ async def test_a_failed_trace_brings_the_error_that_the_sdk_wrote_r20_21(plane):
     assert update.error.recoverability == ContainerError.RECOVERABLE
 
 
+async def test_a_trace_with_a_huge_error_keeps_its_type(plane):
+    await plane.create("run")
+    request = plane.child_request("run", "t1", trace=trace(ActionPhase.FAILED, ""))
+    document = ErrorDocument(error=ContainerError(code="TooMany", message="429\n" + "x" * 5_000_000))
+    await plane.storage.put(f"{request.action.run_output_base}/t1/error.pb", document.SerializeToString())
+    await plane.actions.enqueue(request)
+    (update,) = await Reader(plane.watch("run")).sentinel()
+    assert (update.error.code, update.error.message[:5]) == ("TooMany", "429\nx")
+
+
 async def test_a_trace_that_failed_can_succeed_later_but_not_the_other_way(plane):
     await plane.create("run")
     await plane.enqueue("run", "t1", trace=trace(ActionPhase.FAILED, ""))

@@ -63,9 +63,21 @@ async def test_an_error_file_decides_whatever_the_exit_and_whether_there_are_out
 
 
 async def test_an_error_file_that_is_too_large_is_a_failure_all_the_same_r6_14_r21_23(storage):
-    await storage.put(storage.join("error.pb"), error_file("x" * 2**24))
+    await storage.put(storage.join("error.pb"), b"x" * (2**24 + 1))
     status = ProcessStatus(state=ProcessState.EXITED, exit_code=0)
     assert (await results(storage).transition(context(storage), status)).error.code == "ErrorFileTooLarge"
+
+
+@pytest.mark.parametrize("kind", ["RECOVERABLE", "NON_RECOVERABLE"])
+async def test_an_error_with_a_message_of_50_mb_keeps_its_type_and_its_first_and_last_lines(storage, kind):
+    message = f"first line\nsecond line\n{'é' * 25_000_000}\nlast line"
+    error = execution_pb2.ContainerError(code="ValueError", message=message, kind=kind, origin="SYSTEM")
+    await storage.put(storage.join("error.pb"), execution_pb2.ErrorDocument(error=error).SerializeToString())
+    status = ProcessStatus(state=ProcessState.EXITED, exit_code=0)
+    found = (await results(storage).transition(context(storage), status)).error
+    assert (found.code, found.kind, found.recoverable) == ("ValueError", "SYSTEM", kind == "RECOVERABLE")
+    assert found.message.startswith("first line\nsecond line\néé") and found.message.endswith("éé\nlast line")
+    assert "bytes omitted" in found.message and len(found.message) < 30_000
 
 
 async def test_outputs_count_though_the_process_ended_badly_r11_2(storage):

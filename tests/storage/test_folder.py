@@ -84,6 +84,7 @@ async def test_reading_past_the_limit_is_refused_and_up_to_it_is_not(storage: St
     uri = storage.join("big")
     await storage.put(uri, b"12345")
     assert await storage.get(uri, limit=5) == b"12345"
+    assert [await storage.get_range(uri, start, 3) for start in (0, 3, 9)] == [b"123", b"45", b""]
     with pytest.raises(ValueError, match="5 bytes, more than the read limit of 4"):
         await storage.get(uri, limit=4)
 

@@ -125,6 +125,11 @@ async def test_a_set_up_that_cannot_work_is_said_at_the_start(
     assert s3.secret_key not in str(error.value)
 
 
+async def test_a_range_ends_with_its_object(storage: Storage) -> None:
+    await storage.put(uri := storage.join("range"), b"12345")
+    assert [await storage.get_range(uri, start, 3) for start in (0, 3, 9)] == [b"123", b"45", b""]
+
+
 async def test_nothing_beside_the_prefix_is_read_or_written(storage: Storage) -> None:
     for uri in (f"s3://{BUCKET}/elsewhere", f"{storage.base_uri}x/y", f"{storage.base_uri}/../y", "s3://other/x"):
         with pytest.raises(OutsideStorage):

@@ -131,6 +131,13 @@ class FolderStorage:
             raise ValueError(f"{uri} grew past the read limit of {limit} bytes")
         return data
 
+    async def get_range(self, uri: str, start: int, length: int) -> bytes:
+        def read() -> bytes:
+            with _problems(uri), self.open_object(uri) as file:
+                return os.pread(file.fileno(), length, start)
+
+        return await asyncio.to_thread(read)
+
     async def put(self, uri: str, data: bytes) -> None:
         await asyncio.to_thread(self._put, uri, data)
 

@@ -127,6 +127,14 @@ class ObjectStorage:
         except (BaseError, OSError) as error:
             raise self._problem(uri, error) from error
 
+    async def get_range(self, uri: str, start: int, length: int) -> bytes:
+        if start >= (await self.head(uri)).size:
+            return b""  # The store's refusal would look like an outage.
+        try:
+            return bytes(await obstore.get_range_async(self.store, self.key(uri), start=start, length=length))
+        except (BaseError, OSError) as error:
+            raise self._problem(uri, error) from error
+
     async def put(self, uri: str, data: bytes) -> None:
         try:
             await obstore.put_async(self.store, self.key(uri), data)

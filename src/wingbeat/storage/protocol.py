@@ -83,6 +83,9 @@ class Storage(Protocol):
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
         """The whole object. Raises ObjectMissing, OutsideStorage; ValueError past `limit` bytes (0: no limit)."""
 
+    async def get_range(self, uri: str, start: int, length: int) -> bytes:
+        """At most `length` bytes from `start`. Raises ObjectMissing, OutsideStorage."""
+
     async def put(self, uri: str, data: bytes) -> None:
         """Write the whole object, atomically and durably."""
 

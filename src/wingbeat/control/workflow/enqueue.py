@@ -48,6 +48,7 @@ from wingbeat.resources import (
     TaskId,
 )
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.storage.error_file import read_error_file
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
 
 CONDITION_TYPES = (SimpleType.BOOLEAN, SimpleType.INTEGER, SimpleType.FLOAT, SimpleType.STRING)
@@ -241,7 +242,7 @@ class Enqueuer:
         """The SDK writes it beside the outputs, and wants it back to raise it again."""
         try:
             uri = f"{record.run_output_base.rstrip('/')}/{record.id.action}/error.pb"
-            error = ErrorDocument.FromString(await self._storage.get(uri, limit=MAX_ERROR_BYTES)).error
+            error = ErrorDocument.FromString(await read_error_file(self._storage, uri, MAX_ERROR_BYTES)).error
         except (ObjectMissing, OutsideStorage, DecodeError, ValueError):
             # Without an error, and recoverable: the SDK then runs the trace again.
             return ErrorInfo("the trace failed", code="Unknown", kind="USER", recoverable=True)

@@ -12,6 +12,7 @@ from wingbeat.plugins.attempt.outcome import Exit, Outcome, decide, read_error_d
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage
+from wingbeat.storage.error_file import read_error_file
 from wingbeat.storage.readonly import set_raw_data_writable
 
 LARGEST_ERROR_FILE = 16 * 2**20
@@ -33,7 +34,7 @@ async def conclude(
 
 async def _read_error(storage: Storage, uri: str) -> Outcome:
     try:
-        return read_error_document(await storage.get(uri, limit=LARGEST_ERROR_FILE))
+        return read_error_document(await read_error_file(storage, uri, LARGEST_ERROR_FILE))
     except ValueError as error:
         return Outcome(ErrorInfo(message=str(error), code="ErrorFileTooLarge", kind=ErrorKind.USER), retryable=True)
 
