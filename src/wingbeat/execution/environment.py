@@ -12,10 +12,11 @@ import msgspec
 from wingbeat.execution.credentials import Workload
 from wingbeat.execution.discovery import PATTERN_VARIABLE, alias_prefix, gateway_prefix, host_pattern, path_pattern
 from wingbeat.resources import ActionId
+from wingbeat.sdk.links import LINKS_VARIABLE
 
 LOOPBACK = "127.0.0.1,localhost,::1"
 
-ADDRESS_VARIABLES = frozenset(["_U_EP_OVERRIDE", PATTERN_VARIABLE])
+ADDRESS_VARIABLES = frozenset(["_U_EP_OVERRIDE", PATTERN_VARIABLE, LINKS_VARIABLE])
 """Where this server and the apps are found: they change with a port, and mean the same."""
 
 
@@ -38,6 +39,8 @@ class Contract(msgspec.Struct, frozen=True):
     """On a cluster: apps are ours, not Flyte's, so they have the names of `alias_prefix`."""
     gateway_aliases: bool = False
     """With a namespace per project: they have those of `gateway_prefix` instead."""
+    public_url: str = ""
+    """The base of the links that they build; empty to use `endpoint`."""
 
     def alias_pattern(self, project: str, domain: str) -> str:
         """Empty if apps are found by the names of their Services."""
@@ -78,6 +81,8 @@ def _environment(
             "FLYTE_INTERNAL_EXECUTION_DOMAIN": domain,
         }
     )
+    if contract.public_url:
+        env[LINKS_VARIABLE] = contract.public_url
     if contract.apps_address:
         env[PATTERN_VARIABLE] = path_pattern(contract.apps_address, project, domain)
     elif pattern := contract.alias_pattern(project, domain):

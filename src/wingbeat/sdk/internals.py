@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 from typing import NamedTuple
 
-from . import unpickling
+from . import links, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .modules import LOADERS, PROGRAMS
 from .needs import resolve as resolve
@@ -85,6 +85,7 @@ FEATURES = {
         ("flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
         "`flyte.init_passthrough()` cannot reach the server",
     ),
+    links.FEATURE: Feature(links.NEEDS, "links such as `run.url` in tasks and apps have the server's internal address"),
     "debugger": Feature(
         ("flyte._debug.vscode:download_vscode()!", "flyte._debug.vscode:DOWNLOAD_DIR"), "`flyte run --debug` fails"
     ),

@@ -12,6 +12,10 @@ import sys
 from importlib import import_module
 from typing import Any
 
+from .links import NEEDS as LINK_NEEDS
+from .links import install as install_links
+from .needs import unmet
+
 FEATURE = "apps acting as their caller"
 
 
@@ -31,5 +35,7 @@ def install() -> None:
 
 if __name__ == "__main__":
     install()
+    if not unmet(LINK_NEEDS):
+        install_links()
     del sys.argv[0]
     import_module("flyte._bin.serve").main()

@@ -9,7 +9,7 @@ import sys
 from importlib import import_module
 from importlib.metadata import entry_points
 
-from . import editor, internals, masking, passthrough, storage, unpickling
+from . import editor, internals, links, masking, passthrough, storage, unpickling
 from .roots import STORAGE_VARIABLE
 
 REFUSED = 78
@@ -21,9 +21,10 @@ def _patch(*, main: bool) -> dict[str, str]:
     """Apply the patches that fit. Returns the reason for each that does not."""
     if main:  # Other processes may be clients, such as a `flyte run` that the task starts.
         internals.installed().add("task")
-    if passthrough.FEATURE not in internals.installed() and not internals.problem(passthrough.FEATURE):
-        internals.installed().add(passthrough.FEATURE)
-        passthrough.install()
+    for optional in (passthrough, links):
+        if optional.FEATURE not in internals.installed() and not internals.problem(optional.FEATURE):
+            internals.installed().add(optional.FEATURE)
+            optional.install()
     problems = {feature.FEATURE: feature.install() for feature in (storage, masking)}
     return {feature: problem for feature, problem in problems.items() if problem}
 

@@ -281,7 +281,7 @@ class Assembly(ABC):
         settings = self.settings
         chosen = ControlSettings(
             endpoint=self.endpoint,
-            public_url=settings.client_url if settings.auth else settings.public_url,
+            public_url=settings.links_url,
             run_base=self.storage.join("runs"),
             raw_data_prefix=self.storage.raw_data_prefix,
             default_project=settings.project,

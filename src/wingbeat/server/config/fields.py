@@ -202,7 +202,8 @@ class ControlPlaneFields:
         (), description="Hosts from which a task's report may load scripts and styles, e.g. cdn.plot.ly. Repeatable."
     )
     public_url: Url = Field(
-        "", description="External URL of this server, used in the links it sends. Default: the listen address."
+        "",
+        description="External URL of this server, also for links made by tasks and apps. Default: the listen address.",
     )
     project: Project = Field("default", description="Default project. The server creates it at start-up.")
     domains: Names = Field(("development", "staging", "production"), description="Domains of every project.")

@@ -135,9 +135,14 @@ class Settings(AllFields, BaseSettings):
         host = socket.gethostname().lower() if self.host in ("", "0.0.0.0", "::") else self.host
         return f"https://{f'[{host}]' if ':' in host else host}:{self.port}"
 
+    @property
+    def links_url(self) -> str:
+        """The base of links for people; empty if they use the same endpoint as tasks."""
+        return self.client_url if self.auth else self.public_url
+
     def advertised_hosts(self, endpoint: str) -> tuple[str, ...]:
         """Each `HOST` or `HOST:PORT` at which clients or, with `endpoint`, tasks are told to reach this server."""
-        urls = endpoint, self.client_url if self.auth else self.public_url, self.data_endpoint
+        urls = endpoint, self.links_url, self.data_endpoint
         return *(urlsplit(url).netloc for url in urls if url), *self.allow_host
 
     @property

@@ -115,6 +115,7 @@ def cluster_apps(
                 extra=pods.default_env_vars,
                 signing_key=signing_key,
                 app_aliases=True,
+                public_url=settings.links_url,
                 gateway_aliases=through_gateway and projects is not None,
             ),
             project_namespace=projects.name if projects else None,

@@ -149,7 +149,9 @@ class Server(Assembly):
         settings, data, storage, logs = self.settings, self.settings.data_dir, self.storage, self.logs
         self._ingress = ingress(settings, self.folder)
         self._contract = Contract(
-            endpoint=self.endpoint, apps_address=f"http://127.0.0.1:{self._ingress.internal_port}"
+            endpoint=self.endpoint,
+            apps_address=f"http://127.0.0.1:{self._ingress.internal_port}",
+            public_url=settings.links_url,
         )
         processes = ProcessSettings(
             contract=self._contract,
