@@ -3,18 +3,24 @@
 import contextlib
 import datetime as dt
 import json
+import os
 import socket
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests.support.permissions import OBEY_MODES
 
 from wingbeat.apps.local.certificates import LEAF_DAYS, Authority
 from wingbeat.cli import checks
 from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.disk import file_system_type
+from wingbeat.cli.served_settings import as_served, checked_values
+from wingbeat.cli.server_checks import check_server, check_storage
 from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.server.config.settings import Settings, load_settings
+from wingbeat.server.local.folder import DataFolder, ServerInfo, process_start
 
 from .conftest import Cli
 
@@ -59,6 +65,7 @@ def test_whatever_is_not_right_comes_with_what_to_do(
     assert {
         name: finding.level for name, finding in findings.items() if name not in ("inodes", "mount namespaces")
     } == {
+        "server": Level.WARN,
         "file system": Level.FAIL,
         "disk space": Level.FAIL,
         "task Python": Level.FAIL,
@@ -172,3 +179,61 @@ def test_each_environment_is_probed_in_its_own_interpreter(settings: Settings, t
         "environment aaaaaaaaaaaa (flyte 2.99.0) does not support reusable environments, so their tasks fail: "
     )
     assert "could not be probed" in gone.detail and unfit.todo and gone.todo
+
+
+def announce(settings: Settings, **options: str) -> None:
+    """Leave what a server with these options leaves in the data folder."""
+    folder, pid = DataFolder(settings.data_dir), os.getpid()
+    folder.prepare()
+    facts = {"started": process_start(pid), "started_at": 0, "version": "", "python": sys.executable}
+    folder.announce(ServerInfo(pid=pid, endpoint="", settings=checked_values(load_settings(options)), **facts))
+
+
+def test_a_folder_without_a_server_gets_a_warning_and_fails_if_the_server_died(settings: Settings) -> None:
+    (unused,) = check_server(settings)
+    assert unused.level is Level.WARN and "--data-dir" in unused.todo
+    announce(settings)
+    (died,) = check_server(settings)
+    assert died.level is Level.FAIL and "wingbeat up" in died.todo
+
+
+@pytest.mark.parametrize(
+    ("readyz", "level"), [(b"OK\n", Level.OK), (b"OK\ndegraded: storage: AccessDenied\n", Level.FAIL)]
+)
+def test_the_bucket_of_the_running_server_is_checked_with_its_credentials(settings, monkeypatch, readyz, level):
+    announce(settings, storage="s3://bucket/prefix")
+    monkeypatch.setattr("wingbeat.cli.client.request", lambda *_, **__: (200, readyz))
+    monkeypatch.setattr("wingbeat.storage.open_storage", None)
+    with DataFolder(settings.data_dir).lock():
+        (finding,) = check_storage(as_served(settings)[0])
+    assert finding.level is level and "s3://bucket/prefix" in finding.detail
+    assert ("AccessDenied" in finding.detail) is (level is Level.FAIL)
+
+
+def test_the_configured_budget_is_shown(settings: Settings) -> None:
+    *_, finding = checks._budget(load_settings({"cpus": "0.5", "memory": "300MiB", "gpus": "0"}))
+    assert finding.detail.startswith("CPUs: 0.5, memory: 300 MiB, GPUs: 0 (detected: CPUs: ")
+
+
+def test_up_and_doctor_name_the_unknown_projects_of_the_running_servers_options(cli: Cli) -> None:
+    quotas = "--quotas", "defualt=cpus:1,default=cpus:1,*=cpus:1"
+    started = cli("up", "--detach", "--memory", "1GiB", "--share-port", "beta=5432", *quotas)
+    expected = [
+        "quotas names the project 'defualt', which does not exist",
+        "share_port names the project 'beta', which does not exist",
+    ]
+    assert [line for line in started.err.splitlines() if "not exist" in line] == [f"Warning: {x}" for x in expected]
+    findings = json.loads(cli("doctor", "-o", "json").out)
+    assert [each["detail"] for each in findings if each["check"] == "settings"] == expected
+    assert "memory: 1.0 GiB" in next(each["detail"] for each in findings if each["check"] == "resources")
+
+
+@pytest.mark.needs("bubblewrap")
+def test_an_unreadable_working_directory_changes_no_finding(cli: Cli, tmp_path: Path) -> None:
+    (closed := tmp_path / "closed").mkdir()
+    doctor = [*OBEY_MODES, "sh", "-c", 'chmod 0 . && exec "$@"', "-", sys.executable, "-P", "-m", "wingbeat.cli"]
+    done = subprocess.run([*doctor, "doctor", "-o", "json"], cwd=closed, env=cli.environment(), capture_output=True)
+    closed.chmod(0o700)
+    assert done.returncode == 0, done
+    levels = {finding["check"]: finding["level"] for finding in json.loads(done.stdout)}
+    assert (levels["mount namespaces"], levels["sandbox"]) == ("OK", "OK")

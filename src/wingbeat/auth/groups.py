@@ -28,6 +28,10 @@ class GroupRoles:
                     raise ValueError(f"{rule!r} is not GROUP=[PROJECT:]ROLE, where ROLE is viewer, runner or admin")
                 self._grants.setdefault(group.strip(), []).append((match[1] or ALL_PROJECTS, Role[match[2].upper()]))
 
+    @property
+    def projects(self) -> set[str]:
+        return {project for grants in self._grants.values() for project, _ in grants} - {ALL_PROJECTS}
+
     def of(self, groups: Iterable[str]) -> dict[str, Role]:
         """The highest role in each project."""
         return dict(sorted(grant for group in groups for grant in self._grants.get(group, ())))

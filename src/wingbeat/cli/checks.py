@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import enum
 import os
 import platform
 import resource
@@ -14,19 +13,20 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
 
-from wingbeat.auth.owner import owner_headers
 from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, configured_endpoint
 from wingbeat.cli.disk import GOOD_FREE, LEAST_FREE, NETWORK, file_system_type, free_space
 from wingbeat.cli.errors import command, existing
 from wingbeat.cli.expiry import expiry_of
+from wingbeat.cli.findings import Finding as Finding
+from wingbeat.cli.findings import Level as Level
 from wingbeat.cli.interpreter import look_at, package_version
-from wingbeat.cli.running import data_dir_option, readiness, try_rpc
+from wingbeat.cli.running import data_dir_option
 from wingbeat.cli.sdk_features import ProbeFailed, built_environments, feature_problems
 from wingbeat.cli.served_settings import as_served
+from wingbeat.cli.server_checks import check_named_projects, check_server, check_storage, serving_storage
 from wingbeat.installation import app_proxy, extra_command, install_command
 from wingbeat.sdk.internals import FEATURES
 from wingbeat.server.config.fields import DEFAULT_PORT
@@ -36,48 +36,11 @@ from wingbeat.server.local.folder import AddressUnusable, DataFolder, port_is_fr
 from wingbeat.tls import EXPIRY_WARNING
 
 
-class Level(enum.StrEnum):
-    OK = "OK"
-    WARN = "WARN"
-    FAIL = "FAIL"
-
-
-@dataclass(frozen=True)
-class Finding:
-    check: str
-    level: Level
-    detail: str
-    todo: str = ""
-
-
 def run_checks(settings: Settings) -> list[Finding]:
     settings, unused = as_served(settings)
     todo = "restart the server, without an option or variable that overrides it"
     findings = [finding for check in CHECKS for finding in check(settings)]
     return findings + [Finding("settings", Level.WARN, detail, todo) for detail in unused]
-
-
-def _server(settings: Settings) -> Iterator[Finding]:
-    folder = DataFolder(settings.data_dir)
-    info = folder.server()
-    if info is None:
-        yield Finding("server", Level.OK, f"not running (data folder {folder.path})")
-        return
-    ready, why = readiness(info.endpoint)
-    if ready:
-        yield Finding("server", Level.OK, f"ready at {info.endpoint} (pid {info.pid})")
-    else:
-        yield Finding(
-            "server", Level.FAIL, f"pid {info.pid} at {info.endpoint}: {why}", f"check {info.log or 'its terminal'}"
-        )
-        return
-    succeeded, why = try_rpc(info.endpoint, headers=owner_headers(settings.data_dir))
-    if succeeded:
-        yield Finding("RPC", Level.OK, "ListProjects succeeded")
-    else:
-        check = command(sys.executable, "-m", "uv", "pip", "check", "--python", sys.executable)
-        todo = f"see the error in {info.log or 'the terminal of the server'}; check package versions: {check}"
-        yield Finding("RPC", Level.FAIL, f"ListProjects failed: {why}", todo)
 
 
 def _certificates(settings: Settings) -> Iterator[Finding]:
@@ -198,23 +161,6 @@ def _database(settings: Settings) -> Iterator[Finding]:
         yield Finding("database", Level.OK, f"{path} passed the integrity check")
     else:
         yield Finding("database", Level.FAIL, f"{path} is corrupt: {answer}", aside)
-
-
-def _storage(settings: Settings) -> Iterator[Finding]:
-    if settings.storage_uri.startswith("/"):
-        return  # a folder: in the data folder, or told by the server itself
-    import asyncio
-
-    from wingbeat.storage import StorageUnavailable, open_storage
-
-    try:
-        asyncio.run(open_storage(settings.storage_uri).check())
-    except StorageUnavailable as error:
-        yield Finding(
-            "storage", Level.FAIL, str(error), "correct --storage or its credentials, then restart the server"
-        )
-    else:
-        yield Finding("storage", Level.OK, f"{settings.storage_uri} is readable and writable")
 
 
 def _python(settings: Settings) -> Iterator[Finding]:
@@ -374,7 +320,8 @@ def _isolation(settings: Settings) -> Iterator[Finding]:
         yield Finding("isolation", level, "tasks and apps cannot run in sandboxes", obstacle)
     else:
         try:
-            sandbox_access(settings.storage_uri)
+            if not ((info := serving_storage(settings)) and info.isolation == "sandbox"):  # checked at its start
+                sandbox_access(settings.storage_uri)
         except SettingsError as error:
             yield Finding("isolation", Level.FAIL, "sandboxes cannot use the bucket", str(error))
         else:
@@ -390,9 +337,16 @@ def _budget(settings: Settings) -> Iterator[Finding]:
         todo = "run `sudo nvidia-modprobe -u -c 0` and `nvidia-smi`, then restart the server; or set --gpus 0"
         yield Finding("GPUs", Level.WARN, detail, todo)
     found = BudgetSettings.of_this_computer()
-    yield Finding(
-        "resources", Level.OK, f"CPUs: {found.cpus:g}, memory: {format_size(found.memory)}, GPUs: {found.gpus}"
+    given = (
+        settings.cpus or found.cpus,
+        settings.memory or found.memory,
+        found.gpus if settings.gpus is None else settings.gpus,
     )
+    used, detected = (
+        f"CPUs: {cpus:g}, memory: {format_size(memory)}, GPUs: {count}"
+        for cpus, memory, count in (given, (found.cpus, found.memory, found.gpus))
+    )
+    yield Finding("resources", Level.OK, used if used == detected else f"{used} (detected: {detected})")
 
 
 def _names(settings: Settings) -> Iterator[Finding]:
@@ -460,14 +414,15 @@ def _cgroup_number(name: str) -> int | None:
 
 CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _computer,
-    _server,
+    check_server,
+    check_named_projects,
     _certificates,
     _app_proxy,
     _project,
     _port,
     _folder,
     _database,
-    _storage,
+    check_storage,
     _python,
     _environments,
     _tools,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 import time
 from collections.abc import Callable
@@ -27,6 +28,17 @@ def endpoint_url(host: str, port: int) -> str:
 def readiness(endpoint: str, timeout: float = 5.0) -> tuple[bool, str]:
     """Whether the server can do work, and in its own words why not."""
     return _probe(endpoint, "/readyz", None, timeout)
+
+
+def degraded(endpoint: str) -> dict[str, str] | None:
+    """The errors of the server's dependencies, such as `storage`, by name. None if it is not ready."""
+    try:
+        status, content = client.request(endpoint, "/readyz", timeout=5.0)
+    except client.FAILURES:
+        return None
+    return (
+        dict(re.findall(r"^degraded: (.+?): (.*)", content.decode(errors="replace"), re.M)) if status == 200 else None
+    )
 
 
 def try_rpc(endpoint: str, timeout: float = 10.0, headers: dict[str, str] | None = None) -> tuple[bool, str]:

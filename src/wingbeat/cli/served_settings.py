@@ -2,23 +2,38 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
-from wingbeat.server.config.settings import Settings, flag
+from wingbeat.server.config.settings import Settings, flag, validated
 from wingbeat.server.local.folder import DataFolder
 
-CHECKED = ("auth", "tls", "apps_certificate", "isolation", "images", "containers", "python", "database")
+CHECKED = (
+    *("auth", "tls", "apps_certificate", "isolation", "images", "containers", "python", "database", "storage"),
+    *("cpus", "memory", "gpus", "quotas", "share", "share_port", "oidc_roles"),
+)
 
 
 def checked_values(settings: Settings) -> dict[str, Any]:
-    """As JSON values, with absolute paths and without passwords."""
+    """As switches and as the text of options, with absolute paths and without passwords."""
     shown = settings.shown()
-    values = {name: shown[name] for name in CHECKED}
+    values: dict[str, Any] = {name: _as_option(shown[name]) for name in CHECKED}
     for name in ("tls", "apps_certificate", "database"):
         if values[name] not in ("", "local", "proxy") and "://" not in values[name]:
             values[name] = str(Path(values[name]).expanduser().absolute())
     return values
+
+
+def _as_option(value: Any) -> str | bool:
+    if isinstance(value, list):
+        return json.dumps(value) if value else ""
+    return value if isinstance(value, bool) else "" if value is None else str(value)
+
+
+def _parsed(name: str, value: str | bool) -> Any:
+    given = json.loads(str(value)) if value and Settings.model_fields[name].default == () else value
+    return getattr(validated({} if value == "" else {name: given}, {}), name)
 
 
 def as_served(settings: Settings) -> tuple[Settings, list[str]]:
@@ -36,6 +51,4 @@ def as_served(settings: Settings) -> tuple[Settings, list[str]]:
         for name, value in changes.items()
         if origins[name] != "default"
     ]
-    if "python" in changes:
-        changes["python"] = Path(changes["python"])
-    return settings.model_copy(update=changes), unused
+    return settings.model_copy(update={name: _parsed(name, value) for name, value in changes.items()}), unused

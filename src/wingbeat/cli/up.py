@@ -24,6 +24,7 @@ from wingbeat.cli.disk import check_disk
 from wingbeat.cli.errors import CliError, check_database_driver, command, explained
 from wingbeat.cli.exposure import warn_of_passwords
 from wingbeat.cli.interpreter import TaskPython, look_at
+from wingbeat.cli.named_projects import unknown_projects
 from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
@@ -134,6 +135,12 @@ def _greet(settings: Settings, folder: DataFolder, info: ServerInfo) -> None:
         return
     rule = "" if info.log else f"\n\n{CTRL_C.format(drain=settings.drain)}"
     click.echo(f"Wingbeat {__version__} is ready.\n{describe(folder, info)}{rule}")
+    _warn_of_unknown_projects(settings, info)
+
+
+def _warn_of_unknown_projects(settings: Settings, info: ServerInfo) -> None:
+    for warning in unknown_projects(settings, info.endpoint):
+        click.echo(f"Warning: {warning}", err=True)
 
 
 def _check_host(settings: Settings) -> None:
@@ -334,6 +341,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
         stop = command("wingbeat", "stop", "--data-dir", folder.path)
         click.echo(f"Wingbeat {ready[0].version} {said} (pid {ready[0].pid}).\n{describe(folder, ready[0])}")
         click.echo(f"\nStop it:\n  {stop}")
+        _warn_of_unknown_projects(settings, ready[0])
         return
     why = f"exited with code {child.returncode}" if in_time else f"was not ready within {READY_SECONDS:g} s"
     if not in_time:

@@ -192,6 +192,7 @@ def _replace(above: str, entries: list[os.DirEntry[str]], paths: list[str], scra
 if __name__ == "__main__":
     # `seen.py FOLDER SCRATCH` says why nothing can be seen at that path, if so: in a process of its own, since there is
     # no way back.
+    os.chdir("/")  # `enter` returns to the working directory, which the caller may be unable to read.
     try:
         enter(sys.argv[2], files=(sys.argv[1], {}))
     except OSError as error:

@@ -222,6 +222,10 @@ class DataFolder:
             return None
         return info if info.is_alive() else None
 
+    def server_died(self) -> bool:
+        """Whether the last server ended without shutting down."""
+        return os.access(self.path / "server.json", os.F_OK) and not self.is_served()
+
     def announce(self, info: ServerInfo) -> None:
         """To be called by the one who holds the lock, when clients can be served."""
         self._write("server.json", msgspec.json.encode(info).decode())

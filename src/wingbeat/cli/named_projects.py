@@ -1,0 +1,34 @@
+"""Finds settings that name a project which the running server does not have. They would silently have no effect."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from http import HTTPStatus
+
+from wingbeat.auth.groups import GroupRoles
+from wingbeat.auth.owner import owner_headers
+from wingbeat.cli import client
+from wingbeat.server.config.limits import parse_quotas
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.config.shares import parse_paths, parse_ports
+
+_GET_PROJECT = "/flyteidl2.project.ProjectService/GetProject"
+
+
+def unknown_projects(settings: Settings, endpoint: str) -> list[str]:
+    """One warning for each setting and project. None if the server does not answer."""
+    named = {
+        "quotas": set(parse_quotas(settings.quotas)),
+        "share": {each.project for each in parse_paths(settings.share)},
+        "share_port": {each.project for each in parse_ports(settings.share_port)},
+        "oidc_roles": GroupRoles(settings.oidc_roles).projects,
+    }
+    warnings, headers = [], owner_headers(settings.data_dir)
+    with contextlib.suppress(*client.FAILURES):
+        for setting, projects in named.items():
+            for project in sorted(projects - {"", "*"}):
+                body = json.dumps({"id": project}).encode()
+                if client.request(endpoint, _GET_PROJECT, body, headers=headers, timeout=10)[0] == HTTPStatus.NOT_FOUND:
+                    warnings.append(f"{setting} names the project {project!r}, which does not exist")
+    return warnings
