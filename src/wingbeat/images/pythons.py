@@ -96,7 +96,7 @@ def links(path: Path) -> Iterator[Path]:
     """The path, and each that its symbolic links lead through."""
     for _ in range(20):
         yield path
-        if not path.is_symlink():
+        if not os.path.islink(path):  # noqa: PTH114 (raises nothing)
             return
         path = Path(os.path.normpath(path.parent.resolve() / path.readlink()))
 
@@ -159,12 +159,23 @@ def candidates() -> Iterator[Path]:
     """Every interpreter that an environment may be built on."""
     yield Path(_own())
     for root in (Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv") / "versions", managed_folder()):
-        if root.is_dir():
-            yield from (folder / "bin" / "python3" for folder in sorted(root.iterdir()))
+        yield from filter(_is_executable, (folder / "bin" / "python3" for folder in _entries(root)))
     for entry in (*os.environ.get("PATH", "").split(os.pathsep), "/usr/local/bin", "/usr/bin"):
         folder = Path(entry)
-        if entry.startswith("/") and folder.name != "shims" and folder.is_dir():
-            yield from sorted(path for path in folder.iterdir() if _NAME.fullmatch(path.name))
+        if entry.startswith("/") and folder.name != "shims":
+            yield from filter(_is_executable, (path for path in _entries(folder) if _NAME.fullmatch(path.name)))
+
+
+def _entries(folder: Path) -> list[Path]:
+    """Empty if it is missing or unreadable, like the folders in variables that were inherited from another user."""
+    try:
+        return sorted(folder.iterdir())
+    except OSError:
+        return []
+
+
+def _is_executable(path: Path) -> bool:
+    return os.access(path, os.X_OK)
 
 
 @lru_cache(maxsize=256)

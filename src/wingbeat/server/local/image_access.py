@@ -39,7 +39,7 @@ def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | N
         managed.mkdir(parents=True, exist_ok=True)
     variables = {name: value for name, value in variables.items() if not _HOST_ONLY.fullmatch(name)}
     variables |= {name: os.environ[name] for name in ("XDG_CONFIG_HOME", "PYENV_ROOT") if name in os.environ}
-    configuration = sorted({path for path in _index_configuration(variables) if path.exists()})
+    configuration = sorted({path for path in _index_configuration(variables) if os.access(path, os.R_OK)})
     writable = (settings.data_dir / "images", caches, managed)
     isolation = BuildIsolation(
         mounts=tuple(
