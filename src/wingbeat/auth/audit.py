@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 import logging
 
@@ -12,6 +13,9 @@ from wingbeat.database.times import from_micros, to_micros
 
 log = logging.getLogger(__name__)
 MAX_FIELD = 500
+DEFAULT_KEEP_SECONDS = 365 * 86400.0
+PRUNE_SECONDS = 3600.0
+_BATCH = 5000
 
 
 class AuditEntry(msgspec.Struct, frozen=True):
@@ -41,6 +45,27 @@ class AuditLog:
             await self._db.write(lambda c: c.execute("INSERT INTO audit_log VALUES (?, ?, ?, ?, ?, ?, ?)", row))
         except DatabaseUnavailable as error:
             log.error("could not store the audit entry %s: %s", printable, error)
+
+    async def prune(self, keep: float | None) -> None:
+        """Delete entries older than `keep` seconds. 0 keeps all, and None is this installation's default."""
+        if keep is None:
+            kept = await self._db.read(lambda c: c.query("SELECT 1 FROM kept_defaults WHERE setting = 'keep_audit'"))
+            keep = 0 if kept else DEFAULT_KEEP_SECONDS
+        if not keep:
+            return
+        before = int(max(0, to_micros(dt.datetime.now(dt.UTC)) - keep * 1e6))
+        oldest = "SELECT occurred_at FROM audit_log WHERE occurred_at < ? ORDER BY occurred_at LIMIT ?"
+        sql = f"DELETE FROM audit_log WHERE occurred_at IN ({oldest})"
+        while await self._db.write(lambda c: c.execute(sql, (before, _BATCH))):
+            pass  # In batches, so that other writes get their turn.
+
+    async def keep_pruning(self, keep: float | None) -> None:
+        while True:
+            try:
+                await self.prune(keep)
+            except DatabaseUnavailable as error:
+                log.warning("could not prune the audit log: %s", error)
+            await asyncio.sleep(PRUNE_SECONDS)
 
     async def entries(self, *, actor: str = "", project: str = "", limit: int = 100) -> list[AuditEntry]:
         """The newest entries, oldest first."""

@@ -30,12 +30,12 @@ from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.cli.served_settings import checked_values
 from wingbeat.installation import MINIMUM_SDK, app_proxy, extra_command, sdk_too_old
+from wingbeat.log_files import rotate
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 from wingbeat.server.local.isolation import choose_isolation
-from wingbeat.server.local.log_rotation import keep_rotating, rotate
 
 READY_SECONDS = 60.0
 _LOG_VARIABLE = "_WINGBEAT_LOG"
@@ -119,8 +119,6 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         folder.announce(info)
         try:
             threading.Thread(target=_greet, args=(settings, folder, info), daemon=True).start()
-            if info.log:
-                threading.Thread(target=keep_rotating, args=(folder.log_file,), daemon=True).start()
             # Only now: this import takes a while, and the checks above need none of it.
             from wingbeat.server.local.app import run_server
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
 
+from wingbeat.log_files import rotate
 from wingbeat.machine.system import host
 from wingbeat.machine.system.processes import DATA_VARIABLE, Process, is_alive, pidfd, send, start_time
 
@@ -95,6 +96,9 @@ class OutlivingProcess:
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self.ended(), 5)
         self._state.unlink(missing_ok=True)
+
+    def trim_log(self) -> None:
+        rotate(self._log)
 
     def last_words(self) -> str:
         """The end of its log."""

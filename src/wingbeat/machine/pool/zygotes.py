@@ -276,8 +276,9 @@ class Zygotes:
     def _popen(
         interpreter: str, configuration: dict[str, Any], env: dict[str, str], log: Path, given: bytes
     ) -> subprocess.Popen[bytes]:
-        # Not asyncio's: that one ends the process together with the loop.
-        with open(log, "wb") as errors, _input(given) as stdin:
+        _remove_logs(log)
+        # Not asyncio's: that one ends the process together with the loop. It appends, because the log is rotated.
+        with open(log, "ab") as errors, _input(given) as stdin:
             return subprocess.Popen(
                 [interpreter, str(SOURCE), json.dumps(configuration)],
                 stdin=stdin,
@@ -295,8 +296,8 @@ class Zygotes:
             self._used.pop(zygote.path, None)
         if zygote.retired or zygote.private:
             asyncio.get_running_loop().call_later(PROMPT_SECONDS, zygote.reap)  # its socket closes before it exits
-            for path in (zygote.path, zygote.path.with_suffix(".log")):
-                path.unlink(missing_ok=True)
+            zygote.path.unlink(missing_ok=True)
+            _remove_logs(zygote.path)
         zygote.cleanup()
         self._on_lost(zygote)
 
@@ -322,7 +323,7 @@ class Zygotes:
             else:
                 await zygote.close()
             if zygote.private:
-                zygote.path.with_suffix(".log").unlink(missing_ok=True)
+                _remove_logs(zygote.path)
         self._by_path.clear()
 
     async def _shut(self, zygote: Zygote) -> None:
@@ -360,3 +361,8 @@ def _made(interpreter: str) -> list[int]:
     except OSError:
         return []
     return [found.st_ino, found.st_ctime_ns]
+
+
+def _remove_logs(path: Path) -> None:
+    for suffix in (".log", ".log.1"):
+        path.with_suffix(suffix).unlink(missing_ok=True)

@@ -138,6 +138,7 @@ class Access:
         if missing := [path for service in services for path in paths_of(service) if path not in RPC_RULES]:
             logging.getLogger(__name__).warning("refusing RPCs that have no access rule: %s", ", ".join(missing))
         supervise("stream authentication", self.guard.watch)
+        supervise("audit retention", lambda: self.audit.keep_pruning(settings.keep_audit), leader_only=True)
         if self.certificate:
             supervise("certificate renewal", self.certificate.keep_current)
         return Application(services, routes, admit=self.guard.admit)

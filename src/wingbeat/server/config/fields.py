@@ -236,6 +236,11 @@ class ControlPlaneFields:
     keep_uploads: Seconds | None = Field(
         None, description="Retention period of unused uploads (code bundles and files). Default: forever."
     )
+    keep_audit: Seconds | None = Field(
+        None,
+        description="Retention period of the audit log. 0: forever. Default: 365d, or forever in an installation that "
+        "is older than this setting.",
+    )
 
     @field_validator("domains")
     @classmethod

@@ -89,6 +89,8 @@ class Settings(AllFields, BaseSettings):
         for name in ("keep_runs", "keep_data", "keep_logs"):
             if (age := getattr(self, name)) is not None and age < 600:
                 yield f"{name} deletes after {age:g} seconds; write days as 30d, or omit it to keep forever"
+        if self.keep_audit and self.keep_audit < 600:
+            yield f"keep_audit deletes after {self.keep_audit:g} seconds; write days as 30d, or 0 to keep forever"
 
     @cached_property
     def identity(self) -> str:

@@ -53,6 +53,7 @@ from wingbeat.server.local.confinement import confine
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.image_access import build_access, confined_containers
 from wingbeat.server.local.images import care_for
+from wingbeat.server.local.log_rotation import keep_rotating
 from wingbeat.server.local.process_metrics import ProcessMetrics
 from wingbeat.server.local.sandbox_credentials import task_storage_variables
 from wingbeat.server.local.sandboxes import sandboxes
@@ -216,6 +217,7 @@ class Server(Assembly):
         # Beside the rest: listing what many finished runs have left must not keep clients from being served.
         self.background("engine start", partial(self._engine, plugin, left))
         self.background("first zygote", self._warm)
+        self.background("log rotation", partial(keep_rotating, self.folder))
 
     async def build_apps(self) -> AppServing:
         if self.access:

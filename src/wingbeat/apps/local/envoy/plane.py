@@ -126,8 +126,8 @@ class EnvoyDataPlane:
                 self._certify()
             except CertificateError as error:
                 self._log.warning("certificate_kept", error=str(error))
-            self._process.trim_log()
-            self._limiter.envoy.trim_log()
+            for process in (self._process, self._limiter.envoy):
+                await asyncio.to_thread(process.trim_log)
             with contextlib.suppress(OSError, AdminError):
                 if access.stat().st_size > MAX_LOG:
                     access.replace(access.with_suffix(".old.log"))

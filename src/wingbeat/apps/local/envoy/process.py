@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import hashlib
 import json
-import os
 import time
 import uuid
 from pathlib import Path
@@ -28,6 +27,7 @@ START_SECONDS = 30.0
 FIRST_LOOK, LAST_LOOK = 0.003, 0.05
 """Seconds between looks at whether Envoy has read its files."""
 MAX_LOG = 64 << 20
+"""Of the access log."""
 ENVIRONMENT = {"GLIBC_TUNABLES": "glibc.pthread.rseq=0"}
 """Envoy's allocator keeps a cache for each CPU only where the C library leaves the kernel's restartable sequences to it
 (TCMalloc, docs/rseq.md). A request then takes a twentieth less."""
@@ -61,11 +61,6 @@ class EnvoyProcess(OutlivingProcess):
         await self.end()
         (self.folder / "bootstrap.json").write_text(self._bootstrap)
         await self._launch()
-
-    def trim_log(self) -> None:
-        with contextlib.suppress(OSError):
-            if self._log.stat().st_size > MAX_LOG:
-                os.truncate(self._log, 0)
 
     async def _launch(self) -> None:
         command, configuration = self._command

@@ -145,6 +145,7 @@ class ProxyDataPlane:
                 self._certify()
             except CertificateError as error:
                 self._log.warning("certificate_kept", error=str(error))
+            await asyncio.to_thread(self._process.trim_log)
             with contextlib.suppress(OSError):
                 if log.stat().st_size > MAX_LOG:
                     log.replace(log.with_suffix(".old.log"))
