@@ -89,6 +89,8 @@ _NAME_MOVES = (
     ("cli.cluster", "_legacy.commands", "cluster_options on_cluster pod_settings"),
     ("cli.why", "_legacy.story", "PAGE"),
     ("control.artifacts.specs", "_legacy.helpers", "KIND describe_partition"),
+    ("control.artifacts.versions", "_legacy.paging", "groups select"),
+    ("control.rpc.listing", "_legacy.paging", "MAX_TOKEN next_token page read_token record_query"),
     ("control.data.logs", "logs", "LogSource NoLogs"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
     ("engine.controller", "engine.queueing", "FIRST_RETRY IN_FLIGHT LAST_RETRY"),

@@ -156,7 +156,7 @@ async def test_the_newest_version_of_each_task_is_listed(plane, make):
     assert len(await tasks(plane, Filter(field="name", function=Filter.CONTAINS, values=["env."]))) == 2
     assert await tasks(plane, Filter(field="version", function=Filter.EQUAL, values=["v2"])) == [("env.a", "v2")]
     answer = await plane.tasks.list_tasks(ListTasksRequest(project_id=PROJECT, request=ListRequest(limit=1)))
-    assert (answer.metadata.total, len(answer.tasks), answer.token) == (3, 1, "1")
+    assert (answer.metadata.total, len(answer.tasks), bool(answer.token)) == (3, 1, True)
     name = TaskName(project="default", domain="development", name="env.a")
     versions = (await plane.tasks.list_versions(ListVersionsRequest(task_name=name))).versions
     assert [v.version for v in versions] == ["v2", "v1"]

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from wingbeat.database import Connection, Filter, FilterFunction, Order, RecordQuery, open_database, queries
+from wingbeat.database.paging import Page
 from wingbeat.resources import TaskId
 
 PLACE: dict[str, Any] = {"org": "o", "project": "p", "domain": "d"}
@@ -52,3 +55,23 @@ async def test_no_table_is_scanned_for(tmp_path: Path, sql: str, params: list[An
     assert "USING INDEX" in text or "USING COVERING INDEX" in text
     steps = text.split(" / ")
     assert not [s for s in steps if s.startswith("SCAN") and "INDEX" not in s]
+
+
+@pytest.mark.parametrize("name", ["runs, newest first", "runs of all projects, newest first", "children"])
+async def test_a_later_page_starts_at_its_key_in_the_index(tmp_path: Path, name: str) -> None:
+    db, keys = await open_database(tmp_path / "db"), queries.sort_keys(RECORD_QUERIES[name])
+    earlier = SimpleNamespace(query=lambda sql, params: [("", *(key.kind() for key in keys))] * 2)
+    _, token = Page(keys, 1).read(earlier, "", "", "", ())
+    steps: list[str] = []
+
+    def plan(c: Connection) -> None:
+        def explain(sql: str, params: Any) -> list[Any]:
+            steps.extend(row[3] for row in c.query(f"EXPLAIN QUERY PLAN {sql}", params))
+            return []
+
+        Page(keys, 1, token).read(SimpleNamespace(query=explain), "*", "actions", *queries.where(RECORD_QUERIES[name]))
+
+    await db.read(plan)
+    await db.close()
+    assert re.match(r"SEARCH actions USING INDEX .*created_at[<>]\?\)", steps[0]), steps
+    assert "USE TEMP B-TREE FOR ORDER BY" not in steps

@@ -9,7 +9,7 @@ import { DataTable } from "../ui/DataTable";
 import { Dialog } from "../ui/Dialog";
 import { CodeBlock, Page } from "../ui/layout";
 import { Link, NewTabLink } from "../ui/links";
-import { PAGE_SIZE, Pager, useOffset } from "../ui/Pager";
+import { PAGE_SIZE, Pager, usePageToken } from "../ui/Pager";
 import { Empty, Loaded } from "../ui/states";
 import { StoredFiles } from "../values/StoredFiles";
 
@@ -17,7 +17,7 @@ const versionOf = (artifact: ArtifactJson) => artifact.artifactId?.version ?? ""
 
 export default function ArtifactPage() {
   const { name, ...scope } = useNamed();
-  const request = { projectId: projectId(scope), name, request: { limit: PAGE_SIZE, token: String(useOffset()) } };
+  const request = { projectId: projectId(scope), name, request: { limit: PAGE_SIZE, token: usePageToken() } };
   const query = useQuery({ queryKey: ["artifact", request], queryFn: () => flyte.artifacts("listArtifacts", request) });
   return (
     <Page title={name}>
@@ -38,7 +38,7 @@ export default function ArtifactPage() {
           />
         )}
       </Loaded>
-      <Pager more={!!query.data?.token} />
+      <Pager next={query.data?.token} />
     </Page>
   );
 }

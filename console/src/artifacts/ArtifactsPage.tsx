@@ -4,13 +4,13 @@ import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
 import { Link } from "../ui/links";
-import { PAGE_SIZE, Pager, useOffset } from "../ui/Pager";
+import { PAGE_SIZE, Pager, usePageToken } from "../ui/Pager";
 import { Empty, Loaded } from "../ui/states";
 import { When } from "../ui/When";
 
 export default function ArtifactsPage() {
   const scope = useScope();
-  const request = { projectId: projectId(scope), request: { limit: PAGE_SIZE, token: String(useOffset()) } };
+  const request = { projectId: projectId(scope), request: { limit: PAGE_SIZE, token: usePageToken() } };
   const query = useQuery({
     queryKey: ["artifacts", request],
     queryFn: () => flyte.artifacts("listArtifactNames", request),
@@ -44,7 +44,7 @@ export default function ArtifactsPage() {
           />
         )}
       </Loaded>
-      <Pager more={!!query.data?.token} />
+      <Pager next={query.data?.token} />
     </Page>
   );
 }

@@ -10,7 +10,7 @@ import { isTerminal } from "../lib/phases";
 import { DataTable, type Column } from "../ui/DataTable";
 import { Elapsed } from "../ui/Elapsed";
 import { Link } from "../ui/links";
-import { PAGE_SIZE, Pager, useOffset } from "../ui/Pager";
+import { PAGE_SIZE, Pager, usePageToken } from "../ui/Pager";
 import { Empty, Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
 import { When } from "../ui/When";
@@ -42,8 +42,8 @@ const COLUMNS: Column<Summary>[] = [
 export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
   const { project } = useScope();
   const [{ q, show, hours }] = useUrlState();
-  const start = useOffset();
-  const query = useRuns({ ...of, search: q, phase: show, hours, start, limit: PAGE_SIZE });
+  const token = usePageToken();
+  const query = useRuns({ ...of, search: q, phase: show, hours, token, limit: PAGE_SIZE });
   const { selected, column } = useSelection(query.data?.runs ?? []);
   const label = `Abort ${plural(selected.length, "run")}`;
   return (
@@ -60,11 +60,11 @@ export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
             rows={runs}
             rowKey={runPath}
             columns={[column, ...COLUMNS, !project && ["Project", (run) => `${run.project}/${run.domain}`]]}
-            empty={q || show || hours || start ? <Empty title="No runs match." /> : empty}
+            empty={q || show || hours || token ? <Empty title="No runs match." /> : empty}
           />
         )}
       </Loaded>
-      <Pager more={query.data?.more ?? false} />
+      <Pager next={query.data?.token} />
     </>
   );
 }

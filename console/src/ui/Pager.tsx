@@ -3,19 +3,26 @@ import { useUrlState } from "../lib/location";
 
 export const PAGE_SIZE = 50;
 
-export const useOffset = () => Math.max(0, parseInt(useUrlState()[0].from ?? "") || 0);
+/** The server's token for the page that is shown; empty for the first. */
+export const usePageToken = () => useUrlState()[0].from ?? "";
 
-export function Pager({ more }: { more: boolean }) {
+/** For each token that was followed, the token of the page before. The server pages only forward. */
+const earlier = new Map<string, string>();
+
+export function Pager({ next }: { next?: string }) {
   const [, update] = useUrlState();
-  const offset = useOffset();
-  const turn = (by: number) => update({ from: Math.max(0, offset + by) || undefined }, "push");
+  const token = usePageToken();
+  const forward = () => {
+    if (next && next !== token) earlier.set(next, token);
+    update({ from: next }, "push");
+  };
   return (
-    (more || offset > 0) && (
+    !!(next || token) && (
       <Group justify="end" gap="xs">
-        <Button variant="default" disabled={!offset} onClick={() => turn(-PAGE_SIZE)}>
-          Previous
+        <Button variant="default" disabled={!token} onClick={() => update({ from: earlier.get(token) }, "push")}>
+          {token && !earlier.has(token) ? "First" : "Previous"}
         </Button>
-        <Button variant="default" disabled={!more} onClick={() => turn(PAGE_SIZE)}>
+        <Button variant="default" disabled={!next} onClick={forward}>
           Next
         </Button>
       </Group>

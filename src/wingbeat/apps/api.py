@@ -32,6 +32,7 @@ from wingbeat.control.rpc import listing
 from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, Overtaken
 from wingbeat.database import Connection, Database
+from wingbeat.database.paging import SortKey
 from wingbeat.execution.fields import carry_over
 from wingbeat.resources import normalize_org
 
@@ -156,21 +157,22 @@ class AppApi(AppService):  # type: ignore[misc]
                 parts.append(f"{column} = ?")
                 params.append(value)
         listing.restrict(parts, params)
-        limit, offset = listing.page(request.request)
+        identity = [*map(SortKey, ("project", "domain", "name", "org"))]
+        page = _TABLE.page(request.request, [SortKey("created_at", int)], identity)
         more, bound = _TABLE.where(request.request.filters)
         where, params = " AND ".join([*parts, *more]), [*params, *bound]
-        order = _TABLE.order(request.request, "created_at", "project, domain, name")
 
-        def job(c: Connection) -> tuple[list[AppRecord], int]:
+        def consumes(record: AppRecord) -> bool:
+            return specs.consumes(record.spec, request.artifact)
+
+        def job(c: Connection) -> tuple[tuple[list[AppRecord], str], int]:
             if scope == "artifact":
-                every = records.select(c, where, params, f"ORDER BY {order}")
-                every = [record for record in every if specs.consumes(record.spec, request.artifact)]
-                return every[offset : offset + limit + 1], len(every)
-            found = records.select(c, where, (*params, limit + 1, offset), f"ORDER BY {order} LIMIT ? OFFSET ?")
-            return found, records.count(c, where, params) if request.include_total_count else 0
+                total = sum(map(consumes, records.select(c, where, params)))
+                return records.read_page(c, page, where, params, consumes), total
+            total = records.count(c, where, params) if request.include_total_count else 0
+            return records.read_page(c, page, where, params), total
 
-        found, total = await self._db.read(job)
-        token = listing.next_token(found, limit, offset)
+        (found, token), total = await self._db.read(job)
         return ListResponse(apps=[self.render(record) for record in found], token=token, total_count=total)
 
     async def watch(self, request: Any, ctx: Any) -> AsyncIterator[Any]:

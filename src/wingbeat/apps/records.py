@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -13,6 +13,7 @@ from wingbeat.apps.backend import AppId, Share
 from wingbeat.apps.conditions import Condition
 from wingbeat.database import Connection, Database
 from wingbeat.database.old_events import decode_app_status
+from wingbeat.database.paging import Page
 from wingbeat.database.times import from_micros, optional_micros, optional_time, to_micros
 
 TOPIC = "apps"
@@ -179,6 +180,14 @@ def revisions(c: Connection, app: AppId) -> list[RevisionRecord]:
 def select(c: Connection, where: str, params: Sequence[Any], tail: str = "") -> list[AppRecord]:
     """Records by a condition on the table's columns; `tail` orders and limits."""
     return [_record(row) for row in c.query(f"SELECT {_COLUMNS} FROM apps WHERE {where} {tail}", params)]
+
+
+def read_page(
+    c: Connection, page: Page, where: str, params: Sequence[Any], keep: Callable[[AppRecord], bool] | None = None
+) -> tuple[list[AppRecord], str]:
+    """Records, and the next token."""
+    rows, token = page.read(c, _COLUMNS, "apps", where, params, (lambda row: keep(_record(row))) if keep else None)
+    return [_record(row) for row in rows], token
 
 
 def count(c: Connection, where: str, params: Sequence[Any]) -> int:

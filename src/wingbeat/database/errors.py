@@ -15,3 +15,7 @@ class CorruptDatabase(DatabaseUnavailable):
 
 class RecordNotFound(Exception):
     """There is no record of this action."""
+
+
+class BadQuery(ValueError):
+    """The caller's mistake: an unknown column, a function that does not fit, a value that cannot be read."""

@@ -11,12 +11,10 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.database.errors import BadQuery as BadQuery
+from wingbeat.database.paging import SortKey, distinct, order_by
 from wingbeat.database.times import to_micros
 from wingbeat.resources import TERMINAL_PHASES, ActionPhase, TaskId
-
-
-class BadQuery(ValueError):
-    """The caller's mistake: an unknown column, a function that does not fit, a value that cannot be read."""
 
 
 class FilterFunction(enum.StrEnum):
@@ -70,7 +68,7 @@ class RecordQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Only actions of runs in which something waits for an answer."""
     filters: tuple[Filter, ...] = ()
     order_by: tuple[Order, ...] = (Order("created_at", True),)
-    """Made total by run and name, in the direction of the last one."""
+    """Made total by the primary key, in the direction of the last one."""
     limit: int = 50
     """0: all."""
     offset: int = 0
@@ -116,6 +114,10 @@ COLUMNS: dict[str, tuple[str, str]] = {
     "revision": ("revision", _NUMBER),
 }
 """Column name to SQL expression and kind."""
+_NULLABLE = {
+    *("task_project", "task_domain", "task_name", "task_version", "trigger_task_name"),
+    *("started_at", "updated_at", "ended_at", "duration_ms"),
+}
 
 _ENDED = ", ".join(str(int(phase)) for phase in sorted(TERMINAL_PHASES))
 _COMPARISONS = {
@@ -180,18 +182,19 @@ def where(query: RecordQuery) -> tuple[str, list[Any]]:
     return " AND ".join(parts) or "1 = 1", params
 
 
-def order(query: RecordQuery) -> str:
-    parts: list[str] = []
-    seen: set[str] = set()
-    descending = True
+def sort_keys(query: RecordQuery) -> list[SortKey]:
+    """Raises BadQuery."""
+    keys = []
     for each in query.order_by:
-        sql, _ = _column(each.column)
-        descending = each.descending
-        if sql not in seen:
-            seen.add(sql)
-            parts.append(sql + (" DESC" if descending else ""))
-    parts.extend(sql + (" DESC" if descending else "") for sql in ("run", "name") if sql not in seen)
-    return ", ".join(parts)
+        sql, kind = _column(each.column)
+        keys.append(SortKey(sql, str if kind == _TEXT else int, each.descending, each.column in _NULLABLE))
+    descending = keys[-1].descending if keys else True
+    identity = ("run", "name", *(column for column in ("domain", "project", "org") if not getattr(query, column)))
+    return distinct([*keys, *(SortKey(column, str, descending) for column in identity)])
+
+
+def order(query: RecordQuery) -> str:
+    return order_by(sort_keys(query))
 
 
 def _column(name: str) -> tuple[str, str]:

@@ -16,6 +16,7 @@ import msgspec
 
 from wingbeat.database import queries, rows
 from wingbeat.database.errors import RecordNotFound
+from wingbeat.database.paging import Page
 from wingbeat.database.projection import (
     ActionState,
     AttemptState,
@@ -377,6 +378,16 @@ class Records:
     async def list(self, query: RecordQuery) -> list[ActionRecord]:
         """Raises BadQuery."""
         return await self._db.read(lambda c: list_records(c, query))
+
+    async def page(self, query: RecordQuery, token: str) -> tuple[Sequence[ActionRecord], str]:
+        """Up to `query.limit` records after `token`, and the next token. Raises BadQuery."""
+        page, (condition, params) = Page(queries.sort_keys(query), query.limit, token), queries.where(query)
+
+        def job(c: Connection) -> tuple[Sequence[ActionRecord], str]:
+            found, following = page.read(c, rows.COLUMNS, "actions", condition, params)
+            return [rows.to_record(row) for row in found], following
+
+        return await self._db.read(job)
 
     async def count(self, query: RecordQuery) -> int:
         """How many records there are, whatever limit and offset say. Raises BadQuery."""

@@ -68,41 +68,34 @@ class ArtifactApi(ArtifactService):  # type: ignore[misc]
         return GetArtifactResponse(artifact=_for_clients(artifact))
 
     async def list_artifacts(self, request: Any, ctx: Any) -> Any:
-        limit, offset = listing.page(request.request)
+        page = listing.page_of(request.request, versions.NEWEST_FIRST)
         parts, params = _scope(request)
         if request.latest_per_partition and not request.name:
             raise InvalidRequest("listing the latest version of each partition requires an artifact name")
-        found = await self._read(
-            lambda c: versions.select(
-                c,
-                parts,
-                params,
-                newest_of_partition=request.latest_per_partition,
-                limit=limit + 1,
-                offset=offset,
+        found, token = await self._read(
+            lambda c: versions.page_of_versions(
+                c, parts, params, page, newest_of_partition=request.latest_per_partition
             )
         )
-        token = listing.next_token(found, limit, offset)
         return ListArtifactsResponse(artifacts=map(_for_clients, found), token=token)
 
     async def list_artifact_names(self, request: Any, ctx: Any) -> Any:
-        limit, offset = listing.page(request.request)
+        page = listing.page_of(request.request, versions.NEWEST_FIRST)
         parts, params = _scope(request)
 
-        def job(c: Connection) -> list[Any]:
+        def job(c: Connection) -> ListArtifactNamesResponse:
+            names, token = versions.page_of_names(c, parts, params, page)
             result = []
-            for latest, count, newest_time in versions.groups(c, parts, params, limit=limit + 1, offset=offset):
+            for latest, count, newest_time in names:
                 group = ArtifactGroup(latest=_for_clients(latest), versions=count)
                 if known := versions.schema(c, specs.artifact_name(latest.artifact_id.name)):
                     group.partition_schema.CopyFrom(known[0])
                 if newest_time is not None:
                     group.latest_time_partition.CopyFrom(wire.timestamp(from_micros(newest_time)))
                 result.append(group)
-            return result
+            return ListArtifactNamesResponse(groups=result, token=token)
 
-        found = await self._read(job)
-        token = listing.next_token(found, limit, offset)
-        return ListArtifactNamesResponse(groups=found, token=token)
+        return await self._read(job)
 
     async def list_artifact_metadata_keys(self, request: Any, ctx: Any) -> Any:
         place = (*_place(request.project_id), *([request.name] if request.name else []))

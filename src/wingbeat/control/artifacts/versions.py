@@ -14,12 +14,14 @@ from flyteidl2.artifact.artifact_pb2 import (
 )
 from flyteidl2.common.list_pb2 import Filter
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control.artifacts import firings, specs
 from wingbeat.control.artifacts.specs import Name
 from wingbeat.control.rpc import listing, wire
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection
+from wingbeat.database.paging import Page, SortKey
 from wingbeat.database.times import from_micros
 
 METADATA = "user_metadata."
@@ -35,6 +37,7 @@ _NEWEST_OF_ITS_PARTITION = (
     f"a.part IS NOT NULL AND NOT EXISTS (SELECT 1 FROM artifacts b WHERE {_SAME.format('b')} AND b.part = a.part "
     "AND b.revision > a.revision)"
 )
+NEWEST_FIRST = [SortKey("a.revision", int, descending=True)]
 _TABLE = listing.Table(
     {
         "name": ("a.name", str),
@@ -170,28 +173,30 @@ def where(filters: Any) -> tuple[list[str], list[Any]]:
     return parts, params
 
 
-def select(
-    c: Connection, parts: list[str], params: list[Any], *, newest_of_partition: bool, limit: int, offset: int
-) -> list[Any]:
-    """Artifacts, newest first."""
+def page_of_versions(
+    c: Connection, parts: list[str], params: list[Any], page: Page, *, newest_of_partition: bool
+) -> tuple[list[Any], str]:
+    """Artifacts, and the next token."""
     parts = [*parts, _NEWEST_OF_ITS_PARTITION] if newest_of_partition else parts
-    sql = f"SELECT {_COLUMNS} FROM artifacts a WHERE {' AND '.join(parts)} ORDER BY a.revision DESC LIMIT ? OFFSET ?"
-    return [_artifact(row) for row in c.query(sql, (*params, limit, offset))]
+    rows, token = page.read(c, _COLUMNS, "artifacts a", " AND ".join(parts), params)
+    return [_artifact(row) for row in rows], token
 
 
-def groups(
-    c: Connection, parts: list[str], params: list[Any], *, limit: int, offset: int
-) -> list[tuple[Any, int, int | None]]:
-    """For each name the newest Artifact, the number of versions and the newest time partition, in microseconds; the
-    name with the newest version first."""
-    sql = (
-        f"SELECT {_COLUMNS}, g.versions, g.newest_time FROM (SELECT a.org, a.project, a.domain, a.name, "
-        "MAX(a.revision) AS revision, COUNT(*) AS versions, MAX(a.time_partition) AS newest_time FROM artifacts a "
-        f"WHERE {' AND '.join(parts)} GROUP BY a.org, a.project, a.domain, a.name ORDER BY MAX(a.revision) DESC "
-        f"LIMIT ? OFFSET ?) g JOIN artifacts a ON {_SAME.format('g')} AND a.revision = g.revision "
-        "ORDER BY a.revision DESC"
+def page_of_names(
+    c: Connection, parts: list[str], params: list[Any], page: Page
+) -> tuple[list[tuple[Any, int, int | None]], str]:
+    """For each name the newest Artifact, the number of versions and the newest time partition, in microseconds; and
+    the next token."""
+    matching = f"FROM artifacts a WHERE {' AND '.join(parts)}"
+    horizon = page.horizon(c, f"SELECT MAX(a.revision) {matching}", params)
+    source = (
+        "(SELECT a.org, a.project, a.domain, a.name, MAX(a.revision) AS revision, COUNT(*) AS versions, "
+        f"MAX(a.time_partition) AS newest_time {matching} AND a.revision <= ? "
+        "GROUP BY a.org, a.project, a.domain, a.name) g, artifacts a"
     )
-    return [(_artifact(row[:-2]), row[-2], row[-1]) for row in c.query(sql, (*params, limit, offset))]
+    newest = f"{_SAME.format('g')} AND a.revision = g.revision"
+    rows, token = page.read(c, f"{_COLUMNS}, g.versions, g.newest_time", source, newest, (*params, horizon))
+    return [(_artifact(row[:-2]), row[-2], row[-1]) for row in rows], token
 
 
 def partition_values(c: Connection, key: str, parts: list[str], params: list[Any], limit: int) -> list[str]:
@@ -219,3 +224,6 @@ def metadata_keys(c: Connection, place: tuple[str, ...], limit: int) -> list[str
         "AND substr(field, 1, ?) = ? ORDER BY field LIMIT ?"
     )
     return [field.removeprefix(METADATA) for (field,) in c.query(sql, (*place, len(METADATA), METADATA, limit))]
+
+
+forward_attributes(__name__)

@@ -34,6 +34,7 @@ from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database, get_blob, put_blob
+from wingbeat.database.paging import SortKey
 from wingbeat.database.times import from_micros
 from wingbeat.execution.fields import Mode, carry_over, newer_text
 from wingbeat.resources import TaskId, normalize_org
@@ -69,6 +70,7 @@ _TABLE = listing.Table(
     }
 )
 _VERSIONS = listing.Table({"version": ("version", str), "created_at": ("created_at", listing.moment)})
+_NEWEST_FIRST = [SortKey("created_at", int, descending=True)]
 _DESCRIPTION_LENGTH = 255
 
 
@@ -191,7 +193,7 @@ class TaskApi(TaskService):  # type: ignore[misc]
 
     async def list_tasks(self, request: Any, ctx: Any) -> Any:
         """The newest version of each task that matches."""
-        limit, offset = listing.page(request.request)
+        page = _TABLE.page(request.request, _NEWEST_FIRST, [*map(SortKey, ("name", "domain", "project"))])
         if request.WhichOneof("scope_by") == "project_id":
             id = request.project_id
             if id.name == images.PROJECT:
@@ -213,17 +215,16 @@ class TaskApi(TaskService):  # type: ignore[misc]
                 more.append("deployed_by = ?")
                 bound.append(known.deployed_by)
         where = " AND ".join([*parts, *more])
-        order = _TABLE.order(request.request, "created_at DESC", "name, version")
         newest = (
             f"SELECT {_COLUMNS}, updated_at, ROW_NUMBER() OVER (PARTITION BY org, project, domain, name "
-            f"ORDER BY created_at DESC, version DESC) AS place FROM tasks WHERE {where}"
+            f"ORDER BY created_at DESC, version DESC) AS place FROM tasks WHERE {where} AND created_at <= ?"
         )
-        sql = f"SELECT {_COLUMNS} FROM ({newest}) AS tasks WHERE place = 1 ORDER BY {order} LIMIT ? OFFSET ?"
         count = "SELECT COUNT(*) FROM (SELECT DISTINCT org, project, domain, name FROM tasks WHERE {}) AS t"
 
         def job(c: Connection) -> Any:
-            rows = c.query(sql, (*params, *bound, limit + 1, offset))
-            response = ListTasksResponse(token=listing.next_token(rows, limit, offset))
+            horizon = page.horizon(c, f"SELECT MAX(created_at) FROM tasks WHERE {scope}", scope_params)
+            rows, token = page.read(c, _COLUMNS, f"({newest}) AS tasks", "place = 1", (*params, *bound, horizon))
+            response = ListTasksResponse(token=token)
             for row in rows:
                 id = TaskId(*row[:5])
                 response.tasks.append(Task(task_id=wire.task_identifier(id), metadata=_metadata(c, row)))
@@ -234,15 +235,14 @@ class TaskApi(TaskService):  # type: ignore[misc]
         return await self._db.read(job)
 
     async def list_versions(self, request: Any, ctx: Any) -> Any:
-        limit, offset = listing.page(request.request)
+        page = _VERSIONS.page(request.request, _NEWEST_FIRST, [SortKey("version", descending=True)])
         name = request.task_name
         more, bound = _VERSIONS.where(request.request.filters)
-        order = _VERSIONS.order(request.request, "created_at DESC", "version DESC")
         where = " AND ".join(["org = ?", "project = ?", "domain = ?", "name = ?", *more])
-        params = (normalize_org(name.org), name.project, name.domain, name.name, *bound, limit + 1, offset)
-        sql = f"SELECT version, created_at, deployed_by FROM tasks WHERE {where} ORDER BY {order} LIMIT ? OFFSET ?"
-        rows = await self._db.read(lambda c: c.query(sql, params))
-        response = ListVersionsResponse(token=listing.next_token(rows, limit, offset))
+        params = (normalize_org(name.org), name.project, name.domain, name.name, *bound)
+        columns = "version, created_at, deployed_by"
+        rows, token = await self._db.read(lambda c: page.read(c, columns, "tasks", where, params))
+        response = ListVersionsResponse(token=token)
         for version, at, by in rows:
             response.versions.add(
                 version=version, deployed_at=wire.timestamp(from_micros(at)), deployed_by=wire.identity(by)

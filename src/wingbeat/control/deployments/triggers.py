@@ -41,6 +41,7 @@ from wingbeat.control.rpc.errors import CLIENT, InvalidRequest, Missing, Stale
 from wingbeat.control.rpc.redaction import hide_notifications
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database
+from wingbeat.database.paging import SortKey
 from wingbeat.database.times import from_micros, optional_time, to_micros
 from wingbeat.execution.fields import Mode, carry_over
 from wingbeat.resources import normalize_org
@@ -293,26 +294,20 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         return GetTriggerRevisionDetailsResponse(trigger=found)
 
     async def list_triggers(self, request: Any, ctx: Any) -> Any:
-        limit, offset = listing.page(request.request)
+        default = [SortKey("active", int, descending=True), SortKey("updated_at", int, descending=True)]
+        page = _TABLE.page(request.request, default, [*map(SortKey, ("task_name", "name", "domain", "project"))])
         parts, params = _scope(request)
         listing.restrict(parts, params)
         more, bound = _TABLE.where(request.request.filters)
-        order = _TABLE.order(request.request, "active DESC, updated_at DESC", "task_name, name")
         where = " AND ".join([*parts, "deleted = 0", *more])
-        sql = f"SELECT {_COLUMNS} FROM triggers WHERE {where} ORDER BY {order} LIMIT ? OFFSET ?"
-        rows = await self._db.read(lambda c: c.query(sql, (*params, *bound, limit + 1, offset)))
-        token = listing.next_token(rows, limit, offset)
+        rows, token = await self._db.read(lambda c: page.read(c, _COLUMNS, "triggers", where, (*params, *bound)))
         return ListTriggersResponse(triggers=[_summary(row) for row in rows], token=token)
 
     async def get_trigger_revision_history(self, request: Any, ctx: Any) -> Any:
         key = trigger_key(request.name)
-        limit, offset = listing.page(request.request)
-        sql = (
-            f"SELECT details, change, created_at FROM trigger_revisions WHERE {KEY} "
-            "ORDER BY revision DESC LIMIT ? OFFSET ?"
-        )
-        rows = await self._db.read(lambda c: c.query(sql, (*key, limit + 1, offset)))
-        token = listing.next_token(rows, limit, offset)
+        page = listing.page_of(request.request, [SortKey("revision", int, descending=True)])
+        columns = "details, change, created_at"
+        rows, token = await self._db.read(lambda c: page.read(c, columns, "trigger_revisions", KEY, key))
         history = []
         for details, change, at in rows:
             then = TriggerDetails.FromString(bytes(details))

@@ -3,33 +3,38 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from flyteidl2.common.list_pb2 import Filter as FilterMessage
-from flyteidl2.common.list_pb2 import Sort
+from flyteidl2.common.list_pb2 import ListRequest, Sort
 from flyteidl2.task.common_pb2 import TriggerAutomationSpecType
 from flyteidl2.workflow.run_definition_pb2 import RunSource
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.auth import caller
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import COLUMNS, Filter, FilterFunction, Order, RecordQuery
+from wingbeat.database.paging import Page, SortKey
 from wingbeat.database.times import to_micros
 
 DEFAULT_LIMIT = 50
 MAX_LIMIT = 200
-MAX_TOKEN = 15
-"""Digits."""
 
 
-def page(request: Any) -> tuple[int, int]:
-    """Limit and offset of a ListRequest. Raises InvalidRequest."""
+def limit_of(request: ListRequest) -> int:
+    """Raises InvalidRequest."""
     limit = request.limit or DEFAULT_LIMIT
     if limit > MAX_LIMIT:
         raise InvalidRequest(
             f"limit {limit} is too large: the maximum page size is {MAX_LIMIT}; paginate with the token"
         )
-    return limit, read_token(request.token)
+    return int(limit)
+
+
+def page_of(request: ListRequest, keys: Sequence[SortKey]) -> Page:
+    """Raises InvalidRequest, and BadQuery for an invalid token."""
+    return Page(keys, limit_of(request), request.token)
 
 
 def restrict(parts: list[str], params: list[Any], column: str = "project") -> None:
@@ -37,21 +42,6 @@ def restrict(parts: list[str], params: list[Any], column: str = "project") -> No
     if (projects := caller().projects) is not None:
         parts.append(f"{column} IN ({', '.join('?' * len(projects)) or 'NULL'})")
         params.extend(projects)
-
-
-def read_token(token: str) -> int:
-    """The offset that a token stands for. Raises InvalidRequest for one that was not given here."""
-    if token and not (token.isascii() and token.isdigit() and len(token) <= MAX_TOKEN):
-        raise InvalidRequest(f"invalid page token {token[:60]!r}")
-    return int(token or 0)
-
-
-def next_token(rows: list[Any], limit: int, offset: int) -> str:
-    """`rows` were asked for with one more than `limit`; that one is cut off, and tells of a next page."""
-    if len(rows) <= limit:
-        return ""
-    del rows[limit:]
-    return str(offset + limit)
 
 
 def function(message: Any) -> FilterFunction:
@@ -74,10 +64,8 @@ def sorts(request: Any) -> list[Any]:
     return [request.sort_by] if request.HasField("sort_by") and request.sort_by.key else []
 
 
-def record_query(request: Any, default_order: tuple[Order, ...], **scope: Any) -> RecordQuery:
-    """A ListRequest as a query for records, asking for one more than its limit. Raises InvalidRequest; unknown columns
-    are BadQuery, when it is run."""
-    limit, offset = page(request)
+def record_selection(request: ListRequest, default_order: tuple[Order, ...], **scope: Any) -> RecordQuery:
+    """The filters, order and limit of a request, for `Records.page`. Raises InvalidRequest."""
     filters: list[Filter] = []
     labels: list[tuple[str, str]] = []
     has_labels: list[str] = []
@@ -102,8 +90,7 @@ def record_query(request: Any, default_order: tuple[Order, ...], **scope: Any) -
         labels=tuple(labels),
         has_labels=tuple(has_labels),
         order_by=order,
-        limit=limit + 1,
-        offset=offset,
+        limit=limit_of(request),
         **scope,
     )
 
@@ -169,7 +156,16 @@ class Table:
             params.extend(bound)
         return parts, params
 
+    def page(self, request: ListRequest, default: Sequence[SortKey], identity: Sequence[SortKey]) -> Page:
+        """Sorted as requested, or else by `default`; `identity` breaks ties. Raises InvalidRequest and BadQuery."""
+        chosen = []
+        for each in sorts(request):
+            sql, read = self._column(each.key)
+            chosen.append(SortKey(sql, str if read is str else int, each.direction == Sort.DESCENDING, nullable=True))
+        return page_of(request, [*(chosen or default), *identity])
+
     def order(self, request: Any, default: str, tiebreak: str) -> str:
+        """For released callers; use `page`."""
         chosen = [self._column(s.key)[0] + (" DESC" if s.direction == Sort.DESCENDING else "") for s in sorts(request)]
         return ", ".join([*(chosen or [default]), tiebreak])
 
@@ -203,3 +199,6 @@ def _condition(column: str, chosen: FilterFunction, values: list[Any]) -> tuple[
         return f"instr(lower({column}), ?) > 0", [text.lower()]
     ends = f"substr({column}, length({column}) - ?) = ?"
     return (f"NOT ({ends})" if chosen is FilterFunction.NOT_ENDS_WITH else ends), [len(text) - 1, text]
+
+
+forward_attributes(__name__)

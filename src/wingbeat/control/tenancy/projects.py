@@ -21,10 +21,11 @@ from flyteidl2.project.project_service_pb2 import (
 from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow
-from wingbeat.control.rpc.listing import read_token, restrict
+from wingbeat.control.rpc.listing import restrict
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.stored_settings import Check
 from wingbeat.database import Connection, Database
+from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.resources import normalize_org
 
 _ID = re.compile(r"[A-Za-z0-9][-_.A-Za-z0-9]{0,62}")
@@ -39,6 +40,7 @@ _FIELDS = {
     "created_at": "created_at",
     "updated_at": "updated_at",
 }
+_NOT_TEXT = {"state": int, "labels": bytes, "created_at": int, "updated_at": int}
 _COLUMNS = "org, id, name, description, labels, state"
 
 
@@ -170,18 +172,17 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
             params.extend(values)
         if not speaks_of_state:
             parts.append("state NOT IN (1, 3)")
-        order = "id"
+        keys = [SortKey("id")]
         if request.HasField("sort_by") and request.sort_by.key:
             if request.sort_by.key not in _FIELDS:
                 raise InvalidRequest(f"projects cannot be sorted by {request.sort_by.key!r}")
-            direction = " DESC" if request.sort_by.direction == Sort.DESCENDING else ""
-            order = f"{_FIELDS[request.sort_by.key]}{direction}, id"
-        offset, limit = read_token(request.token), request.limit or 1_000_000
-        sql = f"SELECT {_COLUMNS} FROM projects WHERE {' AND '.join(parts)} ORDER BY {order} LIMIT ? OFFSET ?"
-        rows = await self._db.read(lambda c: c.query(sql, (*params, limit + 1, offset)))
+            column = _FIELDS[request.sort_by.key]
+            keys.insert(0, SortKey(column, _NOT_TEXT.get(column, str), request.sort_by.direction == Sort.DESCENDING))
+        page = Page(keys, request.limit or UNLIMITED, request.token)
+        rows, token = await self._db.read(lambda c: page.read(c, _COLUMNS, "projects", " AND ".join(parts), params))
         response = ListProjectsResponse()
-        response.projects.projects.extend(self._projects.message(row) for row in rows[:limit])
-        response.projects.token = str(offset + limit) if len(rows) > limit else ""
+        response.projects.projects.extend(self._projects.message(row) for row in rows)
+        response.projects.token = token
         return response
 
 

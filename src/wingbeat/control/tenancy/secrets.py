@@ -28,8 +28,8 @@ from wingbeat.auth import caller
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing
-from wingbeat.control.rpc.listing import read_token
 from wingbeat.database import Database
+from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.database.times import from_micros
 from wingbeat.resources import normalize_org
 from wingbeat.storage.keyfile import load_key
@@ -189,15 +189,13 @@ class SecretApi(SecretService):  # type: ignore[misc]
         return DeleteSecretResponse()
 
     async def list_secrets(self, request: Any, ctx: Any) -> Any:
-        limit, offset = max(request.limit, 0) or 1_000_000, read_token(request.token)
+        page = Page(map(SortKey, ("name", "domain", "project")), max(request.limit, 0) or UNLIMITED, request.token)
         scope = normalize_org(request.organization), request.project, request.domain
-        if (projects := caller().projects) is None:
-            rows = await self._keeper.list(*scope, limit=limit + 1, offset=offset)
-        else:
-            every = await self._keeper.list(*scope, limit=1_000_000, offset=0)
-            rows = [row for row in every if projects and row.key[1] in ("", *projects)][offset : offset + limit + 1]
-        token = str(offset + limit) if len(rows) > limit else ""
-        return ListSecretsResponse(secrets=[_message(row) for row in rows[:limit]], token=token)
+        every = await self._keeper.list(*scope, limit=UNLIMITED, offset=0)
+        if (projects := caller().projects) is not None:
+            every = [row for row in every if projects and row.key[1] in ("", *projects)]
+        rows, token = page.select(every, lambda row: (row.key[3], row.key[2], row.key[1]))
+        return ListSecretsResponse(secrets=[_message(row) for row in rows], token=token)
 
 
 def _key(id: Any) -> Key:

@@ -45,7 +45,7 @@ def _query(request: Any) -> RecordQuery:
     if not id.name or not id.domain:
         raise InvalidRequest("the request must specify a project and a domain")
     scope = {"org": normalize_org(id.organization), "project": id.name, "domain": id.domain}
-    query = listing.record_query(request.request, (), parent="", **scope)
+    query = listing.record_selection(request.request, (), parent="", **scope)
     bounds = {"start_date": FilterFunction.GREATER_THAN_OR_EQUAL, "end_date": FilterFunction.LESS_THAN_OR_EQUAL}
     period = [
         Filter("created_at", function, (wire.from_timestamp(getattr(request, field)),))
@@ -53,7 +53,7 @@ def _query(request: Any) -> RecordQuery:
         if request.HasField(field)
     ]
     filters = (*query.filters, *period)
-    return msgspec.structs.replace(query, filters=filters, order_by=(Order("created_at"),), limit=MAX_RUNS, offset=0)
+    return msgspec.structs.replace(query, filters=filters, order_by=(Order("created_at"),), limit=MAX_RUNS)
 
 
 def _group(name: str, runs: list[ActionRecord]) -> dict[str, Any]:

@@ -155,12 +155,11 @@ class RunApi(RunService):  # type: ignore[misc]
 
     async def list_runs(self, request: Any, ctx: Any) -> Any:
         waiting = request.paused_actions_only
-        query = listing.record_query(request.request, RUN_ORDER, parent="", paused=waiting, **_run_scope(request))
+        query = listing.record_selection(request.request, RUN_ORDER, parent="", paused=waiting, **_run_scope(request))
         if request.WhichOneof("scope_by") == "trigger_name":
             fired = Filter("trigger_name", FilterFunction.EQUAL, (request.trigger_name.name,))
             query = msgspec.structs.replace(query, filters=(*query.filters, fired))
-        records = await self._records.list(query)
-        token = listing.next_token(records, query.limit - 1, query.offset)
+        records, token = await self._records.page(query, request.request.token)
         return ListRunsResponse(runs=[wire.run(r) for r in records], token=token)
 
     async def list_actions(self, request: Any, ctx: Any) -> Any:
@@ -170,13 +169,12 @@ class RunApi(RunService):  # type: ignore[misc]
         for each in message.filters:
             if each.field == "parent_name":
                 each.field = "parent"
-        query = listing.record_query(
+        query = listing.record_selection(
             message, ACTION_ORDER, org=run.org, project=run.project, domain=run.domain, run=run.run
         )
-        records = await self._records.list(query)
+        records, token = await self._records.page(query, message.token)
         if not records:
             await self._root(run)  # an empty list would hide a mistyped name
-        token = listing.next_token(records, query.limit - 1, query.offset)
         actions = [wire.action(r, await self._condition_spec(r)) for r in records]
         return ListActionsResponse(actions=actions, token=token)
 

@@ -32,7 +32,9 @@ class ListQuery(ProjectQuery, frozen=True):
 
 
 class RunsQuery(ListQuery, frozen=True):
-    """`search` is part of a run, task or user name, or a label as `key=value`."""
+    """`search` is part of a run, task or user name, or a label as `key=value`.
+
+    `token` is that of the previous page. Without one, `start` skips so many runs."""
 
     search: str = ""
     phase: str = ""
@@ -41,6 +43,7 @@ class RunsQuery(ListQuery, frozen=True):
     trigger: str = ""
     hours: Annotated[int, msgspec.Meta(ge=0, le=10**6)] = 0
     start: Position | None = None
+    token: str = ""
 
 
 class ActionQuery(ProjectQuery, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from wingbeat.auth import caller
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection, Database, Filter, FilterFunction, RecordNotFound, RecordQuery, queries, rows
+from wingbeat.database.paging import Page
 from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, ActionPhase, ActionRecord, RunId, TaskId
 from wingbeat.server.console import words
 from wingbeat.server.console.query import RunsQuery
@@ -38,6 +39,7 @@ class Summary(TypedDict):
 class RunPage(TypedDict):
     runs: list[Summary]
     more: bool
+    token: str
 
 
 async def runs(db: Database, query: RunsQuery) -> RunPage:
@@ -57,13 +59,13 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
     if key and not is_label:
         condition += " AND instr(lower(run || ' ' || COALESCE(task_name, '') || ' ' || created_by), lower(?)) > 0"
         params.append(key)
-    sql = f"SELECT {rows.COLUMNS} FROM actions WHERE {condition} ORDER BY {queries.order(selection)} LIMIT ? OFFSET ?"
+    page = Page(queries.sort_keys(selection), query.limit, query.token or str(query.start or 0))
 
     def read(c: Connection) -> RunPage:
-        found = c.query(sql, [*params, query.limit + 1, query.start or 0])
-        records = map(rows.to_record, found[: query.limit])
+        found, token = page.read(c, rows.COLUMNS, "actions", condition, params)
+        records = map(rows.to_record, found)
         listed: list[Summary] = [{**summary(record), "paused": _needs_signal(c, record)} for record in records]
-        return {"runs": listed, "more": len(found) > query.limit}
+        return {"runs": listed, "more": bool(token), "token": token}
 
     return await db.read(read)
 
