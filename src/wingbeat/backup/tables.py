@@ -80,7 +80,14 @@ class Tables:
             yield Batch(table, columns, rows)
 
     def migrate(self, migrations: list[Migration]) -> None:
-        migrate(self.session, migrations, where="", translate=self._translate, transaction=contextlib.nullcontext)
+        migrate(
+            self.session,
+            migrations,
+            where="",
+            translate=self._translate,
+            transaction=contextlib.nullcontext,
+            postgresql=not self._sqlite,
+        )
 
     def _translate(self, statement: str) -> str:
         if self._sqlite:

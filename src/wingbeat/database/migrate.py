@@ -3,6 +3,8 @@
 A file is `NNNN_name.sql` in `migrations/`, in the dialect that SQLite and PostgreSQL share. Statements end with a
 semicolon; comments are whole lines that start with `--`; no semicolon inside a literal. A number that this version
 does not know means a newer Wingbeat wrote the database.
+
+`NNNN_name.postgresql.sql` may change only indices. SQLite records its number without running it.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from wingbeat.database.errors import NewerDatabase
 from wingbeat.database.protocol import Connection
 
 FOLDER = Path(__file__).parent / "migrations"
-_NAME = re.compile(r"(\d{4})_(\w+)\.sql")
+_NAME = re.compile(r"(\d{4})_(\w+)(\.postgresql)?\.sql")
 
 _LEDGER = (
     "CREATE TABLE IF NOT EXISTS schema_migrations "
@@ -31,6 +33,7 @@ class Migration(msgspec.Struct, frozen=True):
     number: int
     name: str
     statements: tuple[str, ...]
+    postgresql_statements: tuple[str, ...] = ()
 
 
 def load(folder: Path = FOLDER) -> list[Migration]:
@@ -43,7 +46,9 @@ def load(folder: Path = FOLDER) -> list[Migration]:
         number = int(match[1])
         if number in found:
             raise ValueError(f"two migrations have the number {number}: {found[number].name} and {match[2]}")
-        found[number] = Migration(number, match[2], split(path.read_text()))
+        statements = split(path.read_text())
+        shared, postgresql = ((), statements) if match[3] else (statements, ())
+        found[number] = Migration(number, match[2], shared, postgresql)
     return [found[number] for number in sorted(found)]
 
 
@@ -60,6 +65,7 @@ def migrate(
     before: Callable[[int], None] = lambda number: None,
     translate: Callable[[str], str] = lambda sql: sql,
     transaction: Callable[[], AbstractContextManager[object]],
+    postgresql: bool = False,
 ) -> list[int]:
     """Bring the database to the newest version; returns the numbers applied. `before(number)` is called once before
     a database that already holds something is changed. Raises NewerDatabase."""
@@ -80,7 +86,7 @@ def migrate(
         with transaction():
             if c.query("SELECT 1 FROM schema_migrations WHERE number = ?", (migration.number,)):
                 continue  # another process was faster
-            for statement in migration.statements:
+            for statement in migration.statements + (migration.postgresql_statements if postgresql else ()):
                 c.execute(translate(statement))
             c.execute(
                 "INSERT INTO schema_migrations (number, name, applied_at) VALUES (?, ?, ?)",

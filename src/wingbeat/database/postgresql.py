@@ -35,6 +35,8 @@ log = logging.getLogger(__name__)
 CHANNEL = "wingbeat"
 PAYLOAD_LIMIT = 7500
 """Bytes of one NOTIFY; PostgreSQL allows just under 8,000."""
+REPLAN_REVISIONS = 500
+"""How long the writer keeps its plans. One that was made for a small table scans it, however it has grown since."""
 _MIGRATION_LOCK = 0x77696E67
 _REFUSED = re.compile(r'authentication failed|no password supplied|no pg_hba.conf entry|(role|database) ".*" does not')
 """Errors while connecting have no SQLSTATE."""
@@ -121,7 +123,7 @@ class PostgresqlSession(Session):
         self._primary = primary or Primary()
         self._url = url
         self._origin = origin
-        self._saved = 0
+        self._saved = self._planned = 0
         self._writing = False
         self._connect()
 
@@ -166,6 +168,9 @@ class PostgresqlSession(Session):
         self._writing = True
         # The lock on this row is held until the commit: revisions come in commit order.
         self._saved = self.revision = self.query("SELECT value FROM revision WHERE id = 1 FOR UPDATE")[0][0]
+        if self.revision >= self._planned + REPLAN_REVISIONS:
+            self._cursor.execute("DISCARD PLANS")
+            self._planned = self.revision
 
     def begin_read(self) -> None:
         self._begin("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
@@ -341,7 +346,12 @@ def _prepare(url: str, folder: Path) -> None:
     try:
         check_pooler(url)
         migrate(
-            session, load(folder), where=_without_password(url), translate=translate_schema, transaction=transaction
+            session,
+            load(folder),
+            where=_without_password(url),
+            translate=translate_schema,
+            transaction=transaction,
+            postgresql=True,
         )
     except psycopg.Error as error:
         raise session.explain(error) or error from error

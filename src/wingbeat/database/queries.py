@@ -119,6 +119,9 @@ _NULLABLE = {
     *("started_at", "updated_at", "ended_at", "duration_ms"),
 }
 
+BY_CREATION = "action_type >= 0"
+"""Always true. PostgreSQL reads a run's actions from `actions_by_creation` only if the query has this condition."""
+
 _ENDED = ", ".join(str(int(phase)) for phase in sorted(TERMINAL_PHASES))
 _COMPARISONS = {
     FilterFunction.EQUAL: "=",
@@ -147,6 +150,8 @@ def where(query: RecordQuery) -> tuple[str, list[Any]]:
     elif query.parent is not None:
         parts.append("parent = ?")
         params.append(query.parent)
+    elif query.run:
+        parts.append(BY_CREATION)
     if query.task is not None:
         for column in ("org", "project", "domain", "name", "version"):
             if value := getattr(query.task, column):

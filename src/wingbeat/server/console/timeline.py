@@ -14,6 +14,7 @@ from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Connection, Database, rows
 from wingbeat.database.projection import AttemptState, decode_attempt
+from wingbeat.database.queries import BY_CREATION
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ActionPhase, CacheStatus
 from wingbeat.resources.event_data import Retry
@@ -33,6 +34,7 @@ _KINDS: dict[int, SpanKind] = {
 _SELECT = (
     "SELECT revision, created_at, name, parent, display_name, group_name, phase, attempts, cache_status, ended_at, "
     "newest_attempt FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
+    f"AND {BY_CREATION} "
     "AND ({0}, name) > (?, ?) ORDER BY {0}, name LIMIT ?"
 )
 
