@@ -43,6 +43,10 @@ class Primary:
 
     generation = 0
     url_file: Path | None = None
+    serving = False
+    """Whether errors may reach clients, who must not learn the database's address."""
+    logged = ""
+    """The last connection error that was logged."""
 
     def url(self, original: str) -> str:
         """The URL for a new connection. The file changes when the password is rotated."""

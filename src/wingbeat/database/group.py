@@ -17,9 +17,11 @@ import contextlib
 import logging
 import queue
 import threading
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from wingbeat.crashpoints import crash_point
@@ -37,6 +39,20 @@ RECONNECTED = "reconnected"
 
 GROUP_LIMIT = 256
 """Jobs of one commit. Bounds how long the first of a group waits for the others."""
+
+OUTAGE_SECONDS = 300.0
+FIRST_RETRY, LAST_RETRY = 0.1, 3.0
+_retrying = ContextVar("retrying", default=False)
+
+
+@contextlib.contextmanager
+def retrying_reads() -> Iterator[None]:
+    """In this block, a read waits up to OUTAGE_SECONDS for a database that is unavailable."""
+    token = _retrying.set(True)
+    try:
+        yield
+    finally:
+        _retrying.reset(token)
 
 
 class Session(ABC):
@@ -158,9 +174,16 @@ class GroupDatabase:
         return await future
 
     async def read(self, job: Callable[[Connection], T]) -> T:
-        if self._closed:
-            raise DatabaseUnavailable("the database is closed: the server is stopping")
-        return await self._loop.run_in_executor(self._reader_pool, self._read, job)
+        began, delay = time.monotonic(), FIRST_RETRY
+        while not self._closed:
+            try:
+                return await self._loop.run_in_executor(self._reader_pool, self._read, job)
+            except DatabaseUnavailable:
+                if not _retrying.get() or time.monotonic() - began >= OUTAGE_SECONDS:
+                    raise
+            await asyncio.sleep(delay)
+            delay = min(2 * delay, LAST_RETRY)
+        raise DatabaseUnavailable("the database is closed: the server is stopping")
 
     def subscribe(self, topic: str, callback: Callable[[Any], None]) -> Callable[[], None]:
         # Lists are replaced, never changed, so that a callback may subscribe or end a subscription.

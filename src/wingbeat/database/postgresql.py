@@ -141,6 +141,7 @@ class PostgresqlSession(Session):
         except psycopg.Error as error:
             raise self.explain(error) or error from error
         self._cursor = self._db.cursor()
+        self._primary.logged = ""
 
     def query(self, sql: str, params: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         rows: list[tuple[Any, ...]] = self._cursor.execute(translate_query(sql), params).fetchall()
@@ -224,12 +225,15 @@ class PostgresqlSession(Session):
         if not isinstance(error, psycopg.Error):
             return None
         state = error.sqlstate or ""
-        text = str(error).strip()
+        original = str(error).strip()
+        text = (
+            self._without_address(original) if isinstance(error, psycopg.OperationalError) and not state else original
+        )
         if isinstance(error, psycopg.DataError | psycopg.errors.ProgramLimitExceeded):
             return BadQuery(f"PostgreSQL cannot take a value of this request: {text.splitlines()[0]}")
         if state in ("26000", "42P05"):
             return DatabaseUnavailable(f"{text}: probably {POOLER}")
-        if state == "25006" or (not state and "read-only" in text):
+        if state == "25006" or (not state and "read-only" in original):
             return DatabaseUnavailable(
                 f"PostgreSQL is read-only: {text}. Wait for its failover, or point the database URL at the primary"
             )
@@ -239,7 +243,7 @@ class PostgresqlSession(Session):
             )
         if state.startswith("53"):
             return DatabaseUnavailable(f"PostgreSQL is out of disk, memory or connections: {text}")
-        if state.startswith(("28", "3D")) or (not state and _REFUSED.search(text)):
+        if state.startswith(("28", "3D")) or (not state and _REFUSED.search(original)):
             return DatabaseUnavailable(f"PostgreSQL refused the connection: {text}. Check user, password and database")
         if state == "42501":
             return DatabaseUnavailable(
@@ -255,6 +259,15 @@ class PostgresqlSession(Session):
         if state.startswith("XX"):
             return DatabaseUnavailable(f"PostgreSQL reports corruption or an internal error: {text}")
         return None
+
+    def _without_address(self, text: str) -> str:
+        """libpq's own errors, which have no SQLSTATE, name the host, port and user."""
+        if not self._primary.serving:
+            return text
+        if text != self._primary.logged:
+            self._primary.logged = text
+            log.error("PostgreSQL connection error: %s", text)
+        return "the server log has the details"
 
     def close(self) -> None:
         with suppress(psycopg.Error):
@@ -275,6 +288,7 @@ class PostgresqlDatabase(GroupDatabase):
         self._primary.url_file = url_file
         session = functools.partial(PostgresqlSession, url, self._origin, self._primary)
         super().__init__(session, readers=readers, poll_seconds=poll_seconds)
+        self._primary.serving = True
         self._listener = threading.Thread(target=self._listen, name="wingbeat-listen", daemon=True)
         self._listener.start()
 

@@ -22,6 +22,7 @@ from prometheus_client import Counter, Histogram
 from wingbeat import stores
 from wingbeat.auth import Denied, Unauthenticated
 from wingbeat.database import BadQuery, DatabaseUnavailable, RecordNotFound
+from wingbeat.database.group import retrying_reads
 from wingbeat.storage import ObjectMissing, OutsideStorage
 
 log = logging.getLogger(__name__)
@@ -157,7 +158,12 @@ class ErrorInterceptor:
         code = "ok"
         stream = call_next(request, ctx)
         try:
-            async for message in stream:
+            while True:
+                # The SDK gives up a watch after a few failed reconnections, so a stream outlasts a database outage.
+                with retrying_reads():
+                    message = await anext(stream, None)
+                if message is None:
+                    return
                 yield message
         except (Exception, asyncio.CancelledError) as error:
             answer = connect_error(error, method)
