@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import functools
 import json
@@ -35,6 +36,10 @@ Json = Any
 
 class Unreachable(CliError):
     """The server did not respond, or cannot serve the request now."""
+
+
+class NotFound(CliError):
+    """The server has no such route, or no such object."""
 
 
 class Server:
@@ -99,13 +104,15 @@ class Server:
     def _request(self, path: str, body: bytes | None, patience: float | None) -> Json:
         try:
             status, content = client.request(self.endpoint, path, body, headers=self.headers, timeout=patience)
-            value = json.loads(content)
         except (*client.FAILURES, ValueError) as error:
             raise Unreachable(f"request to {self.endpoint} failed: {error!r}", self.look) from None
-        if status != 200:
-            message = str(value.get("error") or value.get("message") if isinstance(value, dict) else value)
-            raise (Unreachable if status == 503 else CliError)(message, "")
-        return value
+        if status == 200:
+            with contextlib.suppress(ValueError):
+                return json.loads(content)
+        if message := client.server_message(content):
+            raise {404: NotFound, 503: Unreachable}.get(status, CliError)(message, "")
+        message = f"request to {self.endpoint} failed: {client.describe(status, content)}"
+        raise (NotFound if status == 404 else Unreachable)(message, self.look)
 
 
 def _remote_headers(endpoint: str, data_dir: Path) -> dict[str, str]:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import html
 import http.client
+import json
+import re
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
@@ -30,3 +34,23 @@ def request(
         return response.status, response.read(limit)
     finally:
         connection.close()
+
+
+def server_message(body: bytes) -> str:
+    """The message of an error in one of Wingbeat's JSON formats; empty for any other body."""
+    with contextlib.suppress(ValueError, RecursionError):
+        match json.loads(body):
+            case {"error": str(message)} | {"message": str(message)}:
+                return message
+    return ""
+
+
+def describe(status: int, body: bytes) -> str:
+    """One line about a response that is not Wingbeat's, such as a proxy's error page."""
+    text = body[:10_000].decode(errors="replace")
+    if text.lstrip().startswith("<"):
+        title = re.search(r"<title[^>]*>([^<]*)", text, re.IGNORECASE)
+        text = html.unescape(title[1]) if title else ""
+    text = " ".join(text.split())[:200]
+    reason = f"HTTP {status} {http.client.responses.get(status, '')}".strip()
+    return f"{reason}: {text}" if text.isprintable() and text not in reason else reason

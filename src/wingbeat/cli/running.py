@@ -55,7 +55,11 @@ def _probe(
         return False, f"no response from {endpoint}: {error}"
     except client.FAILURES as error:
         return False, f"request to {endpoint} failed: {error!r}"
-    return status == 200, "" if status == 200 else content.decode(errors="replace").strip() or f"HTTP {status}"
+    if status == 200:
+        return True, ""
+    if status == 503 and content[:1].isalpha():  # the failed checks of /readyz
+        return False, content.decode(errors="replace").strip()
+    return False, client.server_message(content) or client.describe(status, content)
 
 
 def wait_until(condition: Callable[[], bool], seconds: float) -> bool:

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import json
+import contextlib
 import shlex
 from functools import partial
 from typing import Any
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import quote, urlencode
 
 import click
 import msgspec
 from click.core import ParameterSource
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.cli import client
-from wingbeat.cli.apps import PATIENCE, Server
+from wingbeat.cli.apps import NotFound, Server
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.server.config.settings import default_data_dir
@@ -72,22 +71,17 @@ def _here(folder: DataFolder, line: str) -> str:
 
 
 def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
-    def get(path: str) -> tuple[int, bytes]:
-        path = f"{urlsplit(server.endpoint).path}/wingbeat/v1/{path}"
-        return client.request(server.endpoint, path, headers=server.headers, timeout=PATIENCE)
-
     scope = "/".join(quote(name, safe="") for name in (server.project, domain))
     try:
-        status, body = get(f"{scope}/story?{urlencode({'run': run, 'action': action})}")
-        if status == 200:
-            return msgspec.json.decode(body, type=Story)
-        if status != 404:
-            raise CliError(json.loads(body)["message"], "wingbeat status")
-        if get("openapi.json")[0] == 404:  # Servers have both routes or neither.
-            message = f"the server at {server.endpoint} is older than this command, or is not Wingbeat"
-            raise CliError(f"{message}; upgrade and restart it, or use the CLI of its version", "wingbeat status")
-    except (*client.FAILURES, ValueError, KeyError) as error:
-        raise CliError(f"request to {server.endpoint} failed: {error!r}", "wingbeat status") from None
+        with contextlib.suppress(NotFound):
+            found = server.get(f"/wingbeat/v1/{scope}/story?{urlencode({'run': run, 'action': action})}")
+            return msgspec.convert(found, Story)
+        server.get("/wingbeat/v1/openapi.json")  # Servers have both routes or neither.
+    except (NotFound, msgspec.ValidationError):
+        message = f"the server at {server.endpoint} is older than this command, or is not Wingbeat"
+        raise CliError(f"{message}; upgrade and restart it, or use the CLI of its version", "wingbeat status") from None
+    except CliError as error:
+        raise CliError(error.message, "wingbeat status") from None
     where = f"{server.project}/{domain}"
     if action == "a0":
         raise CliError(f"run {run!r} not found in {where}", "flyte get run")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import cache
@@ -20,10 +21,11 @@ from connectrpc.request import RequestContext
 from prometheus_client import Counter, Histogram
 
 from wingbeat import stores
-from wingbeat.auth import Denied, Unauthenticated
+from wingbeat.auth import ALL_PROJECTS, Denied, Role, Unauthenticated, caller
 from wingbeat.database import BadQuery, DatabaseUnavailable, RecordNotFound
 from wingbeat.database.group import retrying_reads
-from wingbeat.storage import ObjectMissing, OutsideStorage
+from wingbeat.storage import ObjectMissing, OutsideStorage, StorageUnavailable
+from wingbeat.text import encodable
 
 log = logging.getLogger(__name__)
 
@@ -110,6 +112,7 @@ CODES: tuple[tuple[type[BaseException], Code], ...] = (
     (stores.Conflict, Code.UNAVAILABLE),
     (stores.Expired, Code.UNAVAILABLE),
     (stores.Unavailable, Code.UNAVAILABLE),
+    (StorageUnavailable, Code.INTERNAL),
     (ObjectMissing, Code.NOT_FOUND),
     (OutsideStorage, Code.INVALID_ARGUMENT),
     # Numbers that no column holds.
@@ -119,17 +122,19 @@ CODES: tuple[tuple[type[BaseException], Code], ...] = (
 
 
 def connect_error(error: BaseException, method: str) -> ConnectError:
-    """`error` as it goes over the wire. What nobody foresaw is logged, with its traceback."""
+    """`error` as it goes over the wire. An unexpected one is logged with its traceback. Its text may be about any
+    project, so only an admin of all projects receives it."""
     if isinstance(error, ConnectError):
         return error if error.code is not Code.UNKNOWN else ConnectError(Code.INTERNAL, error.message)
     for kind, code in CODES:
         if isinstance(error, kind):
             text = str(error) or "the server is shutting down; try again in a moment"
-            return ConnectError(code, text)
-    log.error("%s failed unexpectedly", method, exc_info=error)
-    return ConnectError(
-        Code.INTERNAL, f"{method} failed with an internal error ({type(error).__name__}: {error}); see the server log"
-    )
+            return ConnectError(code, encodable(text))
+    reference = secrets.token_hex(4)
+    log.error("%s failed unexpectedly (reference %s)", method, reference, exc_info=error)
+    detail = type(error).__name__ + (f": {error}" if caller().may(Role.ADMIN, ALL_PROJECTS) else "")
+    message = f"{method} failed with an internal error ({detail}); see reference {reference} in the server log"
+    return ConnectError(Code.INTERNAL, encodable(message))
 
 
 class ErrorInterceptor:

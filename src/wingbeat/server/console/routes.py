@@ -7,7 +7,6 @@ from types import NoneType
 from typing import TypedDict
 
 import msgspec
-from connectrpc.code import Code
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.overview import AppView
@@ -43,6 +42,7 @@ from wingbeat.server.console.timeline import ActionPage, actions
 from wingbeat.server.console.triggers import OverlapRequest, Trigger, change_overlap, ticks, triggers
 from wingbeat.server.console.uploads import MAX_UPLOAD, Uploads
 from wingbeat.server.web import openapi
+from wingbeat.server.web.asgi import HTTP_STATUS
 from wingbeat.server.web.responses import Request, Response, json_response
 from wingbeat.server.web.routing import (
     ANY,
@@ -58,13 +58,6 @@ from wingbeat.server.web.routing import (
 from wingbeat.storage import Storage, StorageUnavailable
 from wingbeat.stores import Store, Unavailable
 
-_STATUS = {
-    Code.INVALID_ARGUMENT: 400,
-    Code.FAILED_PRECONDITION: 400,
-    Code.PERMISSION_DENIED: 403,
-    Code.NOT_FOUND: 404,
-    Code.UNAVAILABLE: 503,
-}
 _REFUSALS = {ControlError: 409, DatabaseUnavailable: 503, StorageUnavailable: 503, Unavailable: 503}
 
 
@@ -133,7 +126,7 @@ def connect_errors(request: Request, error: Exception) -> Response:
         case StorageUnavailable():
             error = NotNow(str(error))
     known = connect_error(error, V1.prefix)
-    return json_response({"code": known.code.value, "message": known.message}, _STATUS.get(known.code, 500))
+    return json_response({"code": known.code.value, "message": known.message}, HTTP_STATUS.get(known.code, 500))
 
 
 V1, IN = Routes[Console]("/wingbeat/v1", connect_errors), "/{project}/{domain}"

@@ -14,8 +14,10 @@ from connectrpc.code import Code
 from connectrpc.errors import ConnectError
 
 from wingbeat.auth import UNRESTRICTED, Principal, acting_as
+from wingbeat.control.rpc.errors import connect_error
 from wingbeat.control.rpc.limits import LARGE, current_limit, request_limit, too_large
 from wingbeat.server.web.asgi import (
+    HTTP_STATUS,
     MAX_BUFFERED,
     TEXT,
     ASGIApp,
@@ -28,6 +30,7 @@ from wingbeat.server.web.asgi import (
     discard_body,
     refuse,
     respond,
+    respond_error,
 )
 from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.routing import Router
@@ -38,6 +41,7 @@ Admit = Callable[[Scope, Receive, Send, Dispatch], Awaitable[None]]
 
 MAX_BODY_BYTES = LARGE
 """Of a request to a service, before and (apart) after decompression. Inline inputs are at most 10 MB."""
+_DISPATCHED = "wingbeat.dispatched"
 
 
 class ServiceApp(Protocol):
@@ -88,10 +92,17 @@ class Application:
                 await discard_body(receive)
             return await respond(send, 400, b"a header of this request is not text\n", TEXT)
         scope["router"] = self._router
-        return await self._admit(scope, receive, send, self._dispatch)
+        try:
+            return await self._admit(scope, receive, send, self._dispatch)
+        except Exception as error:
+            if scope.get(_DISPATCHED):
+                raise
+            with acting_as(Principal("")):
+                return await _report(error, scope, send)
 
     async def _dispatch(self, principal: Principal, scope: Scope, receive: Receive, send: Send) -> None:
         path: str = scope["path"]
+        scope[_DISPATCHED] = True
         with acting_as(principal):
             if (service := self._services.get(path.rpartition("/")[0])) is not None:
                 limit = min(request_limit(path, content_type_of(scope), principal), self._max_body)
@@ -111,7 +122,7 @@ class Application:
         task = asyncio.current_task()
         assert task is not None
         self._requests[task] = False
-        gone = False
+        gone = started = False
         received = 0
         length = next((int(v) for n, v in scope["headers"] if n == b"content-length" and v.isdigit()), 0)
 
@@ -134,8 +145,10 @@ class Application:
             return message
 
         async def noted_send(message: Message) -> None:
+            nonlocal started
             if gone:
                 return
+            started = True
             if message["type"] == "http.response.body":
                 self._requests[task] = bool(message.get("more_body", False))
             elif message["type"] == "http.response.trailers":
@@ -144,8 +157,13 @@ class Application:
 
         try:
             await app(scope, limited_receive, noted_send)
-        except (asyncio.CancelledError, ConnectError):
+        except asyncio.CancelledError:
             if not gone:
+                raise
+        except Exception as error:
+            if not started:
+                await _report(error, scope, noted_send)
+            elif not (gone and isinstance(error, ConnectError)):
                 raise
         finally:
             self._requests.pop(task, None)
@@ -162,6 +180,12 @@ class Application:
             task.cancel()
         if left:
             await asyncio.wait(left, timeout=1.0)
+
+
+async def _report(error: Exception, scope: Scope, send: Send) -> None:
+    """Respond to an error that no handler has turned into a response."""
+    known = connect_error(error, scope["path"][:200])
+    await respond_error(scope, send, HTTP_STATUS.get(known.code, 500), known.code, known.message)
 
 
 def _ascii_cookies(header: bytes) -> bytes:

@@ -9,6 +9,7 @@ from typing import Any
 from connectrpc.code import Code
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.text import encodable
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -19,11 +20,20 @@ ASGIApp = Callable[[Scope, Receive, Send], Awaitable[None]]
 MAX_IGNORED_BYTES = 1024 * 1024 * 1024
 MAX_BUFFERED = 2 * 1024 * 1024
 TEXT = "text/plain; charset=utf-8"
+HTTP_STATUS = {
+    Code.INVALID_ARGUMENT: 400,
+    Code.FAILED_PRECONDITION: 400,
+    Code.PERMISSION_DENIED: 403,
+    Code.NOT_FOUND: 404,
+    Code.UNAVAILABLE: 503,
+}
+"""Of the errors of routes. Other codes are 500."""
 GRPC_NUMBERS = {
     Code.NOT_FOUND: 5,
     Code.PERMISSION_DENIED: 7,
     Code.RESOURCE_EXHAUSTED: 8,
     Code.UNIMPLEMENTED: 12,
+    Code.INTERNAL: 13,
     Code.UNAVAILABLE: 14,
     Code.UNAUTHENTICATED: 16,
 }
@@ -49,9 +59,9 @@ def content_type_of(scope: Scope) -> bytes:
 
 async def respond_error(scope: Scope, send: Send, status: int, code: Code, message: str) -> None:
     """An error before any handler: in the form a Connect client reads, in gRPC's, or as text for a browser."""
-    content_type = content_type_of(scope)
+    content_type, message = content_type_of(scope), encodable(message)
     if content_type.startswith(b"application/grpc"):
-        number = GRPC_NUMBERS[code]
+        number = GRPC_NUMBERS.get(code, GRPC_NUMBERS[Code.INTERNAL])
         text = "".join(c if " " <= c <= "~" and c != "%" else "".join(f"%{b:02X}" for b in c.encode()) for c in message)
         trailers = [(b"grpc-status", str(number).encode()), (b"grpc-message", text.encode())]
         web = content_type.startswith(b"application/grpc-web")

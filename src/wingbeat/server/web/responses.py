@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import json
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import parse_qsl, unquote_to_bytes
@@ -13,6 +14,7 @@ import msgspec
 from wingbeat._aliases import forward_attributes
 from wingbeat.server.web.asgi import TEXT, Receive, Scope, Send
 from wingbeat.server.web.markup import Html
+from wingbeat.text import encodable
 
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data: 'self'; "
@@ -113,7 +115,7 @@ class Response(msgspec.Struct, frozen=True):
 
 
 def html_response(html: Html, status: int = 200) -> Response:
-    return Response(str(html).encode(), HTML, PAGE_POLICY, status)
+    return Response(encodable(str(html)).encode(), HTML, PAGE_POLICY, status)
 
 
 def text_response(text: str, status: int = 200, *more: tuple[bytes, bytes]) -> Response:
@@ -121,7 +123,11 @@ def text_response(text: str, status: int = 200, *more: tuple[bytes, bytes]) -> R
 
 
 def json_response(value: object, status: int = 200) -> Response:
-    return Response(msgspec.json.encode(value), "application/json", status=status)
+    try:
+        body = msgspec.json.encode(value)
+    except UnicodeEncodeError:
+        body = encodable(json.dumps(msgspec.to_builtins(value), ensure_ascii=False), backslash="\\\\").encode()
+    return Response(body, "application/json", status=status)
 
 
 def redirect(url: str, *more: tuple[bytes, bytes]) -> Response:
