@@ -98,5 +98,7 @@ async def test_apps_are_found_by_the_artifacts_that_they_were_deployed_with_a17_
     assert await found(name="bert") == (["old", "new"], 2, "")
     assert await found(name="bert", version="2", project="default") == (["new"], 1, "")
     assert await found(name="bert", domain="production") == ([], 0, "")
-    assert await found(limit=1, name="bert") == (["old"], 2, "1")
+    first, total, token = await found(limit=1, name="bert")
+    assert (first, total) == (["old"], 2)
+    assert await found(limit=1, token=token, name="bert") == (["new"], 2, "")
     assert await found(limit=1, token="1", name="bert") == (["new"], 2, "")
