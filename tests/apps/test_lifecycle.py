@@ -8,7 +8,11 @@ from connectrpc.code import Code
 from connectrpc.errors import ConnectError
 from flyteidl2.app.app_definition_pb2 import Spec, Status
 from flyteidl2.app.app_payload_pb2 import DeleteRequest
+from flyteidl2.project.project_service_pb2 import CreateProjectRequest, Project, ProjectState, UpdateProjectRequest
 
+from wingbeat.apps.backend import AppId
+from wingbeat.control.rpc.errors import NotNow
+from wingbeat.control.tenancy.projects import ProjectApi
 from wingbeat.execution import Contract
 
 S = Status.DeploymentStatus
@@ -278,3 +282,35 @@ async def test_an_app_stopped_while_it_starts_stays_stopped_a17_22(serving):
     while (seen := await serving.backend.observe(serving.id("web"))).replicas or seen.serving:
         await asyncio.sleep(0.05)  # Pods end asynchronously.
     assert (await serving.get("web")).status.conditions[-1].deployment_status == STOPPED
+
+
+async def test_archiving_stops_the_apps_of_a_project_until_they_are_started_again_a17_64(serving):
+    api, lifecycle = ProjectApi(serving.db, serving.projects), serving.serving.lifecycle
+
+    async def update(state):
+        await api.update_project(UpdateProjectRequest(project=Project(id="default", state=state)), None)
+
+    async def running():
+        others = [AppId("local", "default", "staging", "web"), AppId("local", "other", "development", "web")]
+        return [(await lifecycle.get(app)).running for app in (serving.id("web"), *others)]
+
+    await api.create_project(CreateProjectRequest(project=Project(id="other")), None)
+    for place in ({}, {"domain": "staging"}, {"project": "other"}):
+        await serving.deploy("web", **place)
+    await serving.until("web", ACTIVE)
+    await update(ProjectState.PROJECT_STATE_ACTIVE)
+    assert await running() == [True, True, True]
+
+    await update(ProjectState.PROJECT_STATE_ARCHIVED)
+    assert await running() == [False, False, True]
+    app = await serving.until("web", STOPPED)
+    assert not (await serving.backend.observe(serving.id("web"))).serving
+    with pytest.raises(NotNow, match="archived"):
+        await lifecycle.start(serving.id("web"))
+    with pytest.raises(ConnectError, match="archived"):
+        await serving.update(app, Spec.DESIRED_STATE_STARTED)
+
+    await update(ProjectState.PROJECT_STATE_ACTIVE)
+    assert await running() == [False, False, True]
+    await lifecycle.start(serving.id("web"))
+    await serving.until("web", ACTIVE)

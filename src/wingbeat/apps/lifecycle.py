@@ -4,8 +4,9 @@ be, and then a word to the keeper, who sees to it. All of them can be repeated w
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -19,7 +20,7 @@ from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.traffic import check
 from wingbeat.auth import caller_name
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, Overtaken
-from wingbeat.control.tenancy.projects import Projects
+from wingbeat.control.tenancy.projects import Projects, check_not_archived
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import to_micros
 
@@ -96,7 +97,7 @@ class Lifecycle:
         if old is not None and old.deleting:
             raise NotNow(f"the app {app.name!r} is still being deleted; deploy it again in a moment")
         if wanted.running:
-            policy.admit(c, app, made.spec, self._settings)
+            self._admit(c, app, made.spec)
         if wanted.expected:
             if old is None:
                 raise missing_app(app)
@@ -147,6 +148,11 @@ class Lifecycle:
         elif old is not None and record == msgspec.structs.replace(old, updated_at=at):
             return
         records.put(c, record)
+
+    def _admit(self, c: Connection, app: AppId, spec: bytes) -> None:
+        """Raises NotNow or InvalidRequest if the app may not run."""
+        check_not_archived(c, app.org, app.project)
+        policy.admit(c, app, spec, self._settings)
 
     def _check_gpus(self, c: Connection, newest: Revision, others: set[int]) -> None:
         if self._settings.gpus is not None:
@@ -220,30 +226,33 @@ class Lifecycle:
             old = records.find(c, app)
             if old is None or old.deleting:
                 raise missing_app(app)
-            if old.running == running:
-                return
-            if running:
-                policy.admit(c, app, old.spec, self._settings)
-            at = self._clock()
-            told = STARTING if running else _stopped(app)
-            conditions = extend(
-                old.conditions,
-                told,
-                at,
-                revision=old.revision,
-                deployment_id=old.deployment_id,
-                actor=user,
-            )
-            started_at = at if running else old.started_at
-            records.put(
-                c,
-                msgspec.structs.replace(
-                    old, running=running, conditions=conditions, updated_at=at, started_at=started_at
-                ),
-            )
+            self._set_running(c, old, running, user)
 
         await self._db.write(job)
         return await self._settled(app)
+
+    def _set_running(self, c: Connection, old: AppRecord, running: bool, user: str) -> None:
+        if old.running == running:
+            return
+        if running:
+            self._admit(c, old.id, old.spec)
+        at = self._clock()
+        told = STARTING if running else _stopped(old.id)
+        conditions = extend(
+            old.conditions, told, at, revision=old.revision, deployment_id=old.deployment_id, actor=user
+        )
+        started_at = at if running else old.started_at
+        records.put(
+            c,
+            msgspec.structs.replace(old, running=running, conditions=conditions, updated_at=at, started_at=started_at),
+        )
+
+    def stop_project(self, c: Connection, org: str, project: str, user: str) -> Callable[[], Awaitable[object]]:
+        """Stop all apps of a project. After the commit, call the result to apply that to the back end."""
+        running = records.select(c, "org = ? AND project = ? AND running = 1", (org, project))
+        for record in running:
+            self._set_running(c, record, False, user or self._settings.user)
+        return lambda: asyncio.gather(*(self._keeper.settle(record.id) for record in running))
 
     async def roll_back(self, app: AppId, to: int = 0) -> AppRecord:
         """A new revision that is like an old one: number `to`, or the last before the newest that has served. Raises

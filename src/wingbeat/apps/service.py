@@ -53,6 +53,7 @@ class AppServing:
         self.keys = Keys(db, vault)
         self.keeper = Keeper(db, backend, self.keys, settings, clock)
         self.lifecycle = Lifecycle(db, projects, self.keeper, settings, clock)
+        projects.archive_hooks.append(self.lifecycle.stop_project)
         self.watches = Watches(db, lambda record: api.render(record), settings.heartbeat_seconds)
         api = AppApi(db, self.lifecycle, self.keeper, self.watches, settings, grants)
         logs = AppLogsApi(backend, self.lifecycle, self.keeper, settings.heartbeat_seconds)

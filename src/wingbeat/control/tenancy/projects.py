@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from flyteidl2.common.list_pb2 import Sort
@@ -42,6 +43,10 @@ _FIELDS = {
 }
 _NOT_TEXT = {"state": int, "labels": bytes, "created_at": int, "updated_at": int}
 _COLUMNS = "org, id, name, description, labels, state"
+_ARCHIVED = (ProjectState.PROJECT_STATE_ARCHIVED, ProjectState.PROJECT_STATE_SYSTEM_ARCHIVED)
+
+ArchiveHook = Callable[[Connection, str, str, str], Callable[[], Awaitable[object]]]
+"""Gets the organization, project and caller, in the transaction that archives it. Its result runs after the commit."""
 
 
 class Projects:
@@ -53,6 +58,7 @@ class Projects:
         self._settings = settings
         self.setting_checks: list[Check] = []
         """Other services add checks here, which run when stored settings change."""
+        self.archive_hooks: list[ArchiveHook] = []
 
     async def ensure_default(self) -> None:
         """Make the default project, so that a first run needs no set-up."""
@@ -79,10 +85,7 @@ class Projects:
                 f"domain {domain!r} not found in project {project!r} (available: {', '.join(self._domains)}); use one "
                 f"of them: flyte run --domain {next(iter(self._domains), 'DOMAIN')} ..."
             )
-        if rows[0][0] in (ProjectState.PROJECT_STATE_ARCHIVED, ProjectState.PROJECT_STATE_SYSTEM_ARCHIVED):
-            raise NotNow(
-                f"project {project!r} is archived; restore it with: flyte update project --unarchive {project}"
-            )
+        _refuse_archived(project, rows[0][0])
 
     def message(self, row: tuple[Any, ...]) -> Any:
         org, id, name, description, labels, state = row
@@ -90,6 +93,17 @@ class Projects:
         project.domains.extend(Domain(id=d, name=n) for d, n in self._domains.items())
         project.labels.values.update(json.loads(bytes(labels)))
         return project
+
+
+def check_not_archived(c: Connection, org: str, project: str) -> None:
+    """Raises NotNow. For a write that must not overtake the archiving of its project."""
+    for (state,) in c.query("SELECT state FROM projects WHERE org = ? AND id = ?", (org, project)):
+        _refuse_archived(project, state)
+
+
+def _refuse_archived(project: str, state: int) -> None:
+    if state in _ARCHIVED:
+        raise NotNow(f"project {project!r} is archived; restore it with: flyte update project --unarchive {project}")
 
 
 def _insert(c: Connection, org: str, project: Any) -> bool:
@@ -137,15 +151,20 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
             normalize_org(project.org),
             project.id,
         )
-        changed = await self._db.write(
-            lambda c: c.execute(
+        hooks = self._projects.archive_hooks if project.state in _ARCHIVED else []
+        user = caller().name
+
+        def job(c: Connection) -> list[Callable[[], Awaitable[object]]]:
+            if not c.execute(
                 "UPDATE projects SET name = ?, description = ?, labels = ?, state = ?, updated_at = ? "
                 "WHERE org = ? AND id = ?",
                 values,
-            )
-        )
-        if not changed:
-            raise Missing(f"project {project.id!r} not found; list projects with: flyte get project")
+            ):
+                raise Missing(f"project {project.id!r} not found; list projects with: flyte get project")
+            return [hook(c, normalize_org(project.org), project.id, user) for hook in hooks]
+
+        for committed in await self._db.write(job):
+            await committed()
         return UpdateProjectResponse()
 
     async def get_project(self, request: Any, ctx: Any) -> Any:
