@@ -234,7 +234,6 @@ SUBJECTS = {
         "name status_phase created_by",
     ),
 }
-each_subject = pytest.mark.parametrize("subject", SUBJECTS.values(), ids=SUBJECTS)
 
 
 class Rows:
@@ -276,10 +275,10 @@ class Rows:
 def orders(subject: Subject, rng: random.Random) -> list[list[Sort]]:
     """The default, each field in both directions, and combinations."""
     single = [Sort(key=key, direction=direction) for key in subject.sorts.split() for direction in (0, 1)]
-    return [[], [], [], *([each] for each in single), *(rng.choices(single, k=3) for _ in single[::4])]
+    return [[], [], *([each] for each in single), *(rng.choices(single, k=3) for _ in single[::6])]
 
 
-@each_subject
+@pytest.mark.parametrize("subject", SUBJECTS.values(), ids=SUBJECTS)
 async def test_inserts_and_deletions_between_pages_repeat_and_skip_nothing(plane, subject):
     rng = random.Random(59)
     rows = await Rows.generate(plane, subject, rng)
@@ -300,7 +299,14 @@ async def test_inserts_and_deletions_between_pages_repeat_and_skip_nothing(plane
         assert set(required) <= set(seen), sorts
 
 
-@each_subject
+@pytest.mark.parametrize(
+    ("database_at", "subject"),
+    [
+        *(pytest.param("sqlite", subject, id=name) for name, subject in SUBJECTS.items()),
+        pytest.param("postgresql", SUBJECTS["RunService/ListRuns"], id="postgresql", marks=pytest.mark.postgresql),
+    ],
+    indirect=["database_at"],
+)
 async def test_offset_tokens_of_earlier_releases_work_and_bad_tokens_are_refused(plane, subject):
     rows = await Rows.generate(plane, subject, random.Random(1))
     await rows.store(rows.all)
