@@ -54,7 +54,7 @@ async def test_watches_outlast_an_outage(plane, server, monkeypatch):
         reads.clear()
         streams.append(plane.runs.watch_action_details(WatchActionDetailsRequest(action_id=action)))
         watches = [asyncio.create_task(last_of(stream)) for stream in streams]
-        while len(reads) < 3 * len(streams) and not any(watch.done() for watch in watches):  # noqa: ASYNC110
+        while len(reads) < 3 * len(streams) and not any(watch.done() for watch in watches):
             await asyncio.sleep(0.05)
     finally:
         await asyncio.to_thread(server.start)
