@@ -204,9 +204,28 @@ def test_operate_an_app(page, shop):
 def test_queues_count_their_actions_and_the_theme_is_kept(page):
     page.goto(f"{PROJECT}/capacity")
     expect(region(page, "Queues").get_by_role("cell")).to_have_text(["serial", "1", "0", "2"])
+    expect(region(page, "Reserved by").get_by_role("link").first).to_be_visible()
     button(page, "Dark theme").click()
     page.reload()
     expect(page.locator("html")).to_have_attribute("data-mantine-color-scheme", "dark")
+
+
+def test_the_list_of_runs_follows_page_tokens(page):
+    page.route(
+        "**/wingbeat/v1/runs?*", lambda route: route.continue_(url=route.request.url.replace("limit=50", "limit=1"))
+    )
+    page.goto(f"{PROJECT}/runs")
+    run = page.locator("tbody a").first
+    newest = run.inner_text()
+    button(page, "Next").click()
+    expect(run).not_to_have_text(newest)
+    button(page, "Previous").click()
+    expect(run).to_have_text(newest)
+    page.go_back()
+    page.reload()
+    expect(run).not_to_have_text(newest)
+    button(page, "First").click()
+    expect(run).to_have_text(newest)
 
 
 def test_a_rerun_keeps_unedited_inputs_and_its_fan_out_appears_live(page, shop):

@@ -1,6 +1,6 @@
 import { useResource } from "../api/queries";
-import type { Capacity } from "../api/types";
-import { plural } from "../lib/format";
+import type { Capacity, Holder } from "../api/types";
+import { bytes, plural } from "../lib/format";
 import { actionPath, pagePath } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Elapsed } from "../ui/Elapsed";
@@ -15,13 +15,14 @@ export default function CapacityPage() {
   return (
     <Page title="Capacity">
       <Loaded query={query}>
-        {({ budget, queues, waiting, paused, running }) => (
+        {({ budget, holders = [], queues, waiting, paused, running }) => (
           <>
             {budget && (
               <div className="card padded columns">
                 <BudgetMeters {...budget} />
               </div>
             )}
+            {holders.length > 0 && <Holders holders={holders} />}
             <Section title="Queues">
               <DataTable
                 rows={queues}
@@ -41,6 +42,31 @@ export default function CapacityPage() {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function Holders({ holders }: { holders: Holder[] }) {
+  const link = (holder: Holder) => (
+    <>
+      {holder.kind === "app" ? "App " : "Run "}
+      <Link href={pagePath(holder, `${holder.kind}s`, holder.name)}>{holder.name}</Link>
+    </>
+  );
+  return (
+    <Section title="Reserved by" actions={<span className="dim">In all projects that you can see</span>}>
+      <DataTable
+        rows={holders}
+        empty={null}
+        columns={[
+          ["Holder", (holder) => (holder.kind === "workers" ? "Reusable workers" : link(holder))],
+          ["Project", ({ project, domain }) => (domain ? `${project}/${domain}` : project)],
+          ["Started by", ({ user }) => user],
+          ["CPUs", ({ used }) => used.cpus.toLocaleString(), 80],
+          ["Memory", ({ used }) => bytes(used.memory), 110],
+          ["GPUs", ({ used }) => used.gpus, 80],
+        ]}
+      />
+    </Section>
   );
 }
 

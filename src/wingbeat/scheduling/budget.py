@@ -335,6 +335,14 @@ class Budget:
     def used(self) -> Amount:
         return _used(self._allocations.values())
 
+    def holders(self) -> list[tuple[Claim, Amount]]:
+        """For each run that holds resources, one of its claims and the sum of all."""
+        by_run: dict[tuple[str, str], list[_Allocation]] = {}
+        for each in self._allocations.values():
+            by_run.setdefault((each.claim.project, each.claim.run), []).append(each)
+        found = ((group[0].claim, _used(group)) for group in by_run.values())
+        return [(claim, used) for claim, used in found if used != Amount()]
+
     def total(self, project: str = "") -> Amount:
         """The machine's resources, or what `project` can get of them."""
         machine = Amount(cpus=self.settings.cpus, memory=self.settings.memory, gpus=self.settings.gpus)

@@ -1,12 +1,13 @@
-"""The resource budget, the queues, and a project's actions that run or wait."""
+"""The resource budget, who holds it, the queues, and a project's actions that run or wait."""
 
 from __future__ import annotations
 
 from collections import Counter
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 import msgspec
 
+from wingbeat.auth import Role, caller
 from wingbeat.database import Connection, Database, rows
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
@@ -42,12 +43,26 @@ class BudgetUse(TypedDict):
     total: Amount
 
 
+class Holder(TypedDict):
+    """A run, an app, or the reusable workers of a project, which have no domain or name."""
+
+    project: str
+    domain: str
+    kind: Literal["run", "app", "workers"]
+    name: str
+    user: str
+    used: Amount
+
+
 class Capacity(TypedDict):
+    """`holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`."""
+
     running: ActionList
     waiting: ActionList
     paused: ActionList
     queues: list[Queue]
     budget: NotRequired[BudgetUse]
+    holders: NotRequired[list[Holder]]
 
 
 async def capacity(
@@ -60,7 +75,23 @@ async def capacity(
         result["queues"].append({"name": name, "limit": limit, "priority": priority, "actions": members[name]})
     if budget is not None:
         result["budget"] = {"used": budget.used(), "total": budget.total()}
+        result["holders"] = _holders(budget)
     return result
+
+
+def _holders(budget: Budget) -> list[Holder]:
+    """The largest first."""
+    found: list[Holder] = []
+    for claim, used in budget.holders():
+        if caller().may(Role.VIEWER, claim.project):
+            project, domain, name = claim.run.split("/", 2)
+            kind: Literal["run", "app", "workers"] = "run"
+            if claim.service:
+                kind, name = "app", name.removeprefix("app:")
+            elif not project:
+                kind, domain, name = "workers", "", ""
+            found.append(Holder(project=claim.project, domain=domain, kind=kind, name=name, user=claim.user, used=used))
+    return sorted(found, key=lambda each: (each["used"].gpus, each["used"].memory, each["used"].cpus), reverse=True)
 
 
 def _actions(c: Connection, query: ListQuery, state: str) -> ActionList:
