@@ -7,7 +7,5 @@ export default defineConfig({
     assetsDir: "",
     license: { fileName: "THIRD-PARTY-LICENSES.md" },
     reportCompressedSize: false,
-    // Only a test helper of @rjsf/core imports it, and tree shaking removes that.
-    rolldownOptions: { external: ["@rjsf/validator-ajv8"] },
   },
 });

@@ -70,11 +70,10 @@ def test_launch_from_the_form_and_rerun_from_json(page):
     button(page, "Start run").click()
     expect(page.get_by_role("alert")).to_contain_text("input 'seed': expected an integer")
     page.get_by_label("seed").fill(str(2**63 - 1))
-    page.locator("#input_tags__add").click()
+    button(page, "Add to tags").click()
     page.locator("#input_tags_0").fill("a\nb")
-    page.get_by_label("mode").select_option("exact")
-    page.get_by_role("combobox", name="limit").click()
-    page.get_by_role("option", name="integer").click()
+    page.get_by_label("mode").select_option(label="exact")
+    page.get_by_role("combobox", name="limit").select_option(label="integer")
     page.get_by_role("textbox", name="limit").fill("7")
     button(page, "Start run").click()
     rest = r"Options(rate=0.05, steps=10) ['a\nb'] False exact 7 {'a': 1.0}"
@@ -254,7 +253,7 @@ def test_a_rerun_keeps_unedited_inputs_and_its_fan_out_appears_live(page, shop):
 def test_a_launch_form_uploads_files_and_picks_a_date(page, shop):
     def upload(field, name, content):
         with page.expect_file_chooser() as chooser:
-            button(page.locator(".rjsf-field .rjsf-field").filter(has=page.get_by_label(field)), "Upload").click()
+            button(page.locator(".mantine-Group-root").filter(has=page.get_by_label(field)), "Upload").click()
         chooser.value.set_files({"name": name, "mimeType": "application/octet-stream", "buffer": content})
 
     shop.flyte("deploy", "--domain", "production", "lab.py", "env", cwd=PROGRAMS)

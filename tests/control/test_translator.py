@@ -3,6 +3,8 @@
 import dataclasses
 import datetime as dt
 import enum
+import sys
+import types
 
 import pydantic
 import pytest
@@ -12,6 +14,7 @@ from flyte.io import Dir, File
 from flyte.types import TypeEngine
 from flyteidl2.workflow import translator_service_pb2 as pb
 from flyteidl2.workflow.translator_service_connect import TranslatorServiceClient
+from tests.support.generated_inputs import generate
 
 
 class Color(enum.Enum):
@@ -97,6 +100,29 @@ async def test_a_form_has_the_defaults_of_its_task(translator, make):
     request = pb.TaskSpecToLaunchFormJsonRequest(task_spec=make.task_spec(defaults={"n": 4}))
     form = (await translator.task_spec_to_launch_form_json(request)).json
     assert dict(form["properties"]["n"]) == {"type": "integer", "default": 4}
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_an_untouched_form_leaves_the_defaults_of_fields_to_the_task(translator, make, monkeypatch, seed):
+    def fill_in(schema, required):
+        for name, value in required.items():
+            if "properties" in (field := schema["properties"][name]):
+                fill_in(field, value)
+            else:
+                field["default"] = value
+
+    program = generate(seed, inputs=9)
+    monkeypatch.setitem(sys.modules, "generated", module := types.ModuleType("generated"))
+    exec(program.source.partition("@env.task")[0], vars(module))
+    for name, required in program.required.items():
+        kind = getattr(module, name.replace("v", "Type"))
+        type = TypeEngine.to_literal_type(kind)
+        request = pb.LiteralsToLaunchFormJsonRequest(variables=make.variables(v=type))
+        form = (await translator.literals_to_launch_form_json(request)).json
+        fill_in(form, {"v": required})
+        sent = await translator.launch_form_json_to_literals(pb.LaunchFormJsonToLiteralsRequest(json=form))
+        expected = pydantic.TypeAdapter(kind).validate_python(required)
+        assert await TypeEngine.to_python_value(sent.literals[0].value, kind) == expected
 
 
 async def test_only_the_actions_own_literals_are_read(translator, plane, make):

@@ -1,5 +1,4 @@
 import "./launch.css";
-import type { JsonObject } from "@bufbuild/protobuf";
 import { Button, Checkbox, Divider, Group, Stack, Textarea, TextInput } from "@mantine/core";
 import { useInputState } from "@mantine/hooks";
 import { useIsMutating, useMutation, useQuery } from "@tanstack/react-query";
@@ -31,12 +30,6 @@ export default function Launch({ spec, prepare }: Props) {
   return <Loaded query={query}>{(draft) => <LaunchForm draft={draft} />}</Loaded>;
 }
 
-/** Shows inputs that have no value yet as null, so that the user need not recall their names. */
-const withEveryInput = ({ variables }: Draft, values: JsonObject) => ({
-  ...Object.fromEntries(variables.map(({ key = "" }) => [key, null])),
-  ...Object.fromEntries(Object.entries<unknown>(values).filter(([, value]) => value !== undefined)),
-});
-
 function LaunchForm({ draft }: { draft: Draft }) {
   const createRun = useCreateRun();
   const uploading = useIsMutating(UPLOADS) > 0;
@@ -48,7 +41,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
   const [error, setError] = useState<unknown>();
   const [name, setName] = useInputState("");
   const [overwriteCache, setOverwriteCache] = useInputState(false);
-  const current = () => (json === undefined ? values : parseInputs(json));
+  const current = () => (json === undefined ? values : { ...draft.initial, ...parseInputs(json) });
   const launch = useMutation({
     async mutationFn() {
       const { request } = draft;
@@ -65,7 +58,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
   function switchEditor() {
     try {
       setValues(current());
-      setJson(json === undefined ? JSON.stringify(withEveryInput(draft, values), null, 2) : undefined);
+      setJson(json === undefined ? JSON.stringify(values, null, 2) : undefined);
       setError(undefined);
     } catch (invalid) {
       setError(invalid);
@@ -83,7 +76,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
       <Stack gap="sm">
         {!draft.variables.length && <span className="dim">This task takes no inputs.</span>}
         {json === undefined ? (
-          <SchemaForm schema={draft.schema} values={values} onChange={setValues} />
+          <SchemaForm inputs={draft.inputs} values={values} onChange={setValues} />
         ) : (
           <Textarea
             label="Inputs"

@@ -1,43 +1,284 @@
-import type { JsonObject } from "@bufbuild/protobuf";
-import { Validator, type Schema } from "@cfworker/json-schema";
-import Form from "@rjsf/mantine";
-import { englishStringTranslator, TranslatableString, type RJSFSchema, type ValidatorType } from "@rjsf/utils";
-import { FIELDS } from "./fields";
+/** Editors of objects, lists, maps and unions. A value changes only when the user edits it. */
+import type { JsonObject, JsonValue } from "@bufbuild/protobuf";
+import { ActionIcon, Button, Group, Input, NativeSelect, Stack, TextInput } from "@mantine/core";
+import { Trash2 } from "lucide-react";
+import { useEffect, useRef, useState, type ComponentType, type ReactNode } from "react";
+import { visible } from "../lib/format";
+import {
+  ChoiceField,
+  FlagField,
+  JsonField,
+  labelled,
+  NumberField,
+  StoredField,
+  TextField,
+  type FieldProps,
+} from "./fields";
+import {
+  blank,
+  declaredDefault,
+  fits,
+  isObject,
+  itemOf,
+  kindOf,
+  memberOf,
+  own,
+  sorted,
+  startingValue,
+  variantsOf,
+  type Schema,
+} from "./schema";
 
-/** The server validates inputs; the form only needs to match values to union variants. Ajv would need `eval`. */
-const validator: ValidatorType = {
-  isValid(schema, value: unknown) {
-    if (value === undefined) return false;
-    if (schema.type === "integer" && typeof value === "string") return /^-?\d{16,}$/.test(value);
-    return new Validator(structuredClone(schema) as Schema).validate(JSON.parse(JSON.stringify(value))).valid;
-  },
-  validateFormData: () => ({ errors: [], errorSchema: {} }),
-  rawValidation: () => ({}),
+const FIELDS: Record<ReturnType<typeof kindOf>, ComponentType<FieldProps>> = {
+  union: UnionField,
+  object: ObjectField,
+  map: MapField,
+  array: ListField,
+  choice: ChoiceField,
+  string: TextField,
+  integer: NumberField,
+  number: NumberField,
+  boolean: FlagField,
+  stored: StoredField,
+  json: JsonField,
+  null: () => null,
 };
 
-const UI = { "ui:submitButtonOptions": { norender: true } };
-
-const translate = (text: TranslatableString, params?: string[]) =>
-  text === TranslatableString.KeyLabel ? "Key" : englishStringTranslator(text, params);
-
 interface Props {
-  schema: RJSFSchema;
+  inputs: [name: string, schema: Schema][];
   values: JsonObject;
-  onChange: (values: JsonObject) => void;
+  onChange: (change: (values: JsonObject) => JsonObject) => void;
 }
 
-export function SchemaForm({ schema, values, onChange }: Props) {
-  return (
-    <Form
-      tagName="div"
-      idPrefix="input"
+export function SchemaForm({ inputs, values, onChange }: Props) {
+  return inputs.map(([name, schema]) => (
+    <Field
+      key={name}
+      id={`input_${name}`}
+      name={name}
       schema={schema}
-      uiSchema={UI}
-      fields={FIELDS}
-      translateString={translate}
-      validator={validator}
-      formData={values}
-      onChange={({ formData }) => onChange(formData as JsonObject)}
+      value={own(values, name) ?? null}
+      onChange={(value) => onChange((current) => ({ ...current, [name]: value }))}
     />
+  ));
+}
+
+function Field({ onChange, ...props }: FieldProps) {
+  // An upload reports its URI later, when the enclosing values may have changed.
+  const latest = useRef(onChange);
+  useEffect(() => {
+    latest.current = onChange;
+  });
+  const Editor = FIELDS[kindOf(props.schema)];
+  return <Editor {...props} onChange={(value) => latest.current(value)} />;
+}
+
+function Nested({ field, children }: { field: FieldProps; children: ReactNode }) {
+  const { id, name, unlabelled, schema } = field;
+  return (
+    <div id={id} role="group" aria-label={name}>
+      {!unlabelled && <Input.Label labelElement="div">{name}</Input.Label>}
+      {!unlabelled && schema.description && <Input.Description>{schema.description}</Input.Description>}
+      <Stack className="launch-members" gap="xs">
+        {children}
+      </Stack>
+    </div>
+  );
+}
+
+function ObjectField(props: FieldProps) {
+  const { id, schema, replaced, onChange } = props;
+  const object = isObject(props.value) ? props.value : {};
+  return (
+    <Nested field={props}>
+      {sorted(schema.properties).map(([name, member]) => {
+        const field = {
+          id: `${id}_${name}`,
+          name,
+          replaced,
+          schema: member,
+          onChange: (value: JsonValue) => onChange({ ...object, [name]: value }),
+        };
+        const omit = () => onChange(Object.fromEntries(Object.entries(object).filter(([key]) => key !== name)));
+        return schema.required?.includes(name) ? (
+          <Field key={name} {...field} value={own(object, name) ?? null} />
+        ) : (
+          <Defaulted key={name} {...field} value={own(object, name)} omit={omit} />
+        );
+      })}
+    </Nested>
+  );
+}
+
+/** A field that may be absent from its object. */
+function Defaulted({ value, omit, ...field }: Omit<FieldProps, "value"> & { value?: JsonValue; omit: () => void }) {
+  const { id, name, schema, replaced, onChange } = field;
+  const [opened, setOpened] = useState(false);
+  const declared = declaredDefault(schema);
+  const known = declared !== undefined && fits(schema, declared);
+  if (value === undefined) {
+    const verb = known ? "Edit" : "Replace";
+    return (
+      <Group id={id} className="launch-default" gap="xs" wrap="nowrap">
+        <Input.Label labelElement="div">{name}</Input.Label>
+        <span className="dim" title={schema.description}>
+          {replaced ? "The default of its class" : "The task's default"}
+          {known && `: ${visible(JSON.stringify(declared))}`}
+        </span>
+        <Button
+          variant="default"
+          aria-label={`${verb} ${name}`}
+          onClick={() => {
+            setOpened(true);
+            onChange(startingValue(schema));
+          }}
+        >
+          {verb}
+        </Button>
+      </Group>
+    );
+  }
+  return (
+    <Stack gap={4}>
+      <Field {...field} value={value} replaced={replaced || declared === undefined} />
+      {opened && (
+        <Group>
+          <Button variant="default" onClick={omit}>
+            Use the default for {name}
+          </Button>
+        </Group>
+      )}
+    </Stack>
+  );
+}
+
+function UnionField({ value, onChange, ...field }: FieldProps) {
+  const variants = variantsOf(field.schema) ?? [];
+  const [chosen, setChosen] = useState(() => {
+    const fitting = variants.findIndex((variant) => fits(variant, value));
+    return fitting < 0 ? variants.findIndex(({ type }) => type !== "null") : fitting;
+  });
+  const title = ({ title, type = "any" }: Schema) => title ?? type.replace("null", "none");
+  return (
+    <Stack gap={4}>
+      <NativeSelect
+        {...labelled(field)}
+        id={`${field.id}__type`}
+        size="sm"
+        data={variants.map((variant, index) => ({ value: String(index), label: title(variant) }))}
+        value={chosen}
+        onChange={({ target }) => {
+          setChosen(Number(target.value));
+          onChange(blank(variants[Number(target.value)] ?? {}));
+        }}
+      />
+      <Field key={chosen} {...field} unlabelled schema={variants[chosen] ?? {}} value={value} onChange={onChange} />
+    </Stack>
+  );
+}
+
+interface RowsProps<T> {
+  field: FieldProps;
+  rows: T[];
+  /** Without it, the rows are fixed. */
+  added?: T;
+  onChange: (rows: T[]) => void;
+  children: (row: T, index: number) => ReactNode;
+}
+
+function Rows<T>({ field, rows, added, onChange, children }: RowsProps<T>) {
+  // Editors have state, which must not pass to the next row when one is removed.
+  const [removals, setRemovals] = useState(0);
+  function remove(index: number) {
+    setRemovals(removals + 1);
+    onChange(rows.filter((_, other) => other !== index));
+  }
+  return (
+    <Nested field={field}>
+      {rows.map((row, index) => (
+        <div key={`${removals} ${index}`} className="launch-row">
+          {children(row, index)}
+          {added !== undefined && (
+            <ActionIcon
+              variant="default"
+              aria-label={`Remove ${field.name} ${index + 1}`}
+              onClick={() => remove(index)}
+            >
+              <Trash2 size={15} />
+            </ActionIcon>
+          )}
+        </div>
+      ))}
+      {added !== undefined && (
+        <Group gap="xs">
+          <Button variant="default" aria-label={`Add to ${field.name}`} onClick={() => onChange([...rows, added])}>
+            Add
+          </Button>
+          {!rows.length && <span className="dim">Empty</span>}
+        </Group>
+      )}
+    </Nested>
+  );
+}
+
+const item = ({ id, name, replaced }: FieldProps, index: number) => ({
+  id: `${id}_${index}`,
+  name: `${name} ${index + 1}`,
+  unlabelled: true,
+  replaced,
+});
+
+const put = <T,>(rows: T[], index: number, row: T) => rows.map((old, other) => (other === index ? row : old));
+
+function ListField(props: FieldProps) {
+  const { schema, value, onChange } = props;
+  const items = Array.isArray(value) ? value : (schema.prefixItems?.map(blank) ?? []);
+  const added = schema.prefixItems ? undefined : blank(itemOf(schema, items.length));
+  return (
+    <Rows field={props} rows={items} added={added} onChange={onChange}>
+      {(each, index) => (
+        <Field
+          {...item(props, index)}
+          schema={itemOf(schema, index)}
+          value={each}
+          onChange={(changed) => onChange(put(items, index, changed))}
+        />
+      )}
+    </Rows>
+  );
+}
+
+function MapField(props: FieldProps) {
+  // While a key is being typed, it may equal another.
+  const [entries, setEntries] = useState(() => sorted(isObject(props.value) ? props.value : {}));
+  const schema = memberOf(props.schema, "");
+  function change(changed: typeof entries) {
+    setEntries(changed);
+    props.onChange(Object.fromEntries(changed));
+  }
+  return (
+    <Rows<(typeof entries)[number]> field={props} rows={entries} added={["", blank(schema)]} onChange={change}>
+      {([key, value], index) => {
+        const error = entries.findIndex(([other]) => other === key) < index ? "This key is used twice." : "";
+        return (
+          <>
+            <TextInput
+              ref={(input) => input?.setCustomValidity(error)}
+              aria-label="Key"
+              placeholder="Key"
+              error={error}
+              value={key}
+              onChange={({ target }) => change(put(entries, index, [target.value, value]))}
+            />
+            <Field
+              {...item(props, index)}
+              schema={schema}
+              value={value}
+              onChange={(changed) => change(put(entries, index, [key, changed]))}
+            />
+          </>
+        );
+      }}
+    </Rows>
   );
 }

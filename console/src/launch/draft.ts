@@ -1,12 +1,11 @@
-import type { JsonObject } from "@bufbuild/protobuf";
-import { deepEquals, type RJSFSchema } from "@rjsf/utils";
+import type { JsonObject, JsonValue } from "@bufbuild/protobuf";
 import type { VariableEntryJson } from "flyteidl2/core/interface_pb";
 import type { InputsJson } from "flyteidl2/task/common_pb";
 import type { TaskSpecJson } from "flyteidl2/task/task_definition_pb";
 import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
 import { flyte } from "../api/flyte";
 import { typeName } from "../lib/typeName";
-import { forForm } from "./schema";
+import { blank, fits, own, same, type Schema } from "./schema";
 
 /** This context entry names the input that the SDK sets to a schedule's fire time. */
 const KICKOFF = "_u_kickoff_time_input_arg";
@@ -14,8 +13,16 @@ const KICKOFF = "_u_kickoff_time_input_arg";
 export interface Draft {
   request: CreateRunRequestJson;
   variables: VariableEntryJson[];
-  schema: RJSFSchema;
+  inputs: [name: string, schema: Schema][];
+  /** The inputs that have a value already, in the request or as the task's default. */
+  given: JsonObject;
   initial: JsonObject;
+}
+
+/** An editor is empty, and the type has no empty value. */
+function isMissing(schema: Schema, value: JsonValue): boolean {
+  if (value === null) return !fits(schema, value);
+  return value === "" && (!fits(schema, value) || /^(date|duration)/.test(schema.format ?? ""));
 }
 
 /** The form for a request: filled with its inputs if it has any, otherwise with the task's defaults. */
@@ -24,34 +31,32 @@ export async function loadDraft(taskSpec: TaskSpecJson, request: CreateRunReques
   const { json } = await (request.inputs
     ? flyte.translator("literalsToLaunchFormJson", { variables: { variables }, literals: request.inputs.literals })
     : flyte.translator("taskSpecToLaunchFormJson", { taskSpec }));
-  const form = json as unknown as { properties: Record<string, RJSFSchema>; required: string[] };
-  const properties: Record<string, RJSFSchema> = {};
-  const initial: JsonObject = {};
+  const form = json as unknown as Required<Pick<Schema, "properties" | "required">>;
+  const inputs: Draft["inputs"] = [];
+  const given: JsonObject = {};
+  const blanks: JsonObject = {};
   for (const { key = "", value: variable } of variables) {
     const { default: value, ...field } = form.properties[key] ?? {};
     const required = value === undefined && form.required.includes(key) && field.type !== "boolean";
     const about = [typeName(variable?.type) + (required ? ", required" : ""), field.description];
-    properties[key] = { ...forForm(field), description: about.filter(Boolean).join(". ") };
-    if (value !== undefined) initial[key] = value;
+    inputs.push([key, { ...field, description: about.filter(Boolean).join(". ") }]);
+    blanks[key] = isMissing(field, blank(field)) ? null : blank(field);
+    if (value !== undefined) given[key] = value;
   }
   const kickoff = request.inputs?.context?.find(({ key }) => key === KICKOFF)?.value;
-  if (kickoff && kickoff in properties) initial[kickoff] = request.runSpec?.runStartTime ?? "";
-  return { request, variables, initial, schema: { type: "object", properties, required: form.required } };
+  if (kickoff && Object.hasOwn(blanks, kickoff)) given[kickoff] = request.runSpec?.runStartTime ?? "";
+  return { request, variables, inputs, given, initial: { ...blanks, ...given } };
 }
 
 /** Only edited inputs are converted from JSON. The others keep their literals, and with them their cache keys. */
-export async function inputsOf(
-  { request, variables, initial, schema }: Draft,
-  values: JsonObject,
-): Promise<InputsJson> {
+export async function inputsOf({ request, variables, inputs, given }: Draft, values: JsonObject): Promise<InputsJson> {
   const unknown = Object.keys(values).find((name) => !variables.some(({ key }) => key === name));
   if (unknown) throw new Error(`This task has no input "${unknown}".`);
-  const missing = variables
-    .filter(({ key = "", value }) => schema.required?.includes(key) && value?.type?.simple !== "NONE")
-    .map(({ key = "" }) => key)
-    .filter((key) => (values[key] ?? null) === null);
+  const edited = variables.filter(({ key = "" }) => !Object.hasOwn(given, key) || !same(given[key], values[key]));
+  const missing = inputs
+    .filter(([name, schema]) => edited.some(({ key }) => key === name) && isMissing(schema, own(values, name) ?? null))
+    .map(([name]) => name);
   if (missing.length) throw new Error(`Enter a value for: ${missing.join(", ")}.`);
-  const edited = variables.filter(({ key = "" }) => !(key in initial) || !deepEquals(initial[key], values[key]));
   const { literals = [] } = await flyte.translator("jsonValuesToLiterals", {
     variables: { variables: edited },
     values,

@@ -1,13 +1,24 @@
+/** Editors of single values. */
+import type { JsonValue } from "@bufbuild/protobuf";
 import { Checkbox, NativeSelect, Textarea, TextInput } from "@mantine/core";
-import { getDefaultRegistry } from "@rjsf/core";
-import type { Field, FieldProps, RegistryFieldsType, RJSFSchema } from "@rjsf/utils";
 import { parse } from "lossless-json";
-import { useEffect, useState } from "react";
+import { useState } from "react";
 import { DateField } from "./DateField";
 import { FileField } from "./FileField";
 import { exactNumber } from "./numbers";
+import { choicesOf, isObject, same, type Schema } from "./schema";
 
-const { ObjectField } = getDefaultRegistry().fields as unknown as { ObjectField: Field<{ uri?: string }> };
+export interface FieldProps {
+  id: string;
+  name: string;
+  /** The name is only for screen readers. */
+  unlabelled?: boolean;
+  /** It is inside an object that replaces a default, so its own fields have the defaults of their class. */
+  replaced?: boolean;
+  schema: Schema;
+  value: JsonValue;
+  onChange: (value: JsonValue) => void;
+}
 
 const EXAMPLES: Partial<Record<string, string>> = {
   datetime: "2030-01-31T09:00:00Z",
@@ -17,86 +28,64 @@ const EXAMPLES: Partial<Record<string, string>> = {
   binary: "Base64",
 };
 
-function labelled({ fieldPathId, name, schema }: Pick<FieldProps, "fieldPathId" | "name" | "schema">) {
-  const inList = typeof fieldPathId.path.at(-1) === "number";
-  return { id: fieldPathId.$id, [inList ? "aria-label" : "label"]: name, description: schema.description };
+export function labelled({ id, name, unlabelled, schema }: Omit<FieldProps, "value" | "onChange">) {
+  return unlabelled ? { id, "aria-label": name } : { id, label: name, description: schema.description };
 }
 
-/** The built-in field would round 64-bit integers. */
-function ExactNumber(props: FieldProps<number | string>) {
-  const { formData, schema, onChange, fieldPathId } = props;
+const asText = (value: JsonValue | undefined) => (typeof value === "string" ? value : JSON.stringify(value));
+
+/** Keeps the digits of 64-bit integers. */
+export function NumberField({ value, onChange, ...field }: FieldProps) {
   const [typed, setTyped] = useState<string>();
   return (
     <TextInput
-      {...labelled(props)}
-      placeholder={String(schema.type)}
-      value={typed ?? formData ?? ""}
+      {...labelled(field)}
+      placeholder={field.schema.type}
+      value={typed ?? asText(value ?? "")}
       onBlur={() => setTyped(undefined)}
-      onChange={({ target: { value } }) => {
-        setTyped(value);
-        onChange(value.trim() ? exactNumber(value.trim()) : undefined, fieldPathId.path);
+      onChange={({ target }) => {
+        setTyped(target.value);
+        onChange(target.value.trim() && exactNumber(target.value.trim()));
       }}
     />
   );
 }
 
-/** Keeps line breaks, time zones and the empty string, which the built-in widgets drop. */
-function ExactText(props: FieldProps<string>) {
-  const { formData, schema, onChange, fieldPathId } = props;
-  const options = schema.enum as string[] | undefined;
-  if (schema.format?.startsWith("date"))
-    return (
-      <DateField
-        {...labelled(props)}
-        placeholder={EXAMPLES[schema.format]}
-        withTime={schema.format !== "date"}
-        value={String((formData as string | number | undefined) ?? "")}
-        onChange={(value) => onChange(value, fieldPathId.path)}
-      />
-    );
-  if (options)
-    return (
-      <NativeSelect
-        {...labelled(props)}
-        size="sm"
-        data={options.includes(formData ?? "") ? options : [formData ?? "", ...options]}
-        value={formData ?? ""}
-        onChange={({ target }) => onChange(target.value, fieldPathId.path)}
-      />
-    );
+/** Keeps line breaks and time zones. */
+export function TextField({ value, onChange, ...field }: FieldProps) {
+  const { format = "" } = field.schema;
+  const input = { ...labelled(field), placeholder: EXAMPLES[format], value: asText(value ?? "") };
+  if (format.startsWith("date")) return <DateField {...input} withTime={format !== "date"} onChange={onChange} />;
+  return <Textarea {...input} autosize maxRows={8} onChange={({ target }) => onChange(target.value)} />;
+}
+
+export function ChoiceField({ value, onChange, ...field }: FieldProps) {
+  const choices = choicesOf(field.schema) ?? [];
+  const options = choices.some((choice) => same(choice, value)) ? choices : [value ?? "", ...choices];
   return (
-    <Textarea
-      {...labelled(props)}
-      autosize
-      maxRows={8}
-      placeholder={EXAMPLES[schema.format ?? ""]}
-      value={formData ?? ""}
-      onChange={({ target }) => onChange(target.value, fieldPathId.path)}
+    <NativeSelect
+      {...labelled(field)}
+      size="sm"
+      data={options.map((option, index) => ({ value: String(index), label: asText(option) }))}
+      value={Math.max(
+        options.findIndex((option) => same(option, value)),
+        0,
+      )}
+      onChange={({ target }) => onChange(options[Number(target.value)] ?? null)}
     />
   );
 }
 
-/** An unticked box means false, not missing. */
-function Flag(props: FieldProps<boolean>) {
-  const { formData, onChange, fieldPathId } = props;
-  useEffect(() => {
-    if (formData === undefined) onChange(false, fieldPathId.path);
-  }, [formData, onChange, fieldPathId]);
-  return (
-    <Checkbox
-      {...labelled(props)}
-      checked={!!formData}
-      onChange={({ target }) => onChange(target.checked, fieldPathId.path)}
-    />
-  );
+export function FlagField({ value, onChange, ...field }: FieldProps) {
+  return <Checkbox {...labelled(field)} checked={!!value} onChange={({ target }) => onChange(target.checked)} />;
 }
 
-function Untyped(props: FieldProps<unknown>) {
-  const [text, setText] = useState(() => JSON.stringify(props.formData));
+export function JsonField({ value, onChange, ...field }: FieldProps) {
+  const [text, setText] = useState(() => JSON.stringify(value));
   function edit(input: HTMLTextAreaElement) {
     setText(input.value);
     try {
-      props.onChange(parse(input.value, null, exactNumber), props.fieldPathId.path);
+      onChange(parse(input.value, null, exactNumber) as JsonValue);
       input.setCustomValidity("");
     } catch (error) {
       input.setCustomValidity(String(error));
@@ -104,7 +93,7 @@ function Untyped(props: FieldProps<unknown>) {
   }
   return (
     <Textarea
-      {...labelled(props)}
+      {...labelled(field)}
       autosize
       maxRows={8}
       placeholder="JSON"
@@ -115,25 +104,16 @@ function Untyped(props: FieldProps<unknown>) {
 }
 
 /** Files, folders and data frames need only their URI. */
-function ObjectOrStored(props: FieldProps<{ uri?: string }>) {
-  const { formData, schema, onChange, fieldPathId } = props;
-  if (schema.format === "json") return <Untyped {...(props as FieldProps<unknown>)} />;
-  if (schema.format !== "blob" && schema.format !== "structured-dataset") return <ObjectField {...props} />;
-  const fixed = (name: string) => (schema.properties?.[name] as RJSFSchema | undefined)?.default as string | undefined;
-  const suffix = schema.format === "blob" ? "" : `.${fixed("format") || "parquet"}`;
+export function StoredField({ value, onChange, ...field }: FieldProps) {
+  const { format, properties } = field.schema;
+  const stored = isObject(value) ? value : {};
+  const suffix = format === "blob" ? "" : `.${asText(properties?.format?.default ?? "") || "parquet"}`;
   return (
     <FileField
-      {...labelled(props)}
-      suffix={fixed("dimensionality") === "MULTIPART" ? undefined : suffix}
-      value={formData?.uri ?? ""}
-      onChange={(uri) => onChange({ ...formData, uri }, fieldPathId.path)}
+      {...labelled(field)}
+      suffix={properties?.dimensionality?.default === "MULTIPART" ? undefined : suffix}
+      value={asText(stored.uri ?? "")}
+      onChange={(uri) => onChange({ ...stored, uri })}
     />
   );
 }
-
-export const FIELDS: RegistryFieldsType = {
-  NumberField: ExactNumber,
-  StringField: ExactText,
-  BooleanField: Flag,
-  ObjectField: ObjectOrStored,
-};

@@ -15,7 +15,8 @@ from google.protobuf.struct_pb2 import ListValue, Struct
 
 from wingbeat.control.data import blobs
 from wingbeat.control.deployments.triggers import TriggerApi
-from wingbeat.control.forms.schemas import Schema, schema_of, type_of
+from wingbeat.control.forms.defaults import value_in, withhold_defaults
+from wingbeat.control.forms.schemas import schema_of, type_of
 from wingbeat.control.forms.values import to_json, to_literal
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import InvalidRequest
@@ -79,6 +80,7 @@ def _form(variables: Any, literals: dict[str, Any]) -> Any:
     for entry in variables.variables:
         with _input(entry.key):
             field = schema_of(entry.value.type)
+            withhold_defaults(field)
             if entry.value.description:
                 field["description"] = entry.value.description
             if entry.key in literals:
@@ -103,14 +105,8 @@ def _from_form(form: Any) -> list[Any]:
         raise InvalidRequest("the form has no properties; start from the result of TaskSpecToLaunchFormJson")
     for name, field in sorted(fields.items()):
         with _input(name):
-            literals.append(NamedLiteral(name=name, value=to_literal(_default(field), type_of(field))))
+            literals.append(NamedLiteral(name=name, value=to_literal(value_in(field), type_of(field))))
     return literals
-
-
-def _default(schema: Schema) -> Any:
-    if "default" in schema or "properties" not in schema:
-        return schema.get("default")
-    return {name: _default(each) for name, each in schema["properties"].items() if {"default", "properties"} & {*each}}
 
 
 def _unpack(value: Any) -> Any:
