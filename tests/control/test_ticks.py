@@ -5,16 +5,20 @@ from functools import partial
 
 import pytest
 from connectrpc.errors import ConnectError
+from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskIdentifier, TaskTrigger
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from prometheus_client import REGISTRY
 
+from wingbeat.auth import Principal, Role, acting_as
+from wingbeat.control.data.grants import take_grant
 from wingbeat.control.deployments import ticks as ticks_module
 from wingbeat.control.deployments.backfiller import Backfiller
 from wingbeat.control.deployments.backfills import BackfillRequest, Backfills
 from wingbeat.control.deployments.scheduler import Scheduler
 from wingbeat.control.deployments.ticks import Ticks, irregular_ticks
 from wingbeat.control.rpc.errors import ControlError
+from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_SERIAL_TRIGGER
 
 KEY = ("local", "default", "development", "env.main", "minutely")
@@ -193,6 +197,43 @@ async def test_a_backfill_of_a_deleted_trigger_fails_and_says_why(rig):
     await rig.sql("UPDATE triggers SET deleted = 1")
     ended = await rig.settle(backfill)
     assert ended.state == "failed" and "trigger 'minutely'" in ended.error
+
+
+async def test_a_failed_backfill_records_how_its_started_runs_end(rig):
+    await rig.deploy()
+    backfill = await rig.backfill(concurrency=2)
+    await rig.settle(backfill)
+    await rig.sql("UPDATE triggers SET deleted = 1")
+    for (run, _), counts in zip(await rig.runs(), ({"succeeded": 1, "running": 1}, {"succeeded": 2}), strict=True):
+        await rig.sql("UPDATE actions SET phase = ? WHERE run = ?", int(ActionPhase.SUCCEEDED), run)
+        ended = await rig.settle(backfill)
+        assert (ended.state, ended.counts) == ("failed", {**counts, "cancelled": 3})
+        assert "trigger 'minutely'" in ended.error
+
+
+@pytest.mark.parametrize(
+    ("roles", "readable"),
+    [({}, []), ({"beta": Role.VIEWER}, ["beta"]), ({"*": Role.VIEWER}, ["beta", "gamma"])],
+)
+async def test_a_backfill_reads_the_triggers_paths_that_its_user_may_read(rig, monkeypatch, roles, readable):
+    monkeypatch.setattr(rig.plane.storage, "isolated_domains", ("development",))
+    monkeypatch.setattr(rig.plane.control.grants, "_storage", rig.plane.storage)
+    monkeypatch.setattr(rig.plane.control.submission._grants, "_storage", rig.plane.storage)
+    spec, trigger = rig.make.task_spec(), TaskTrigger(name="minutely")
+    trigger.automation_spec.schedule.cron.expression = "* * * * *"
+    trigger.spec.inputs.CopyFrom(rig.make.inputs(n=8))
+    for project in ("beta", "gamma"):
+        spec.task_template.interface.inputs.variables.add(key=project).value.type.blob.SetInParent()
+        uri = rig.plane.storage.join("raw", project, "development", "file")
+        trigger.spec.inputs.literals.add(name=project).value.scalar.blob.uri = uri
+    id = TaskIdentifier(project="default", domain="development", name="env.main", version="v1")
+    await rig.plane.tasks.deploy_task(DeployTaskRequest(task_id=id, spec=spec, triggers=[trigger]))
+    with acting_as(Principal("bob", {"default": Role.RUNNER, **roles})):
+        backfill = await rig.backfill()
+    assert (await rig.settle(backfill)).error == ""
+    ((run_spec,),) = await rig.plane.db.read(lambda c: c.query("SELECT run_spec FROM actions"))
+    granted = take_grant(RunSpec.FromString(bytes(run_spec)).annotations.values).read
+    assert list(granted) == [f"raw/{project}/development/file" for project in readable]
 
 
 async def test_a_fixed_rate_is_backfilled_before_its_deployment(rig):

@@ -10,6 +10,8 @@ import logging
 from collections.abc import Callable
 from typing import NamedTuple
 
+import msgspec
+
 from wingbeat.auth import UNRESTRICTED, Principal, Role, acting_as
 from wingbeat.control.deployments.backfills import ACTIVE, TOPIC, State, TimeState
 from wingbeat.control.deployments.overlap import ANNOTATION_OVERLAP
@@ -27,6 +29,11 @@ from wingbeat.resources import ROOT_ACTION, ActionPhase, RunId
 log = logging.getLogger(__name__)
 
 _UNFINISHED = "state IN ('pending', 'running')"
+_FAILED_WITH_RUNS = (
+    "state = 'failed' AND "
+    "EXISTS (SELECT 1 FROM backfill_times t WHERE t.backfill = backfills.id AND t.state = 'running')"
+)
+"""A backfill that has failed starts nothing more, but the runs that it has started go on."""
 
 
 class _Backfill(NamedTuple):
@@ -35,6 +42,15 @@ class _Backfill(NamedTuple):
     state: State
     concurrency: int
     user: str
+    readable: str
+    """The projects that its user could read when it was created, as JSON."""
+
+    @property
+    def principal(self) -> Principal:
+        if not self.user:
+            return UNRESTRICTED
+        roles = dict.fromkeys(msgspec.json.decode(self.readable, type=list[str]), Role.VIEWER)
+        return Principal(self.user, {**roles, self.trigger[1]: Role.RUNNER})
 
 
 class _Time(NamedTuple):
@@ -70,11 +86,14 @@ class Backfiller:
 
     async def reconcile(self) -> float:
         """One step of every unfinished backfill. Returns the seconds until the next is needed."""
-        sql = "SELECT id, state, concurrency, created_by, org, project, domain, task_name, name FROM backfills"
-        rows = await self._db.read(lambda c: c.query(f"{sql} WHERE {ACTIVE} ORDER BY created_at"))
+        sql = (
+            "SELECT id, state, concurrency, created_by, readable, org, project, domain, task_name, name FROM backfills "
+            f"WHERE {ACTIVE} OR ({_FAILED_WITH_RUNS}) ORDER BY created_at"
+        )
+        rows = await self._db.read(lambda c: c.query(sql))
         self._busy, wait = bool(rows), LONGEST
         for row in rows:
-            backfill = _Backfill(row[0], row[4:], *row[1:4])
+            backfill = _Backfill(row[0], row[5:], *row[1:5])
             try:
                 wait = 0.0 if await self._advance(backfill) else wait
             except PERMANENT as error:
@@ -102,7 +121,7 @@ class Backfiller:
                 await self._start(backfill, time)
                 await self._set(backfill, time, "running")
                 running += 1
-        if not ended and not running:
+        if not ended and not running and backfill.state != "failed":
             await self._end(backfill, "finished" if backfill.state == "running" else "cancelled")
         return ended
 
@@ -114,8 +133,7 @@ class Backfiller:
         request.run_spec.CopyFrom(trigger.spec.run_spec)
         request.run_spec.labels.values[LABEL_BACKFILL] = backfill.id
         request.run_spec.annotations.values[ANNOTATION_OVERLAP] = "allow"  # Its own concurrency limit applies.
-        user = Principal(backfill.user, {backfill.trigger[1]: Role.RUNNER}) if backfill.user else UNRESTRICTED
-        with acting_as(user), contextlib.suppress(Exists):
+        with acting_as(backfill.principal), contextlib.suppress(Exists):
             await self._runs.create_run(request)
         crash_point("backfill.run-created")
 

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from wingbeat.auth import caller
+from wingbeat.auth import Principal, caller
 from wingbeat.control.deployments.backfill_plan import resolve_trigger, succeeded_times, times_in_range
 from wingbeat.control.deployments.ticks import run_name
 from wingbeat.control.deployments.triggers import KEY, Key
@@ -80,7 +80,7 @@ class Backfills:
         """Repeating the request of an unfinished backfill returns that one, so a client may retry after a crash."""
         key, times = await self._db.read(lambda c: _plan(c, request))
         if not request.dry_run:
-            user = caller().name
+            user = caller()
             return await self._db.write(lambda c: _insert(c, key, times, request, user))
         counts = {state: sum(each.state == state for each in times) for state in {each.state for each in times}}
         span = times[0].due, times[-1].due
@@ -111,7 +111,7 @@ def _plan(c: Connection, request: BackfillRequest) -> tuple[Key, list[BackfillTi
     return key, [BackfillTime(due, "skipped" if due in done else "pending") for due in times]
 
 
-def _insert(c: Connection, key: Key, times: list[BackfillTime], request: BackfillRequest, user: str) -> Backfill:
+def _insert(c: Connection, key: Key, times: list[BackfillTime], request: BackfillRequest, user: Principal) -> Backfill:
     first, last = to_micros(times[0].due), to_micros(times[-1].due)
     for id, *same in c.query(f"SELECT id, first_at, last_at, state FROM backfills WHERE {KEY} AND {ACTIVE}", key):
         if same != [first, last, "running"]:
@@ -122,11 +122,11 @@ def _insert(c: Connection, key: Key, times: list[BackfillTime], request: Backfil
         c.execute("UPDATE backfills SET concurrency = ? WHERE id = ?", (request.concurrency, id))
         c.notify(TOPIC, "")
         return _get(c, request.scope, id)
-    id = f"b{secrets.token_hex(5)}"
+    id, readable = f"b{secrets.token_hex(5)}", msgspec.json.encode(list(user.roles)).decode()
     c.execute(
         "INSERT INTO backfills (id, org, project, domain, task_name, name, first_at, last_at, concurrency, state, "
-        "error, created_by, created_at) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, 'running', '', ?, ?)",
-        (id, *key, first, last, request.concurrency, user, to_micros(now())),
+        "error, created_by, created_at, readable) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, 'running', '', ?, ?, ?)",
+        (id, *key, first, last, request.concurrency, user.name, to_micros(now()), readable),
     )
     c.executemany(
         "INSERT INTO backfill_times (backfill, due_at, run, state) VALUES (?, ?, ?, ?)",
