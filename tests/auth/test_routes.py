@@ -147,3 +147,20 @@ def test_a_path_without_a_rule_is_refused_to_everyone(team, path):
     refused = team.http.get(path, headers=bearer(team.owner))
     assert (refused.status_code, refused.text) == (404, f"this server does not serve {path}\n")
     assert team.http.get(path).status_code == 401
+
+
+@pytest.mark.parametrize(
+    ("path", "status", "title", "reason"),
+    [
+        ("/v2/users", 403, "Access denied", "admin role in all projects"),
+        ("/v2/domain/development/project/other/runs", 403, "Access denied", "viewer role in project"),
+        (f"/v2/domain/development/project/{PROJECT}/runs/none/debugger", 403, "Access denied", "runner role"),
+        ("/v2/<b>typo", 404, "Page not found", "/v2/&lt;b&gt;typo"),
+    ],
+)
+def test_a_browser_is_refused_with_a_page(team, callers, path, status, title, reason):
+    page = team.http.get(path, headers={**bearer(callers["viewer"]), "accept": "text/html"})
+    assert (page.status_code, page.headers["content-type"]) == (status, "text/html; charset=utf-8")
+    assert [part for part in (f"<h1>{title}</h1>", reason, 'href="/"', "Log out") if part not in page.text] == []
+    plain = team.http.get(path, headers=bearer(callers["viewer"]))
+    assert (plain.status_code, plain.headers["content-type"]) == (status, "text/plain; charset=utf-8")

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 from connectrpc.code import Code
 
-from wingbeat.auth import Denied, Principal, Unauthenticated
+from wingbeat.auth import Denied, Principal, Unauthenticated, acting_as
 from wingbeat.auth.audit import AuditLog
 from wingbeat.auth.authenticator import Authenticator, Credentials
 from wingbeat.auth.rules import RPC_RULES
@@ -19,9 +19,10 @@ from wingbeat.auth.throttle import Throttled
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.execution.credentials import CALLER_PREFIX, PREFIX
 from wingbeat.server.access.connection import Client, current_client, read_client
+from wingbeat.server.console.site import Problem, error_page
 from wingbeat.server.web.application import Dispatch
 from wingbeat.server.web.asgi import Message, Receive, Scope, Send, buffered, refuse
-from wingbeat.server.web.responses import redirect, split_path
+from wingbeat.server.web.responses import Request, redirect, split_path
 from wingbeat.server.web.routing import Route
 from wingbeat.stores import Unavailable
 
@@ -36,6 +37,13 @@ REFUSALS: dict[type[Exception], tuple[int, Code]] = {
     Throttled: (429, Code.RESOURCE_EXHAUSTED),
     DatabaseUnavailable: (503, Code.UNAVAILABLE),
     Unavailable: (503, Code.UNAVAILABLE),
+}
+_TITLES = {
+    401: "Login required",
+    403: "Access denied",
+    404: "Page not found",
+    429: "Too many failed logins",
+    503: "The server is unavailable",
 }
 NEEDS_TLS = "this server accepts credentials only over TLS; use its https:// address"
 
@@ -86,6 +94,7 @@ class Guard:
             elif route and route.audited:
                 return await self._signal(client, scope, receive, send, dispatch)
             return await dispatch(ANONYMOUS, scope, receive, send)
+        principal = ANONYMOUS
         try:
             if not client.private and not client.credentials.bearer.startswith((PREFIX, CALLER_PREFIX)):
                 raise Denied(NEEDS_TLS)
@@ -99,11 +108,12 @@ class Guard:
                 if rule.role is not None and not rule.filtered:
                     principal.require(rule.role, project, path[:200])
         except tuple(REFUSALS) as error:
-            return await self._refuse(error, scope, receive, send)
+            return await self._refuse(error, principal, scope, receive, send)
         if rule is None:
             # The SDK falls back to older services when it gets `unimplemented`.
             status, code = (501, Code.UNIMPLEMENTED) if is_rpc else (404, Code.NOT_FOUND)
-            return await refuse(scope, receive, send, status, code, f"this server does not serve {path[:200]}")
+            message = f"this server does not serve {path[:200]}"
+            return await _refuse_as(principal, scope, receive, send, status, code, message)
         if rule.changes:
             return await dispatch(principal, scope, receive, send)  # Never interrupted halfway.
         task = asyncio.current_task()
@@ -128,7 +138,7 @@ class Guard:
         # Only accepted signals: anyone could fill the log with refused ones.
         await dispatch(principal, scope, receive, lambda sent: (audited if sent.get("status") == 200 else send)(sent))
 
-    async def _refuse(self, error: Exception, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _refuse(self, error: Exception, principal: Principal, scope: Scope, receive: Receive, send: Send) -> None:
         status, code = next(answer for kind, answer in REFUSALS.items() if isinstance(error, kind))
         if status == 401 and (url := self.login_url(scope)):
             return await redirect(url).send(send)
@@ -138,7 +148,7 @@ class Guard:
                 message["headers"].append((b"www-authenticate", b"Bearer"))
             await send(message)
 
-        return await refuse(scope, receive, challenge, status, code, str(error))
+        return await _refuse_as(principal, scope, receive, challenge, status, code, str(error))
 
     def _audited(self, send: Send, principal: Principal, client: Client, path: str, project: str, body: bytes) -> Send:
         async def record_and_send(message: Message) -> None:
@@ -179,6 +189,18 @@ class Guard:
         if all(now.may(role, project) for project, role in before.roles.items()):
             return None
         return Unauthenticated(f"the roles of {before.name} have changed; repeat the request")
+
+
+async def _refuse_as(
+    principal: Principal, scope: Scope, receive: Receive, send: Send, status: int, code: Code, message: str
+) -> None:
+    """A browser gets an error page, from which its user can go back or log out."""
+    request = Request.of(scope)
+    if request.method != "GET" or not request.for_people:
+        return await refuse(scope, receive, send, status, code, message)
+    with acting_as(principal):
+        page = error_page(request, Problem(status, _TITLES.get(status, "Request refused"), message))
+    return await page(scope, receive, send)
 
 
 def _project_in(body: bytes, *, whole: bool) -> str:

@@ -10,6 +10,7 @@ from wingbeat.apps.service import AppServing
 from wingbeat.auth import Denied, caller
 from wingbeat.control.rpc.errors import NotNow
 from wingbeat.resources import DEFAULT_ORG, RunId
+from wingbeat.server.console.site import Problem
 from wingbeat.server.web.asgi import TEXT
 from wingbeat.server.web.responses import PAGE_POLICY, Request, Response, text_response
 
@@ -31,8 +32,10 @@ class Debugger:
             session.authorize(caller())
             await self.apps.keeper.ready()
             await self.expose(session)
-        except (Denied, NotNow) as error:
-            return text_response(f"{error}\n", 403 if isinstance(error, Denied) else 503)
+        except Denied as error:
+            raise Problem(403, "Access denied", str(error)) from None
+        except NotNow as error:
+            return text_response(f"{error}\n", 503)
         addresses = self.apps.settings.addresses
         url = f"{addresses.by_name(session.label) or addresses.public(session.app, session.label)}/"
         url += "".join(f"#key={key}" for key in session.keys)
