@@ -90,10 +90,15 @@ def test_launch_from_the_form_and_rerun_from_json(page):
 
 def test_toggle_a_trigger_and_rerun_its_run_for_another_time(page, shop):
     page.goto(f"{PROJECT}/triggers/shop.audit/leap-day")
-    expect(page.locator("time").first).to_have_attribute("datetime", re.compile("-02-29T06:00:00Z"))
+    expect(table_row(page, "0 6 29 2 *").locator("time").first).to_have_attribute(
+        "datetime", re.compile("-02-29T06:00:00Z")
+    )
     for upcoming in (0, 3):
         page.get_by_role("switch").press("Space")
-        expect(page.locator("time")).to_have_count(upcoming)
+        expect(table_row(page, "0 6 29 2 *").locator("time")).to_have_count(upcoming)
+    changes = ["Activated by hand", "Deactivated by hand", "Activated by a deployment"]
+    expect(region(page, "History").locator("tbody tr")).to_contain_text(changes)
+    expect(region(page, "History")).to_contain_text("holds until a deployment changes")
     fired = {
         "runId": {**SCOPE, "name": "fired"},
         "triggerName": {**SCOPE, "taskName": "shop.audit", "name": "leap-day"},

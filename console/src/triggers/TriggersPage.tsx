@@ -4,6 +4,7 @@ import { RunList } from "../runs/RunList";
 import { Page, Section } from "../ui/layout";
 import { Empty, Loaded } from "../ui/states";
 import { Backfills } from "./Backfills";
+import { History } from "./History";
 import { IrregularTicks } from "./IrregularTicks";
 import { Overlap } from "./Overlap";
 import { TriggerTable } from "./TriggerTable";
@@ -21,6 +22,7 @@ export default function TriggersPage() {
       {shown && <Overlap {...shown} />}
       {shown && !shown.on_artifact && <Backfills {...shown} />}
       {name && <IrregularTicks trigger={`${task}/${name}`} />}
+      {shown && <History trigger={`${task}/${name}`} />}
       {name && (
         <Section title="Runs">
           <RunList of={{ task, trigger: name }} empty={<Empty title="This trigger has started no runs." />} />

@@ -143,8 +143,9 @@ class ControlPlane:
         data = DataProxyApi(
             storage, links, records, self.specs, self.projects, self.submission, tracked, logs or NoLogs(), settings
         )
-        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed, settings.mode, self.grants)
-        tasks = TaskApi(db, self.projects, user, self.scheduler.changed, settings.mode, self.grants)
+        keep = settings.keep_trigger_state
+        triggers = TriggerApi(db, self.projects, user, self.scheduler.changed, settings.mode, self.grants, keep)
+        tasks = TaskApi(db, self.projects, user, self.scheduler.changed, settings.mode, self.grants, keep)
         runs = RunApi(
             self.submission,
             records,

@@ -44,6 +44,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a watch may be silent; clients that are gone are noticed by it."""
     upload_seconds: int = 3600
     """The longest life of a signed URL."""
+    keep_trigger_state: bool = False
+    """A deployment activates or deactivates a trigger only if it changes the declared state."""
 
     @property
     def runs_pods(self) -> bool:

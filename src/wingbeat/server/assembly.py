@@ -287,6 +287,7 @@ class Assembly(ABC):
             default_project=settings.project,
             domains=tuple((name, name.capitalize()) for name in settings.domains),
             catch_up=settings.catch_up,
+            keep_trigger_state=settings.trigger_state == "keep",
             queues=tuple(settings.limits_by_queue),
             overlap_by_queue=settings.overlap_by_queue,
             log_links=settings.links_by_name,

@@ -106,7 +106,9 @@ class TaskApi(TaskService):  # type: ignore[misc]
         triggers_changed: Callable[[], Awaitable[None]],
         mode: Mode = Mode.MACHINE,
         grants: Grants | None = None,
+        keep_trigger_state: bool = False,
     ) -> None:
+        self._keep_trigger_state = keep_trigger_state
         self._grants = grants or Grants()
         self._mode = mode
         self._db = db
@@ -169,7 +171,7 @@ class TaskApi(TaskService):  # type: ignore[misc]
                     raise missing_task(target)
                 stored = _trigger_spec(trigger.spec, target.version)
                 carry_over(trigger, stored)
-                put_trigger(c, key, stored, automation, user)
+                put_trigger(c, key, stored, automation, user, keep_state=self._keep_trigger_state)
 
         await self._db.write(job)
         await self._triggers_changed()

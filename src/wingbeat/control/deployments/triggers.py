@@ -74,21 +74,29 @@ Key = tuple[str, str, str, str, str]
 # --- on a connection, for deployments of tasks too
 
 
-def put_trigger(c: Connection, key: Key, spec: Any, automation: Any, by: str, expected: int = 0) -> None:
-    """Store a trigger, as its next revision. `expected`, when not 0, is the revision that must be there."""
+def put_trigger(
+    c: Connection, key: Key, spec: Any, automation: Any, by: str, expected: int = 0, *, keep_state: bool = False
+) -> None:
+    """Store a trigger, as its next revision. `expected`, when not 0, is the revision that must be there.
+
+    The stored `spec` has the declared state, and the column `active` the actual one. With `keep_state`, the actual
+    state changes only if the declared one does."""
     at = now_micros()
     rows = c.query(f"SELECT revision, active, updated_at FROM triggers WHERE {KEY}", key)
     revision = rows[0][0] if rows else 0
     if expected and expected != revision:
         raise Stale(f"the trigger {key[4]!r} is at revision {revision}, not {expected}; read it again")
-    updated = rows[0][2] if rows and bool(rows[0][1]) == spec.active else at
+    active = spec.active
+    if keep_state and (declared := _declared(c, key)) is not None and declared.active == spec.active:
+        active = bool(rows[0][1])
+    updated = rows[0][2] if rows and bool(rows[0][1]) == active else at
     c.execute(f"DELETE FROM triggers WHERE {KEY}", key)
     c.execute(
         f"INSERT INTO triggers ({_COLUMNS}, deleted) VALUES ({', '.join('?' * 18)}, 0)",
         (
             *key,
             revision + 1,
-            int(spec.active),
+            int(active),
             spec.task_version,
             automation.type,
             spec.SerializeToString(deterministic=True),
@@ -103,6 +111,12 @@ def put_trigger(c: Connection, key: Key, spec: Any, automation: Any, by: str, ex
         ),
     )
     _note(c, key, TriggerRevisionAction.TRIGGER_REVISION_ACTION_DEPLOY)
+
+
+def _declared(c: Connection, key: Key) -> TriggerSpec | None:
+    """The specification of a live trigger, with the state that it was deployed with."""
+    rows = c.query(f"SELECT spec FROM triggers WHERE {KEY} AND deleted = 0", key)
+    return TriggerSpec.FromString(bytes(rows[0][0])) if rows else None
 
 
 def note_fired(c: Connection, key: Key, due: dt.datetime, trouble: str) -> None:
@@ -137,10 +151,10 @@ def delete_trigger(c: Connection, key: Key, by: str) -> None:
 
 def set_overlap(c: Connection, key: Key, policy: str, by: str) -> None:
     """Unlike a deployment, this keeps the trigger's owner and the time that it last fired. Raises Missing."""
-    if (trigger := find_trigger(c, key)) is None:
+    if (declared := _declared(c, key)) is None:
         raise missing_trigger(key)
-    trigger.spec.run_spec.annotations.values[ANNOTATION_OVERLAP] = policy
-    spec = trigger.spec.SerializeToString(deterministic=True)
+    declared.run_spec.annotations.values[ANNOTATION_OVERLAP] = policy
+    spec = declared.SerializeToString(deterministic=True)
     c.execute(f"UPDATE triggers SET spec = ?, updated_by = ?, revision = revision + 1 WHERE {KEY}", (spec, by, *key))
     _note(c, key, TriggerRevisionAction.TRIGGER_REVISION_ACTION_DEPLOY)
 
@@ -241,8 +255,10 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         changed: Callable[[], Awaitable[None]],
         mode: Mode = Mode.MACHINE,
         grants: Grants | None = None,
+        keep_state: bool = False,
     ) -> None:
         """`changed` is called when triggers have changed."""
+        self._keep_state = keep_state
         self._mode = mode
         self._grants = grants or Grants()
         self._db = db
@@ -265,7 +281,7 @@ class TriggerApi(TriggerService):  # type: ignore[misc]
         user, expected = caller_name(self._user), request.revision
 
         def job(c: Connection) -> Any:
-            put_trigger(c, key, request.spec, automation, user, expected)
+            put_trigger(c, key, request.spec, automation, user, expected, keep_state=self._keep_state)
             return find_trigger(c, key)
 
         trigger = await self._db.write(job)

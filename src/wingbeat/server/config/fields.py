@@ -210,6 +210,12 @@ class ControlPlaneFields:
     catch_up: int = Field(
         1, ge=0, description="Missed runs per schedule to catch up on after downtime. The most recent ones are started."
     )
+    trigger_state: Literal["auto", "keep", "overwrite"] = Field(
+        "auto",
+        description="What a deployment does to a trigger that was activated or deactivated by hand. keep: nothing, "
+        "unless it changes `auto_activate`. overwrite: it restores `auto_activate`, as Flyte does. auto: keep for a "
+        "new data folder of `wingbeat up`, otherwise overwrite.",
+    )
     deliveries: Annotated[Links, _checked(quantities.parse_deliveries)] = Field(
         (),
         description="Named notification targets: NAME=URL,... A URL is a Slack-compatible webhook, a Teams Workflows "

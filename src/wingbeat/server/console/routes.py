@@ -39,7 +39,15 @@ from wingbeat.server.console.server_status import ServerMonitor
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.story import Story
 from wingbeat.server.console.timeline import ActionPage, actions
-from wingbeat.server.console.triggers import OverlapRequest, Trigger, change_overlap, ticks, triggers
+from wingbeat.server.console.triggers import (
+    OverlapRequest,
+    Trigger,
+    TriggerHistory,
+    change_overlap,
+    ticks,
+    trigger_history,
+    triggers,
+)
 from wingbeat.server.console.uploads import MAX_UPLOAD, Uploads
 from wingbeat.server.web import openapi
 from wingbeat.server.web.asgi import HTTP_STATUS
@@ -100,6 +108,9 @@ class Console:
     async def triggers(self, query: q.TriggersQuery) -> list[Trigger]:
         return await triggers(self.db, query, self.settings.overlap_by_queue)
 
+    async def trigger_history(self, query: q.TicksQuery) -> TriggerHistory:
+        return await trigger_history(self.db, query, keeps_state=self.settings.trigger_state == "keep")
+
     async def overview(self, query: q.OverviewQuery) -> Overview:
         return await overview(self.db, self.budget, self.server, query)
 
@@ -142,6 +153,7 @@ V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))
 V1.json(GET, f"{IN}/file", viewer(), q.FileQuery, Response, lambda c, r: c.files.content(r))
 V1.json(GET, f"{IN}/triggers", viewer(), q.TriggersQuery, list[Trigger], Console.triggers)
+V1.json(GET, f"{IN}/trigger-history", viewer(), q.TicksQuery, TriggerHistory, Console.trigger_history)
 V1.json(GET, f"{IN}/ticks", viewer(), q.TicksQuery, list[Tick], lambda c, r: ticks(c.db, r))
 V1.json(GET, f"{IN}/app", viewer(), q.AppQuery, apps.AppDetails, lambda c, r: c.apps.details(r))
 V1.json(GET, f"{IN}/app-log", viewer(), q.AppQuery, list[apps.AppLogLine], lambda c, r: c.apps.log(r))

@@ -15,6 +15,7 @@ from wingbeat.control.deployments.backfill_plan import resolve_trigger
 from wingbeat.control.deployments.overlap import overlap_policy
 from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, stored_schedule
 from wingbeat.control.deployments.ticks import Tick, irregular_ticks
+from wingbeat.control.deployments.trigger_history import TriggerChange, trigger_changes
 from wingbeat.control.deployments.triggers import set_overlap
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.identity import process_user
@@ -48,6 +49,13 @@ class Trigger(TypedDict):
     irregular: dict[str, int]
 
 
+class TriggerHistory(TypedDict):
+    """`keeps_state`: the server runs with `--trigger-state keep`."""
+
+    keeps_state: bool
+    changes: list[TriggerChange]
+
+
 class OverlapRequest(msgspec.Struct, forbid_unknown_fields=True):
     """The policy holds until the trigger is deployed again."""
 
@@ -76,6 +84,11 @@ async def triggers(
 
 async def ticks(db: Database, query: TicksQuery) -> list[Tick]:
     return await db.read(lambda c: irregular_ticks(c, resolve_trigger(c, query.scope, query.trigger), query.limit))
+
+
+async def trigger_history(db: Database, query: TicksQuery, *, keeps_state: bool) -> TriggerHistory:
+    changes = await db.read(lambda c: trigger_changes(c, resolve_trigger(c, query.scope, query.trigger), query.limit))
+    return {"keeps_state": keeps_state, "changes": changes}
 
 
 def _trigger(row: tuple[Any, ...], overlap_by_queue: Mapping[str, str]) -> Trigger:
