@@ -6,11 +6,8 @@ from flyteidl2.task.task_definition_pb2 import TaskIdentifier, TaskTrigger
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.trigger import trigger_service_pb2 as pb
 
-from wingbeat.cli.up import _choose_trigger_state
 from wingbeat.control.deployments.trigger_history import trigger_changes
 from wingbeat.control.deployments.triggers import set_overlap
-from wingbeat.server.config.settings import Settings
-from wingbeat.server.local.folder import DataFolder
 
 KEY = ("local", "default", "development", "env.main", "nightly")
 NAME = TriggerName(project="default", domain="development", task_name="env.main", name="nightly")
@@ -51,18 +48,6 @@ async def play(plane, make, steps):
 )
 async def test_the_state_after_a_deployment(plane, make, steps, active):
     assert await play(plane, make, steps) is active
-
-
-@pytest.mark.parametrize(
-    ("used", "given", "chosen"),
-    [(False, "auto", "keep"), (True, "auto", "overwrite"), (True, "keep", "keep"), (False, "overwrite", "overwrite")],
-)
-def test_only_a_new_data_folder_keeps_the_state_by_default(tmp_path, used, given, chosen):
-    folder = DataFolder(tmp_path)
-    if used:
-        folder.keep_port(8090)
-    folder.prepare()
-    assert _choose_trigger_state(Settings(data_dir=tmp_path, trigger_state=given), folder).trigger_state == chosen
 
 
 async def changes(plane, limit=100):

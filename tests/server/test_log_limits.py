@@ -29,15 +29,10 @@ from wingbeat.server.local.folder import DataFolder
 AGES = (10, 100, 400)
 
 
-def add_entries(path: Path, *, upgraded: bool) -> None:
+def add_entries(path: Path) -> None:
     """One for each of `AGES`, in days."""
     with connect(str(path)) as tables:
-        tables.migrate([each for each in load() if each.number <= 19 or not upgraded])
-        tables.session.execute(
-            "INSERT INTO projects (org, id, name, description, labels, state, created_at, updated_at) "
-            "VALUES ('o', 'p', 'p', '', ?, 0, 0, 0)",
-            (b"{}",),
-        )
+        tables.migrate(load())
         for days in AGES:
             at = to_micros(dt.datetime.now(dt.UTC) - dt.timedelta(days=days))
             tables.session.execute("INSERT INTO audit_log VALUES (?, 'old', '', '', '', ?, 'ok')", (at, str(days)))
@@ -49,18 +44,9 @@ def kept_entries(path: Path) -> tuple[int, ...]:
     return tuple(sorted(int(days) for (days,) in rows))
 
 
-@pytest.mark.parametrize(
-    ("upgraded", "setting", "kept"),
-    [
-        (False, None, (10, 100)),
-        (False, "0", AGES),
-        (True, None, AGES),
-        (True, "30d", (10,)),
-        (True, "99999d", AGES),
-    ],
-)
-async def test_audit_entries_expire_by_default_only_in_new_installations(tmp_path, upgraded, setting, kept):
-    add_entries(path := tmp_path / "wingbeat.db", upgraded=upgraded)
+@pytest.mark.parametrize(("setting", "kept"), [("0", AGES), ("30d", (10,)), ("99999d", AGES)])
+async def test_audit_entries_expire(tmp_path, setting, kept):
+    add_entries(path := tmp_path / "wingbeat.db")
     database = await open_database(str(path))
     await AuditLog(database).prune(load_settings({"data_dir": tmp_path, "keep_audit": setting}).keep_audit)
     await database.close()
@@ -73,7 +59,7 @@ async def test_audit_entries_expire_on_postgresql(postgresql_url):
     audit = AuditLog(database)
     await audit.record("new", "", "login", "ok")
     await database.write(lambda c: c.execute("INSERT INTO audit_log VALUES (1, 'old', '', '', '', '', 'ok')"))
-    await audit.prune(None)
+    await audit.prune(86400)
     actors = [entry.actor for entry in await audit.entries()]
     await database.close()
     assert actors == ["new"]
@@ -82,7 +68,7 @@ async def test_audit_entries_expire_on_postgresql(postgresql_url):
 def test_a_server_prunes_the_audit_log(tmp_path):
     folder = DataFolder(tmp_path / "data")
     folder.prepare()
-    add_entries(folder.path / "wingbeat.db", upgraded=False)
+    add_entries(folder.path / "wingbeat.db")
     server = Server(folder.path, tmp_path / "home", "--auth", "--isolation", "host")
     try:
         server.up()

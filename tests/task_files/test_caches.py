@@ -6,7 +6,6 @@ import time
 import pytest
 
 from wingbeat.server.local.caches import Caches
-from wingbeat.server.local.folder import DataFolder
 
 MIB = 1 << 20
 FILES = {  # by days since their last use
@@ -40,13 +39,3 @@ async def test_a_link_in_a_cache_does_not_lead_the_removal_elsewhere(caches, tmp
     (caches.root / "b/huggingface").symlink_to(tmp_path / "elsewhere")
     await caches.trim(-1, set)
     assert (tmp_path / "elsewhere/models--old/blobs/1").exists() and not [*(caches.root / "b").iterdir()]
-
-
-@pytest.mark.parametrize("used", [False, True])
-def test_only_a_new_data_folder_gets_the_new_defaults(tmp_path, used):
-    if used:
-        (tmp_path / "wingbeat.db").touch()
-    for _ in range(2):
-        DataFolder(tmp_path).prepare()
-        assert DataFolder(tmp_path).has_new_defaults != used
-        (tmp_path / "wingbeat.db").touch()

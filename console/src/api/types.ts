@@ -144,8 +144,10 @@ export interface CacheSource {
   run: string;
 }
 
+/** `holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`. */
 export interface Capacity {
   budget?: BudgetUse;
+  holders?: Holder[];
   paused: ActionList;
   queues: Queue[];
   running: ActionList;
@@ -211,6 +213,16 @@ export interface File {
 export interface FileList {
   files: File[];
   total: number;
+}
+
+/** A run, an app, or the reusable workers of a project, which have no domain or name. */
+export interface Holder {
+  domain: string;
+  kind: "app" | "run" | "workers";
+  name: string;
+  project: string;
+  used: Amount;
+  user: string;
 }
 
 /** Repeat the request while `unread` actions remain. `truncated` says that more actions match. */
@@ -353,6 +365,7 @@ export interface Resources {
   log: LogPage;
   files: FileList;
   triggers: Trigger[];
+  "trigger-history": TriggerHistory;
   ticks: Tick[];
   app: AppDetails;
   "app-log": AppLogLine[];
@@ -395,6 +408,7 @@ export interface RunName {
 export interface RunPage {
   more: boolean;
   runs: Summary[];
+  token: string;
 }
 
 export interface Sample {
@@ -498,6 +512,23 @@ export interface Trigger {
   overlap: string;
   task: string;
   when: string;
+}
+
+/** `active` is the state afterwards, and `switched` whether that differs from the state before. */
+export interface TriggerChange {
+  revision: number;
+  at: string;
+  change: "deletion" | "deployment" | "overlap" | "switch";
+  by: string;
+  version: string;
+  active: boolean;
+  switched: boolean;
+}
+
+/** `keeps_state`: the server runs with `--trigger-state keep`. */
+export interface TriggerHistory {
+  changes: TriggerChange[];
+  keeps_state: boolean;
 }
 
 /** `problem` says why the latest measurement failed. */

@@ -13,7 +13,6 @@ from wingbeat.database.times import from_micros, to_micros
 
 log = logging.getLogger(__name__)
 MAX_FIELD = 500
-DEFAULT_KEEP_SECONDS = 365 * 86400.0
 PRUNE_SECONDS = 3600.0
 _BATCH = 5000
 
@@ -47,10 +46,7 @@ class AuditLog:
             log.error("could not store the audit entry %s: %s", printable, error)
 
     async def prune(self, keep: float | None) -> None:
-        """Delete entries older than `keep` seconds. 0 keeps all, and None is this installation's default."""
-        if keep is None:
-            kept = await self._db.read(lambda c: c.query("SELECT 1 FROM kept_defaults WHERE setting = 'keep_audit'"))
-            keep = 0 if kept else DEFAULT_KEEP_SECONDS
+        """Delete entries older than `keep` seconds. 0 or None keeps all."""
         if not keep:
             return
         before = int(max(0, to_micros(dt.datetime.now(dt.UTC)) - keep * 1e6))

@@ -13,7 +13,7 @@ from wingbeat.sdk.removal import remove_tree
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.local.folder import DataFolder
 
-KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation", "preloading", "defaults"})
+KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation", "preloading"})
 """Settings, and what clients know the server by."""
 
 

@@ -82,7 +82,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         if settings.auth:
             warn_of_passwords(arguments)
         configured = checked_values(settings)
-        settings = _choose_trigger_state(_choose_isolation(settings, folder), folder)
+        settings = _choose_isolation(settings, folder)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)
         port = int(listener.getsockname()[1])
@@ -154,11 +154,6 @@ def _choose_isolation(settings: Settings, folder: DataFolder) -> Settings:
     for warning in warnings:
         click.echo(f"Warning: {warning}", err=True)
     return settings.model_copy(update={"isolation": mode})
-
-
-def _choose_trigger_state(settings: Settings, folder: DataFolder) -> Settings:
-    default = "keep" if folder.has_new_defaults else "overwrite"
-    return settings.model_copy(update={"trigger_state": default}) if settings.trigger_state == "auto" else settings
 
 
 def _trust_boundary(settings: Settings) -> str:

@@ -213,8 +213,8 @@ class ControlPlaneFields:
     trigger_state: Literal["auto", "keep", "overwrite"] = Field(
         "auto",
         description="What a deployment does to a trigger that was activated or deactivated by hand. keep: nothing, "
-        "unless it changes `auto_activate`. overwrite: it restores `auto_activate`, as Flyte does. auto: keep for a "
-        "new data folder of `wingbeat up`, otherwise overwrite.",
+        "unless it changes `auto_activate`. overwrite: it restores `auto_activate`, as Flyte does. auto: keep, but "
+        "overwrite in an installation from release 0.2 or earlier.",
     )
     deliveries: Annotated[Links, _checked(quantities.parse_deliveries)] = Field(
         (),
@@ -244,8 +244,8 @@ class ControlPlaneFields:
     )
     keep_audit: Seconds | None = Field(
         None,
-        description="Retention period of the audit log. 0: forever. Default: 365d, or forever in an installation that "
-        "is older than this setting.",
+        description="Retention period of the audit log. 0: forever. Default: 365d, but forever in an installation "
+        "from release 0.2 or earlier.",
     )
 
     @field_validator("domains")
@@ -343,7 +343,7 @@ class MachineFields:
     cache_disk: Size | None = Field(
         None,
         description="Maximum size of each project's download caches in sandboxes; 0 for no limit. Default: a quarter "
-        "of the disk, but no limit in a data folder of release 0.2 or earlier.",
+        "of the disk, but no limit in an installation from release 0.2 or earlier.",
     )
     zygote_idle: Seconds = Field(600.0, description="Idle timeout of an environment's warm process.")
     log_limit: Size = Field(64 << 20, description="Maximum log size kept per attempt.")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
 import signal
 import socket
 from functools import partial
@@ -132,16 +131,10 @@ class Server(Assembly):
         self.budget = self.machine.budget
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
-        self._limit_caches()
+        if (limit := self.settings.cache_disk) and settings.isolation == "sandbox":
+            self.background("cache limit", partial(Caches(data).enforce, limit, self.machine.busy_projects))
         self._places, self._task_places = self._environments(self.folder.server())
         self.control_options = {"set_waiting": self._set_waiting, "images": self._task_places, "builder": self._builder}
-
-    def _limit_caches(self) -> None:
-        limit = self.settings.cache_disk
-        if limit is None and self.folder.has_new_defaults:
-            limit = shutil.disk_usage(self.folder.path).total // 4
-        if limit and self.settings.isolation == "sandbox":
-            self.background("cache limit", partial(Caches(self.folder.path).enforce, limit, self.machine.busy_projects))
 
     def cache_size(self, project: str) -> int:
         return Caches(self.folder.path).size(project)

@@ -8,7 +8,6 @@ apps-port     the same for apps, and apps-internal-port for those who call them 
 server.json   who holds the lock; stale when nobody does
 isolation     `sandbox` if that is the default under --auth
 preloading    `all` if that is the default of --preload-libraries; only release 0.2.0 wrote it
-defaults      `0.3` if it was created with the defaults that folders of earlier releases do not get
 caches/       downloads that the sandboxes of a project share
 flyte.yaml    the clients' configuration
 auth/         with --auth: the owner's token, the TLS certificate and the local CA
@@ -137,8 +136,6 @@ class DataFolder:
                 trial.write(bytes(1 << 20))
                 trial.flush()
                 os.fsync(trial.fileno())
-            if not self.is_used:
-                self._write("defaults", "0.3\n")
             if layout != str(LAYOUT):
                 self._write("layout", f"{LAYOUT}\n")
             if not self._read("id"):
@@ -147,15 +144,6 @@ class DataFolder:
     def is_ours(self) -> bool:
         """Whether a server has ever used it: never remove what is in any other folder."""
         return (self.path / "id").exists() and (self.path / "layout").exists()
-
-    @property
-    def is_used(self) -> bool:
-        """Whether a server has started in it before."""
-        return self.kept_port() is not None or any((self.path / x).exists() for x in ("wingbeat.db", "secrets.key"))
-
-    @property
-    def has_new_defaults(self) -> bool:
-        return bool(self._read("defaults"))
 
     @property
     def id(self) -> str:

@@ -46,7 +46,8 @@ def choose_isolation(settings: Settings, folder: DataFolder) -> tuple[str, list[
 def wants_sandbox(settings: Settings, folder: DataFolder) -> bool:
     if settings.isolation != "auto":
         return settings.isolation == "sandbox"
-    return settings.auth and (folder.defaults_to_sandbox or not folder.is_used)
+    used = folder.kept_port() is not None or any((folder.path / x).exists() for x in ("wingbeat.db", "secrets.key"))
+    return settings.auth and (folder.defaults_to_sandbox or not used)
 
 
 def sandbox_obstacle(settings: Settings) -> str:
