@@ -10,6 +10,7 @@ from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, Delet
 
 from wingbeat.control import Retention, RetentionPolicy
 from wingbeat.control.pruning.references import Folders
+from wingbeat.control.pruning.used import Within
 from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.database import pending
 from wingbeat.resources import ActionPhase
@@ -134,6 +135,23 @@ async def test_outputs_that_the_cache_refers_to_stay_until_the_cache_is_to_forge
     assert (kept.runs.count, kept.kept_runs) == (0, 1) and await files(plane, "/cached/")
     told = RetentionPolicy(runs=MONTH, cache=MONTH)
     assert (await retention(plane).prune(told)).runs.count == 1 and not await files(plane, "/cached/")
+
+
+@pytest.mark.parametrize(
+    ("within", "removes"),
+    [(Within("default", "development"), True), (Within("other"), False), (Within(domain="staging"), False)],
+)
+async def test_a_project_or_domain_limits_the_runs_uploads_and_cache_entries_that_go(plane, make, within, removes):
+    columns = "org, id, name, description, labels, state, created_at, updated_at"
+    project = f"INSERT INTO projects ({columns}) VALUES ('local', 'other', 'other', '', ?, 0, 0, 0)"
+    await plane.db.write(lambda c: c.execute(project, (b"{}",)))
+    row = ("local/default/development", "key", await run(plane, "cached"), "", "cached/a0", 1)
+    await plane.db.write(lambda c: c.execute("INSERT INTO cached_outputs VALUES (?, ?, ?, ?, ?, ?)", row))
+    await bundle(plane, make, "unused")
+    await retention(plane).prune(RetentionPolicy(runs=MONTH, cache=MONTH, uploads=MONTH, within=within))
+    entries = await plane.db.read(lambda c: c.query("SELECT 1 FROM cached_outputs"))
+    left = await runs(plane), entries, await files(plane, "/uploads/"), await files(plane, "/offloaded-inputs/")
+    assert [not each for each in left] == [removes] * 4
 
 
 async def test_a_file_of_an_old_run_that_a_later_one_was_given_keeps_the_old_run(plane, make):

@@ -45,7 +45,7 @@ KINDS = ("runs", "data", "logs", "uploads")
 @setting_options("data_dir", "project")
 # No WINGBEAT_ENDPOINT here: a variable set for `wingbeat apps` must not redirect a deletion.
 @click.option("--endpoint", metavar="URL", help="URL of a remote server, such as `wingbeat serve` on a cluster.")
-@click.option("--domain", default="", help="Domain of the runs. Default: the server's first domain.")
+@click.option("--domain", default="", help="Only this domain. Default: all, or for named runs the server's first.")
 @output_option
 def prune(
     runs: tuple[str, ...],
@@ -61,8 +61,8 @@ def prune(
 ) -> None:
     """Remove the named runs, or all old runs, with their data and logs, and unused uploads.
 
-    Anything still in use is kept: outputs that the cache or a later run refers to, and the code and files of
-    deployed tasks, triggers and apps.
+    Without names, it covers all projects, or the one given with --project. Anything still in use is kept: outputs that
+    the cache or a later run refers to, and the code and files of deployed tasks, triggers and apps.
     """
     try:
         age = parse_seconds(older_than or ("0" if runs else "30d"))
@@ -76,6 +76,8 @@ def prune(
     if cache:
         policy["cache"] = age
     policy["recent_uploads"] = recent_uploads
+    if not runs and (values["project"] or domain):  # Only then, because earlier servers refuse the field.
+        policy["within"] = {"project": values["project"] or "", "domain": domain}
     named = [{**place, "run": run} for run in runs]
 
     def ask(dry: bool) -> Any:
@@ -91,6 +93,9 @@ def prune(
         click.echo("There is nothing to remove." + _kept(planned))
         return
     if dry_run or not yes:
+        if not runs:
+            project = f"project {values['project']}" if values["project"] else "all projects"
+            click.echo(f"In {project}{f', domain {domain}' * bool(domain)}:")
         click.echo("\n".join([*rows, _kept(planned).strip()]).rstrip())
     if dry_run:
         click.echo(f"Would free {format_size(total)}. Nothing was changed.")
@@ -128,7 +133,7 @@ def _rows(pruned: Any) -> tuple[list[str], int]:
 def _kept(pruned: Any) -> str:
     parts = []
     if count := pruned["kept_runs"]:
-        parts.append(f"{count} old run{'s' * (count > 1)}: the cache or other runs refer to the results")
+        parts.append(f"{count} old run{'s' * (count > 1)}: the cache, other runs or recent inputs refer to the results")
     if count := pruned["kept_uploads"]:
         parts.append(f"{count} upload{'s' * (count > 1)}: in use, or less than a day old")
     return f" Kept: {'; '.join(parts)}." if parts else ""

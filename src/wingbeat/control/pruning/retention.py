@@ -20,11 +20,11 @@ import structlog
 from prometheus_client import Counter
 
 from wingbeat.control.pruning.references import Folders, reached
-from wingbeat.control.pruning.used import Named, Owner, folders_of, inputs_since, named
+from wingbeat.control.pruning.used import EVERYWHERE, Named, Owner, Within, folders_of, inputs_since, named
 from wingbeat.control.rpc.clock import now
-from wingbeat.control.rpc.errors import NotNow
+from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.control.rpc.names import missing_run
-from wingbeat.database import Database, pending, remove_run, remove_unused_blobs, removed, run_ends
+from wingbeat.database import Connection, Database, pending, remove_run, remove_unused_blobs, removed, run_ends
 from wingbeat.engine import settled
 from wingbeat.resources import RunId, TaskAction
 from wingbeat.sdk.walker import printable
@@ -69,6 +69,7 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """What the cache remembers for longer is forgotten, and keeps no run."""
     recent_uploads: bool = False
     """Also those that clients may still name without sending them again."""
+    within: Within = EVERYWHERE
 
     @property
     def empty(self) -> bool:
@@ -202,6 +203,9 @@ class Retention:
         ends = await self._db.read(run_ends)
         if runs:
             ends = {run: _end_of(run, ends) for run in runs}
+        if project := policy.within.project:
+            await self._db.read(lambda c: _check_project(c, project))
+        ends = {run: end for run, end in ends.items() if policy.within.holds(run.project, run.domain)}
 
         def over(age: float | None) -> set[RunId]:
             if age is None:
@@ -217,7 +221,7 @@ class Retention:
             for folder in theirs:
                 folders.add(folder, run)
         stored = await self._storage.stored()
-        uploads = _uploads(stored, self._storage.join("uploads"))
+        uploads = _uploads(stored, self._storage.join("uploads"), policy.within)
         old = {upload for upload, newest in uploads.items() if newest <= at - _upload_age(upload, policy)}
         age = float("inf") if policy.uploads is None else policy.uploads
         aged = {upload for upload, newest in uploads.items() if newest <= at - age}
@@ -249,7 +253,7 @@ class Retention:
         self, stored: dict[str, ObjectInfo], folders: Folders[Owner], forgotten: set[RunId], policy: Policy, at: float
     ) -> set[Owner]:
         since = 0 if policy.cache is None else int((at - policy.cache) * 1e6)
-        by_run: Named = await self._db.read(lambda c: named(c, folders, cached_since=since))
+        by_run: Named = await self._db.read(lambda c: named(c, folders, cached_since=since, within=policy.within))
         in_data: dict[Owner | None, set[Owner]] = defaultdict(set)
         messages = [uri for uri in stored if uri.endswith(_MESSAGES)]
         for start in range(0, len(messages), READ_AT_ONCE):
@@ -298,7 +302,7 @@ class Retention:
         self._make_room()
         if policy.cache is not None:
             until = int((began.timestamp() - policy.cache) * 1e6)
-            await self._db.write(lambda c: c.execute("DELETE FROM cached_outputs WHERE updated_at < ?", (until,)))
+            await self._db.write(lambda c: _evict(c, until, policy.within))
         runs = iter(sorted(plan.emptied))
         removals = [self._remove_runs(runs, plan) for _ in range(CONCURRENT_REMOVALS)]
         for error in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
@@ -399,18 +403,32 @@ def _end_of(run: RunId, ends: Mapping[RunId, int | None]) -> int:
     return end
 
 
-def _uploads(stored: dict[str, ObjectInfo], sent: str) -> dict[str, float]:
+def _check_project(c: Connection, project: str) -> None:
+    if "\0" in project or not c.query("SELECT 1 FROM projects WHERE id = ?", (project,)):
+        raise Missing(f"project {project[:100]!r} not found; list projects with: flyte get project")
+
+
+def _evict(c: Connection, until: int, within: Within) -> None:
+    for (scope,) in c.query("SELECT DISTINCT scope FROM cached_outputs"):
+        if within.holds_cache(scope):
+            c.execute("DELETE FROM cached_outputs WHERE scope = ? AND updated_at < ?", (scope, until))
+
+
+def _uploads(stored: dict[str, ObjectInfo], sent: str, within: Within) -> dict[str, float]:
     """The folder of each upload, and when the newest object in it was written."""
     newest: dict[str, float] = {}
     depth = sent.count("/") + 5
     for uri, info in stored.items():
         if uri.startswith(sent + "/"):
             folder = "/".join(uri.split("/")[:depth])
+            project, domain = folder.split("/")[-3:-1]
         elif found := _INPUTS.match(uri):
             folder = found[1]
+            project, domain = folder.split("/")[-4:-2]
         else:
             continue
-        newest[folder] = max(newest.get(folder, 0), info.modified_at.timestamp())
+        if within.holds(project, domain):
+            newest[folder] = max(newest.get(folder, 0), info.modified_at.timestamp())
     return newest
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
+import msgspec
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
 
@@ -36,9 +37,28 @@ def folders_of(c: Connection, runs: Iterable[RunId], raw_data_prefix: str) -> di
     return found
 
 
-def named(c: Connection, folders: Folders[Owner], *, cached_since: int = 0, runs_since: int = 0) -> Named:
-    """What is referred to. Cached outputs count from `cached_since` on. With `runs_since` only what runs that are
-    newer refer to. Both in microseconds."""
+class Within(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The project and the domain that pruning is limited to. Empty means all."""
+
+    project: str = ""
+    domain: str = ""
+
+    def holds(self, project: str, domain: str) -> bool:
+        return self.project in ("", project) and self.domain in ("", domain)
+
+    def holds_cache(self, scope: str) -> bool:
+        _, project, domain, *_ = *scope.split("/"), "", ""
+        return self.holds(project, domain)
+
+
+EVERYWHERE = Within()
+
+
+def named(
+    c: Connection, folders: Folders[Owner], *, cached_since: int = 0, runs_since: int = 0, within: Within = EVERYWHERE
+) -> Named:
+    """What is referred to. Cached outputs `within` count from `cached_since` on. With `runs_since`
+    only what runs that are newer refer to. Both in microseconds."""
     found: Named = defaultdict(set)
     specs = {} if runs_since else _in_blobs(c, folders)
     where, params = ("parent = '' AND created_at >= ?", [runs_since]) if runs_since else ("1 = 1", [])
@@ -68,8 +88,9 @@ def named(c: Connection, folders: Folders[Owner], *, cached_since: int = 0, runs
     for table in ("triggers WHERE deleted = 0", "apps", "app_revisions", "artifacts"):
         for (spec,) in c.query(f"SELECT spec FROM {table}"):
             others |= folders.named_in(bytes(spec))
-    for (uri,) in c.query("SELECT output_uri FROM cached_outputs WHERE updated_at >= ?", (cached_since,)):
-        others |= folders.named_in(f"{uri}/".encode())
+    for scope, updated_at, uri in c.query("SELECT scope, updated_at, output_uri FROM cached_outputs"):
+        if updated_at >= cached_since or not within.holds_cache(scope):
+            others |= folders.named_in(f"{uri}/".encode())
     return found
 
 
