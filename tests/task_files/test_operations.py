@@ -9,14 +9,14 @@ import threading
 import pytest
 from tests.task_files.programs.generator import generate
 
-from wingbeat.backup.archive import members
+from wingbeat.backup.archive import members, verify
 from wingbeat.backup.create import create_backup
 from wingbeat.backup.restore import restore_backup
 from wingbeat.backup.tables import connect
 from wingbeat.database.migrate import load
 from wingbeat.images.site import disk_size
 from wingbeat.machine.launch.copying import copy_tree
-from wingbeat.sdk import walker
+from wingbeat.sdk import trees, walker
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.server.config.settings import Settings
 from wingbeat.storage import OutsideStorage
@@ -192,3 +192,24 @@ async def test_a_long_chain_of_links_is_refused(storage, output):
         (output / str(number)).symlink_to(str(number + 1))
     with pytest.raises(OutsideStorage, match="too many symbolic links"):
         await storage.get(str(output / "0"))
+
+
+@pytest.mark.parametrize("end", [b"", b"end"])
+def test_a_sparse_file_is_restored_sparse(top, settings, output, end):
+    with open(output / "sparse", "wb") as file:
+        file.write(b"start")
+        file.truncate(file.seek(20 << 20))
+        file.write(end)
+    create_backup(settings, top / "backup")
+    assert verify(top / "backup")[1] < 2 << 20
+    restore_backup(top / "backup", top / "restored")
+    restored = top / "restored/storage/raw/run/sparse"
+    assert restored.read_bytes() == (output / "sparse").read_bytes() and restored.stat().st_blocks * 512 < 2 << 20
+
+
+def test_a_task_downloads_a_deep_folder(top, output):
+    subprocess.run(["mkdir", "-p", deep := output / ("d/" * 1100)], check=True)
+    (deep / "file").write_text("x")
+    assert trees.has_files(str(output))
+    trees.copy_folder(str(output), str(top / "copy"))
+    assert list(trees.files_below(str(top / "copy"))) == ["d/" * 1100 + "file"]

@@ -32,6 +32,8 @@ from wingbeat.sdk.walker import OnError, open_file, raise_errors, reporting
 FORMAT = 1
 MANIFEST, END = "manifest.json", "end"
 CHUNK = 1 << 20
+HOLE = bytes(CHUNK)
+"""Such a chunk is restored without taking disk space, so that a sparse file stays sparse."""
 MAX_BATCH = 256 << 20
 
 
@@ -167,7 +169,9 @@ def verify(path: Path) -> tuple[Manifest, int]:
             raise BackupError(f"{path} has backup format {number}, which needs a newer version. Upgrade Wingbeat")
         size = 0
         for member, content in found:
-            size += member.size
             if member.name.startswith("database/"):
+                size += member.size
                 msgspec.msgpack.decode(content.read(), type=Batch)
+            while chunk := content.read(CHUNK):
+                size += len(chunk) * (chunk != HOLE)
         return msgspec.json.decode(data, type=Manifest), size

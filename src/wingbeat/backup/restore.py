@@ -10,6 +10,7 @@ import secrets
 import shutil
 import tarfile
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -17,7 +18,7 @@ import msgspec
 import yaml  # type: ignore[import-untyped]
 
 from wingbeat.backup import BackupError
-from wingbeat.backup.archive import CHUNK, Batch, Manifest, members, verify
+from wingbeat.backup.archive import CHUNK, HOLE, Batch, Manifest, members, verify
 from wingbeat.backup.files import STAGING, is_excluded
 from wingbeat.backup.relocation import message_type, rekey_cache, relocate_records, rewritten, update_rows
 from wingbeat.backup.tables import Tables, columns_of, connect, migrations_of
@@ -144,7 +145,9 @@ def _extract(member: tarfile.TarInfo, content: IO[bytes], cursor: Cursor, path: 
                 if rewriter and (kind := message_type(member.name.partition("/")[2], member.size)):
                     file.write(rewritten(rewriter, kind, content.read()))
                 else:
-                    shutil.copyfileobj(content, file, CHUNK)
+                    for chunk in iter(partial(content.read, CHUNK), b""):
+                        file.seek(CHUNK, os.SEEK_CUR) if chunk == HOLE else file.write(chunk)
+                    file.truncate()
     except OSError as error:
         if error.errno not in (errno.ENOTDIR, errno.ELOOP, errno.EEXIST):
             raise

@@ -54,22 +54,30 @@ def children(folder: str, *, upload: bool = False) -> tuple[list[os.DirEntry[str
     return files, folders
 
 
+def _folders(top: str, *, upload: bool = False) -> Iterator[tuple[str, list[os.DirEntry[str]]]]:
+    """Each folder before its subfolders: its relative path, empty or ending in a slash, and its files."""
+    pending = [""]
+    while pending:
+        below = pending.pop()
+        files, folders = children(f"{top}/{below[:-1]}" if below else top, upload=upload)
+        yield below, files
+        pending += [f"{below}{entry.name}/" for entry in reversed(folders)]
+
+
 def files_below(folder: str, *, upload: bool = False) -> Iterator[str]:
     """Relative paths."""
-    files, folders = children(folder, upload=upload)
-    yield from (entry.name for entry in files)
-    for entry in folders:
-        yield from (f"{entry.name}/{name}" for name in files_below(entry.path, upload=upload))
+    return (below + entry.name for below, files in _folders(folder, upload=upload) for entry in files)
 
 
 def has_files(folder: str) -> bool:
-    try:
-        with os.scandir(folder) as entries:
-            if any(_kind(entry) == "file" for entry in entries):
-                return True
-        return any(has_files(entry.path) for entry in children(folder)[1])
-    except (FileNotFoundError, NotADirectoryError):
-        return False
+    pending = [folder]
+    while pending:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            with os.scandir(path := pending.pop()) as entries:
+                if any(_kind(entry) == "file" for entry in entries):
+                    return True
+            pending += [entry.path for entry in children(path)[1]]
+    return False
 
 
 def copy_content(source: int, target: int) -> None:
@@ -128,12 +136,10 @@ def replace_with_link(source: str, target: str) -> None:
 
 def copy_folder(source: str, target: str, copy_file: Callable[[str, str], None] = replace_with_copy) -> None:
     """Merge `source` into `target`, with its empty folders: those in a Dir stored by release 0.1 belong to it."""
-    files, folders = children(source)
-    os.makedirs(target, exist_ok=True)
-    for entry in files:
-        copy_file(entry.path, f"{target}/{entry.name}")
-    for entry in folders:
-        copy_folder(entry.path, f"{target}/{entry.name}", copy_file)
+    for below, files in _folders(source):
+        os.makedirs(f"{target}/{below}", exist_ok=True)
+        for entry in files:
+            copy_file(entry.path, f"{target}/{below}{entry.name}")
 
 
 def with_parents(names: Iterator[str], folder: str) -> Iterator[str]:

@@ -64,7 +64,7 @@ class StorageApi:
                 with contextlib.suppress(FileNotFoundError):
                     if entry.is_symlink():
                         response[entry.name] = self._find(str(path / entry.name))[1]
-                    elif entry.name != MOUNT_STAGING:
+                    elif entry.name != MOUNT_STAGING and (entry.is_file() or entry.is_dir()):
                         response[entry.name] = _size(entry.stat(follow_symlinks=False))
         return response
 
