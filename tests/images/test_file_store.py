@@ -33,7 +33,7 @@ from wingbeat.images.failures import BuildFailed
 from wingbeat.images.file_store import FileStore
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.store import READY
-from wingbeat.sdk.walker import writable
+from wingbeat.images.trees import writable
 
 pytestmark = pytest.mark.slow
 

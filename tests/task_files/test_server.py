@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.client, pytest.mark.slow, pytest.mark.needs("sandboxes
 
 @pytest.fixture
 def server(top):
-    server = Server(top / "data", top / "home", "--isolation", "sandbox")
+    server = Server(top / "data", top / "home", "--auth")
     server.programs = Path(__file__).with_name("programs")
     server.up()
     yield server
@@ -41,6 +41,17 @@ def test_an_output_without_search_permission(server, top):
     done = server.finish(run := server.start("untidy", "chmod_and_read"))
     assert (done["phase"], done["outputs"]) == ("SUCCEEDED", ["x\n"])
     assert_maintenance_works(server, top, run)
+
+
+def test_a_task_cannot_lock_the_next_one_out_of_the_folders_of_their_project(server):
+    assert server.go("untidy", "lock_out", "--storage", str(server.data / "storage"))["phase"] == "SUCCEEDED"
+    assert not (server.data / "caches/default").stat().st_mode & 0o777
+    (server.data / "storage/.incoming/projects/default").chmod(0)
+    assert server.go("untidy", "write_everywhere")["phase"] == "SUCCEEDED"
+    prune = ("prune", "--older-than", "0", "--yes")
+    assert "'nosuch' not found" in server.wingbeat(*prune, "--project", "nosuch", check=False).text
+    assert "nothing to remove" in server.wingbeat(*prune, "--domain", "staging").text
+    assert "2 runs" in server.wingbeat(*prune, "--project", "default").text
 
 
 def test_generated_trees_in_outputs_scratch_folders_and_caches(server, top):

@@ -17,8 +17,8 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.images.file_store import FileStore, name_of
-from wingbeat.images.trees import identity, try_link
-from wingbeat.sdk.walker import raise_errors, walk, writable
+from wingbeat.images.trees import identity, try_link, writable
+from wingbeat.sdk.walker import raise_errors, walk
 
 _LIBRARY = re.compile(r"lib/python3\.(\d+)t?/")
 

@@ -14,9 +14,9 @@ import msgspec
 from wingbeat.images.bytecode import is_bytecode
 from wingbeat.images.file_store import FileStore, NewFile
 from wingbeat.images.trees import WRITE, Identity, identity
+from wingbeat.images.trees import writable as writable
 from wingbeat.machine.system.processes import DATA_VARIABLE
 from wingbeat.sdk.walker import grant, raise_errors, walk
-from wingbeat.sdk.walker import writable as writable
 
 _ROOT_HOOK = "_wingbeat_read_only"
 _PACKAGES = re.compile(r"lib/python3[^/]*/site-packages/")

@@ -6,7 +6,7 @@ import contextlib
 import errno
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from wingbeat.machine.launch.copying import copy_file
@@ -66,3 +66,16 @@ def copy_shared_files(directory: Path) -> None:
                 copy_file(path := directory / folder / entry.name, copy := path.with_name(".wingbeat-copy"))
                 path.unlink()  # Renaming over it would make ext4 write the copy out at once.
                 copy.rename(path)
+
+
+@contextlib.contextmanager
+def writable(folder: Path | str) -> Iterator[None]:
+    mode = os.stat(folder).st_mode
+    if mode & stat.S_IWUSR:
+        yield
+        return
+    os.chmod(folder, mode | stat.S_IWUSR)
+    try:
+        yield
+    finally:
+        os.chmod(folder, mode)

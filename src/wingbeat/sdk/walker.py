@@ -49,18 +49,14 @@ def grant(parent: int | None, name: str, access: int) -> None:
     change_mode(parent, name, lambda info: info.st_mode | (access if stat.S_ISDIR(info.st_mode) else stat.S_IRUSR))
 
 
-@contextlib.contextmanager
-def writable(folder: int | str | os.PathLike[str]) -> Iterator[None]:
-    """Give the owner full access for the block. A path must be one that no task can change."""
-    mode = os.stat(folder).st_mode
-    if mode & WRITE == WRITE:
-        yield
-        return
-    os.chmod(folder, mode | WRITE)
-    try:
-        yield
-    finally:
-        os.chmod(folder, mode)
+def make_usable(folder: int, access: int) -> os.stat_result:
+    """As `grant`, for an open folder. Returns its status."""
+    info = os.fstat(folder)
+    if not ~info.st_mode & access:
+        return info
+    with contextlib.suppress(OSError):
+        os.fchmod(folder, info.st_mode | access)
+    return os.fstat(folder)
 
 
 def open_entry(parent: int | None, name: str, flags: int, access: int = READ) -> int:
@@ -70,8 +66,7 @@ def open_entry(parent: int | None, name: str, flags: int, access: int = READ) ->
         return os.open(name, flags, dir_fd=parent)
     except PermissionError:
         if parent is not None:
-            with contextlib.suppress(OSError):
-                os.fchmod(parent, os.fstat(parent).st_mode | READ)
+            make_usable(parent, READ)
         grant(parent, name, access)
         return os.open(name, flags, dir_fd=parent)
 
@@ -151,12 +146,20 @@ class Cursor:
 
     def _open(self, parent: int | None, name: str) -> tuple[int, os.stat_result]:
         folder = open_entry(parent, name, _FOLDER, self._access)
-        info = os.fstat(folder)
-        if ~info.st_mode & self._access:
-            with contextlib.suppress(OSError):
-                os.fchmod(folder, info.st_mode | self._access)
-            info = os.fstat(folder)
-        return folder, info
+        return folder, make_usable(folder, self._access)
+
+
+def restore_folder(root: str | os.PathLike[str], path: str) -> None:
+    """Give the owner full access to the folder `path` below the trusted `root`, and to those on the way to it."""
+    try:
+        if not ~os.lstat(os.path.join(root, path)).st_mode & WRITE:
+            return
+    except OSError as error:
+        if error.errno != errno.EACCES:
+            return
+    with contextlib.suppress(OSError), Cursor(root, access=WRITE) as cursor:
+        for name in path.split("/"):
+            cursor.enter(name)
 
 
 class Folder(NamedTuple):

@@ -19,7 +19,18 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.sdk import staging
 from wingbeat.sdk.removal import remove_counting
 from wingbeat.sdk.trees import MOUNT_STAGING
-from wingbeat.sdk.walker import Folder, NotAFile, OnError, log_errors, open_file, printable, walk, with_status, writable
+from wingbeat.sdk.walker import (
+    WRITE,
+    Folder,
+    NotAFile,
+    OnError,
+    log_errors,
+    make_usable,
+    open_file,
+    printable,
+    walk,
+    with_status,
+)
 from wingbeat.storage.descriptors import open_folder
 from wingbeat.storage.layout import MANY_PROJECTS, owner_of
 from wingbeat.storage.names import checked_elements
@@ -276,8 +287,8 @@ class FolderStorage:
             adding_to(self._upload_folders(path)),
             suppress(FileNotFoundError),
             self.open_folder(path.parent) as parent,
-            writable(parent),
         ):
+            make_usable(parent, WRITE)
             removed = remove_counting(parent, path.name, record)
         for below, error in errors:
             raise EntryUnusable(f"{printable(str(path / below))} cannot be removed: {error.strerror}") from error

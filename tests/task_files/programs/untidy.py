@@ -4,7 +4,7 @@ import tempfile
 from pathlib import Path
 
 import flyte
-from flyte.io import Dir
+from flyte.io import Dir, File
 from generator import generate
 
 env = flyte.TaskEnvironment("untidy")
@@ -36,3 +36,18 @@ async def read(folder: Dir) -> str:
 @env.task
 async def chmod_and_read() -> str:
     return await read(await chmod.aio())
+
+
+@env.task
+def lock_out(storage: str) -> None:
+    raw, uv = f"{storage}/raw/default/development", os.environ["UV_CACHE_DIR"]
+    Path(uv).mkdir(exist_ok=True)
+    File.from_local_sync(__file__)
+    for path in (f"{raw}/.wingbeat-incoming", raw, uv, Path(uv).parent):
+        Path(path).chmod(0)
+
+
+@env.task
+def write_everywhere() -> File:
+    Path(os.environ["UV_CACHE_DIR"], "entry").touch()
+    return File.from_local_sync(__file__)

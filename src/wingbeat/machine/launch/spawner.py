@@ -114,6 +114,8 @@ class Spawner:
             await asyncio.to_thread(lay_files, folder / "work", spec.files)
         self.sockets.ensure()
         env, scope = self._environment(spec, folder), self.scope(spec)
+        if self.sandboxes is not None and scope is not None:
+            self.sandboxes.restore_access(scope)
         warm, imports = await self.preloading.choose(handle, env, scope)
         handle.zygote = warm or await self.zygotes.get(spec.interpreter, spec.preload, scope)
         env |= confinement.variables(spec) if confinement else {}  # Only now: a warm zygote serves many credentials.

@@ -46,6 +46,8 @@ class Sandboxes(msgspec.Struct, frozen=True, kw_only=True):
     forwards: Callable[[str], Sequence[Forward]] = lambda project: ()
     hidden: tuple[str, ...] = ()
     """Host paths that stay hidden even inside a mount, apart from the mounts below them."""
+    restore_access: Callable[[Scope], None] = lambda scope: None
+    """To the folders that the launches of a scope share. Called before each launch."""
 
     def describe(self, interpreter: str, scope: Scope, env: dict[str, str]) -> bytes:
         """The input of a sandbox's supervisor. `env` is for its template."""

@@ -8,9 +8,23 @@ import os
 from wingbeat.machine import Mount
 from wingbeat.machine.protocol import Scope
 from wingbeat.sdk.staging import INCOMING, PROJECTS
+from wingbeat.sdk.trees import MOUNT_STAGING
+from wingbeat.sdk.walker import restore_folder
 from wingbeat.server.config.settings import Settings
 from wingbeat.storage.descriptors import open_folder
 from wingbeat.storage.layout import OFFLOADED_INPUTS, SHARDS, is_within, owner_of, project_folders
+
+
+def restore_storage_access(settings: Settings, scope: Scope) -> None:
+    """Undo a task's `chmod` of the folders that all tasks of its project write to. The many shards are restored only
+    when a zygote starts."""
+    if (folder := settings.storage_folder) is not None:
+        real = os.path.realpath(folder)
+        own = [
+            path for path, writable in project_folders(scope.org, scope.project, settings.domains).items() if writable
+        ]
+        for path in (f"{INCOMING}/{PROJECTS}/{scope.project}", INCOMING, *own, *(f"{x}/{MOUNT_STAGING}" for x in own)):
+            restore_folder(real, path)
 
 
 def storage_mounts(settings: Settings, scope: Scope) -> list[Mount]:
@@ -33,6 +47,9 @@ def storage_mounts(settings: Settings, scope: Scope) -> list[Mount]:
     bases = [outputs, *(path.rpartition("/")[0] for path in inputs if not is_within(path, [outputs]))]
     paths |= {f"{shard}/{base}": True for base in bases if is_own(f"{SHARDS[0]}/{base}") for shard in SHARDS}
     staging = f"{INCOMING}/{PROJECTS}/{scope.project}"
+    for path, writable in paths.items():
+        if writable:
+            restore_folder(real, path)
     for path in (*paths, staging, *inputs, *(path for path, writable in granted.items() if writable and is_own(path))):
         if not os.access(f"{real}/{path}", os.F_OK):
             # A link or a file in its place is not mounted.

@@ -16,10 +16,11 @@ import wingbeat
 from wingbeat.images import pythons
 from wingbeat.machine import Mount
 from wingbeat.machine.launch.variables import host_variables, named_paths
-from wingbeat.machine.pool.sandboxes import Forward, Sandboxes
+from wingbeat.machine.pool.sandboxes import CACHES, Forward, Sandboxes
 from wingbeat.machine.protocol import Scope
 from wingbeat.machine.sandbox import layout
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.sdk.walker import restore_folder
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.config.shares import SharedPath, parse_paths, parse_ports
 from wingbeat.server.local.caches import Caches
@@ -27,7 +28,7 @@ from wingbeat.server.local.confinement import private_files
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.isolation import find_slirp4netns
 from wingbeat.server.local.sandbox_credentials import sandbox_access
-from wingbeat.server.local.sandbox_storage import storage_mounts
+from wingbeat.server.local.sandbox_storage import restore_storage_access, storage_mounts
 
 _ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *sys.path]))"
 
@@ -58,6 +59,11 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
             *storage_mounts(settings, scope),
         ]
 
+    def restore_access(scope: Scope) -> None:
+        restore_storage_access(settings, scope)
+        for name in (".", *(name for name, _ in CACHES.values())):
+            restore_folder(os.path.realpath(Caches(folder.path).root / scope.project), name)
+
     def forwards(project: str) -> list[Forward]:
         return [
             *own_ports(project),
@@ -74,6 +80,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
         shared=lambda project: [each.path for each in shared(project)],
         forwards=forwards,
         hidden=hidden_paths,
+        restore_access=restore_access,
     )
 
 
