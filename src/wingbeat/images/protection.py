@@ -101,5 +101,5 @@ def protect_folders(directory: Path) -> None:
     """The environment's own comes last, because it marks the whole as protected."""
     for folder in walk(directory, on_error=raise_errors):
         if folder.path:
-            os.fchmod(folder.descriptor, os.fstat(folder.descriptor).st_mode & ~WRITE)
+            os.chmod(folder.descriptor, os.fstat(folder.descriptor).st_mode & ~WRITE)
     directory.chmod(directory.stat().st_mode & ~WRITE)
