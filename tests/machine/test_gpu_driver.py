@@ -26,7 +26,11 @@ def install(tmp_path, monkeypatch):
 
 
 def warnings():
-    return [each for each in checks._budget(SimpleNamespace(gpus=None)) if each.level is checks.Level.WARN]
+    return [
+        each
+        for each in checks._budget(SimpleNamespace(gpus=None, cpus=None, memory=None))
+        if each.level is checks.Level.WARN
+    ]
 
 
 def test_the_nodes_are_created_before_the_gpus_are_counted(install, tmp_path):
