@@ -20,6 +20,8 @@ RETRY_SECONDS = 5.0
 
 def needs_lookup(action: TaskAction, state: EngineState) -> bool:
     """Whether a relaunch has yet to start. Flyte's executor counts relaunches only in `system_failures`."""
+    if state.replay is not None and state.checkpoint is None:
+        return True
     return bool(state.generation or action.status.system_failures) and state.started_at is None
 
 

@@ -22,13 +22,21 @@ from wingbeat.engine.caching import Caching, Catalog
 from wingbeat.engine.cleanup import Cleanup
 from wingbeat.engine.clock import JUMP, Clock, moved
 from wingbeat.engine.conditions import Announce, Conditions
-from wingbeat.engine.decide import Policy, decide_cache_hit, decide_invalid, decide_transition, decide_wait
+from wingbeat.engine.decide import (
+    Policy,
+    decide_cache_hit,
+    decide_invalid,
+    decide_suspended,
+    decide_transition,
+    decide_wait,
+)
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts, task_facts, validation_problem
 from wingbeat.engine.queueing import ReconcileQueue
 from wingbeat.engine.run_limits import RunLimits
 from wingbeat.engine.state import EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
+from wingbeat.engine.suspension import Suspensions
 from wingbeat.engine.timeouts import overdue
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import ContextBuilder, Workload, Workloads
@@ -91,6 +99,7 @@ class Controller:
         self._workloads = Workloads(registry, context, plugin_timeout, kill_timeout)
         self._conditions = Conditions(announce, queue.add)
         self._run_limits = RunLimits(run_limits or {}, queue.add)
+        self._suspensions = Suspensions(self.informer.get, queue.add, clock)
         self._caching = (
             Caching(catalog, wake=queue.add, find=self.informer.get, clock=clock) if catalog is not None else None
         )
@@ -105,11 +114,17 @@ class Controller:
         if step is Step.REJECT:
             return await self._apply(r.action, _reject(r, "InvalidSpec", problem))
 
-        # 2. Add the finalizer. Conditions, and attempts in backoff, need nothing further.
+        # 2. Add the finalizer. Conditions, and attempts that are suspended or in backoff, need nothing further.
         if step is Step.ADD_FINALIZER:
             return await self._add_finalizer(r.action)
         if step is Step.CONDITION:
             return await self._apply(r.action, self._conditions.reconcile(r.action, r.state, r.now))
+        if r.state.suspended is not None and self._caching is not None:
+            self._caching.hold(r.action)
+        if step is Step.SUSPENDED:
+            progress = self._suspensions.progress(r.action.id, r.state)
+            return await self._apply(r.action, decide_suspended(r.action, r.state, r.facts, progress, now=r.now))
+        self._suspensions.forget(r.action.id)
         if step is Step.WAIT:
             return await self._apply(r.action, decide_wait(r.action, r.state, r.facts, now=r.now))
 
@@ -338,6 +353,7 @@ class Controller:
         """Returns when every existing action has been queued once."""
         self.informer.add_handler(self._conditions.changed)
         self.informer.add_handler(self._run_limits.on_watch_event)
+        self.informer.add_handler(self._suspensions.on_watch_event)
         failed: list[Exception] = []
         watch = supervise("TaskAction watch", lambda: self._watch(failed))
         self._background.append(watch)

@@ -18,6 +18,7 @@ from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.engine.status import LONGEST_PAST, action_phase, add_history, set_condition, shortened, show_phase
+from wingbeat.engine.suspension import Progress, decide_resume, decide_suspend, resume_at
 from wingbeat.engine.timeouts import Timeout, next_limit, overdue
 from wingbeat.execution.credentials import redact
 from wingbeat.plugins import UNCHARGED, Transition
@@ -129,6 +130,8 @@ def decide_transition(
         timeout = overdue(action, state, facts, phase, now)
         if timeout is not None:
             return _timed_out(action, state, facts, transition, timeout, now=now)
+        if transition.waits is not None:
+            return decide_suspend(action, state, transition, now=now)
         return _progress(action, state, facts, transition, policy=policy, cache=cache, now=now, took=took)
     if phase is PluginPhase.SUCCESS:
         return _succeeded(action, state, transition, cache=cache, now=now)
@@ -342,6 +345,7 @@ def _retry(
     raised = memory is not None and more > memory.raised(memory.limit, state.memory_raises)
     draft.state = EngineState(
         memory_raises=state.memory_raises + raised,
+        suspensions=state.suspensions,
         generation=state.generation + 1,
         not_before=now + delay if delay else None,
         queued_at=now + delay,
@@ -400,6 +404,8 @@ def decide_system_failure(
         first_queued_at=state.first_queued_at,
         total_system_failures=total,
         memory_raises=state.memory_raises,
+        suspensions=state.suspensions,
+        replay=state.replay,
         event_version=state.event_version,
         logs_available=state.logs_available,
         cache_checked=state.cache_checked,
@@ -440,6 +446,18 @@ def decide_wait(action: TaskAction, state: EngineState, facts: TaskFacts, *, now
         return _timed_out(action, state, facts, Transition(phase=PluginPhase.QUEUED), timeout, now=now)
     moments = (state.not_before, next_limit(state, facts, PluginPhase.QUEUED))
     return Decision(wake_at=min(moment for moment in moments if moment is not None))
+
+
+def decide_suspended(
+    action: TaskAction, state: EngineState, facts: TaskFacts, progress: Progress, *, now: dt.datetime
+) -> Decision:
+    """A suspended action times out like a running one, and resumes when its wait is over."""
+    if timeout := overdue(action, state, facts, PluginPhase.RUNNING, now):
+        return _timed_out(action, state, facts, Transition(phase=PluginPhase.RUNNING), timeout, now=now)
+    due = resume_at(state, progress)
+    if due is not None and due <= now:
+        return decide_resume(action, state, progress, now=now)
+    return Decision(wake_at=min(filter(None, (due, next_limit(state, facts, PluginPhase.RUNNING))), default=None))
 
 
 def _timed_out(

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.plugins.protocol import Waits
 from wingbeat.resources import ActionId, ActionPhase, TaskAction
 
 VERSION = 1
@@ -23,6 +24,18 @@ class EndedAttempt(msgspec.Struct, frozen=True, omit_defaults=True):
     attempt: int
     generation: int = 0
     plugin: dict[str, Any] = {}
+
+
+class Replay(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The last suspension of an attempt, to compare the next one with."""
+
+    calls: int = 0
+    digest: int = 0
+    """Of its `Waits`."""
+    idle: int = 0
+    """Relaunches in a row after which the task made no new call."""
+    saw_failure: bool = False
+    """One of these followed the failure of an awaited action."""
 
 
 class EngineState(msgspec.Struct, omit_defaults=True):
@@ -61,6 +74,12 @@ class EngineState(msgspec.Struct, omit_defaults=True):
     """The attempt whose checkpoint this launch resumes from; 0 if there is none, None if it was not looked up."""
     memory_raises: int = 0
     """How often the task's memory was raised after `OOMKilled`."""
+    suspended: Waits | None = None
+    """While it is set, the attempt runs without a launch."""
+    replay: Replay | None = None
+    """Set from the first suspension of an attempt to its end."""
+    suspensions: int = 0
+    """Over all attempts."""
 
 
 class _Envelope(msgspec.Struct, rename="camel", omit_defaults=True):

@@ -21,12 +21,13 @@ class Step(enum.Enum):
     WAIT = "wait"
     LOOKUP = "lookup"
     HANDLE = "handle"
+    SUSPENDED = "suspended"
 
 
 def next_step(
     action: TaskAction, state: EngineState, facts: TaskFacts, *, problem: str, now: dt.datetime, catalog: bool
 ) -> Step:
-    """The order of the reconcile: deletion, end, validation, finalizer, back-off, cache, plugin."""
+    """The order of the reconcile: deletion, end, validation, finalizer, back-off, suspension, cache, plugin."""
     if action.deleting:
         return Step.ABORT
     if action.terminal:
@@ -39,6 +40,8 @@ def next_step(
         return Step.CONDITION
     if state.not_before is not None and now < state.not_before and state.plugin is None:
         return Step.WAIT
+    if state.suspended is not None:
+        return Step.SUSPENDED
     launched = state.plugin is not None or bool(action.status.plugin_state)  # the latter by Flyte's executor
     if catalog and facts.discoverable and action.spec.cache_key and not state.cache_checked and not launched:
         return Step.LOOKUP

@@ -28,7 +28,7 @@ def overdue(
 
     if over(state.first_queued_at, facts.deadline):
         return Timeout("DEADLINE_EXCEEDED", f"did not finish within {facts.deadline:g} s of being queued", False)
-    if phase is PluginPhase.RUNNING:
+    if _runs(state, phase):
         if over(state.started_at, facts.max_runtime):
             message = f"attempt {action.attempt} exceeded its maximum runtime of {facts.max_runtime:g} s"
             return Timeout("MAX_RUNTIME_EXCEEDED", message, True)
@@ -44,8 +44,13 @@ def next_limit(state: EngineState, facts: TaskFacts, phase: PluginPhase) -> dt.d
     moments = []
     if facts.deadline and state.first_queued_at is not None:
         moments.append(state.first_queued_at + dt.timedelta(seconds=facts.deadline))
-    if phase is PluginPhase.RUNNING and facts.max_runtime and state.started_at is not None:
+    if _runs(state, phase) and facts.max_runtime and state.started_at is not None:
         moments.append(state.started_at + dt.timedelta(seconds=facts.max_runtime))
-    if phase is not PluginPhase.RUNNING and facts.queued_timeout and state.queued_at is not None:
+    if not _runs(state, phase) and facts.queued_timeout and state.queued_at and state.started_at is None:
         moments.append(state.queued_at + dt.timedelta(seconds=facts.queued_timeout))
     return min(moments) if moments else None
+
+
+def _runs(state: EngineState, phase: PluginPhase) -> bool:
+    """The maximum runtime includes suspensions and the waits for their relaunches."""
+    return phase is PluginPhase.RUNNING or (state.replay is not None and state.started_at is not None)

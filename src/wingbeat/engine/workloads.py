@@ -76,7 +76,7 @@ class Workloads:
 
     def resume(self, action: TaskAction, now: dt.datetime) -> None:
         plugin = self.registry.resolve(action.spec.task_type)
-        if plugin is not None and plugin.resume is not None:
+        if plugin is not None and plugin.resume is not None and read_state(action).suspended is None:
             with contextlib.suppress(ValueError):  # The action's first reconcile reports it.
                 if workload := self.of(action, read_state(action), now):
                     plugin.resume(workload.context)

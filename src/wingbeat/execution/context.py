@@ -36,6 +36,10 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     refresh_paths: Callable[[], Awaitable[AttemptPaths]] | None = None
     """Before a relaunch, returns `paths` with the checkpoint that is the newest now. A plugin whose `abort` returns
     while the task can still save must call it once the task has ended. Raises StorageUnavailable."""
+    suspensions: int = 0
+    """How many of the earlier launches ended by suspending themselves."""
+    replay: bool = False
+    """Whether one of them belongs to this attempt."""
 
     @property
     def id(self) -> ActionId:

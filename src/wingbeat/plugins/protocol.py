@@ -9,7 +9,7 @@ makes a second one.
 from __future__ import annotations
 
 import datetime as dt
-from typing import Any, Protocol
+from typing import Annotated, Any, Protocol
 
 import msgspec
 
@@ -24,6 +24,19 @@ PREEMPTED = "Preempted"
 """Code of an attempt that Kueue evicted to give its quota to other work."""
 UNCHARGED = frozenset({SERVER_STOPPED, TAKEN_ALONG, PREEMPTED})
 """System failures with these codes say nothing of the action: it starts again and no budget is charged."""
+
+
+class Waits(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a suspended task waits for."""
+
+    children: tuple[str, ...] = ()
+    conditions: tuple[str, ...] = ()
+    runs: tuple[tuple[str, str, str, str], ...] = ()
+    """The project, domain, run and action of each `wait()`."""
+    until: Annotated[dt.datetime, msgspec.Meta(tz=True)] | None = None
+    """The end of its first durable sleep."""
+    calls: int = 0
+    """How many calls the task has made in this attempt."""
 
 
 class Transition(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +63,8 @@ class Transition(msgspec.Struct, frozen=True, kw_only=True):
     report_uri: str = ""
     logs_available: bool = False
     pod: PodRecord | None = None
+    waits: Waits | None = None
+    """With the phase RUNNING: the launch has ended by suspending itself. `Attempts.finish` sets it."""
 
 
 class Plugin(Protocol):

@@ -8,7 +8,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from wingbeat.plugins.protocol import Transition
+from wingbeat.plugins.protocol import Transition, Waits
 from wingbeat.resources import ErrorInfo, PluginPhase, PodRecord, Reason
 from wingbeat.resources.event_data import EventData
 
@@ -28,6 +28,7 @@ _FIELDS: Mapping[type, Mapping[str, tuple[type, ...]]] = {
         "report_uri": (str,),
         "logs_available": (bool,),
         "pod": (PodRecord, _NONE),
+        "waits": (Waits, _NONE),
     },
     ErrorInfo: {**dict.fromkeys(("message", "code", "kind", "traceback"), (str,)), "recoverable": (bool, _NONE)},
     Reason: {

@@ -71,6 +71,8 @@ def context_builder(
             state=state.plugin,
             memory_raises=state.memory_raises,
             now=now,
+            suspensions=state.suspensions,
+            replay=state.replay is not None,
         )
 
     return build

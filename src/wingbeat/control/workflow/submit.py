@@ -36,6 +36,7 @@ from wingbeat.control.workflow.taskactions import root_action, run_annotations
 from wingbeat.control.workflow.warnings import unknown_queue
 from wingbeat.database import Database, RecordNotFound, Records, pending
 from wingbeat.execution.fields import review
+from wingbeat.plugins.attempt.suspension import suspend_after
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionEvent,
@@ -171,6 +172,10 @@ class Submission:
             run_output_base=base,
             cache_key=root_cache_key(template, seen),
         )
+        try:
+            suspend_after(action.spec.task_template, action.spec.env_vars)
+        except ValueError as error:
+            raise InvalidRequest(str(error)) from None
         normalize_key(action, template, seen)
         spec = wanted.spec.SerializeToString(deterministic=True)
         traces = await self._recovery.traces(id, recover_from, wanted.run_spec)

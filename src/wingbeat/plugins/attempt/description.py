@@ -12,6 +12,7 @@ from flyteidl2.core.tasks_pb2 import Resources
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
 from wingbeat.plugins.attempt.pods import pod_of
+from wingbeat.plugins.attempt.suspension import suspension_variables
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.protocol import PermanentPluginError
@@ -71,6 +72,7 @@ def describe(
     own = {pair.key: pair.value for pair in container.env}
     variables = environment(task_variables={**(image_variables or {}), **own}, run_variables=context.environment)
     task = {name: getattr(template.id, field) for name, field in _TASK_ID.items()} if template.HasField("id") else {}
+    task |= suspension_variables(context)
     return Attempt(
         image=container.image,
         command=tuple(render(container.command, placeholders)),

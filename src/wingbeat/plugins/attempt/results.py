@@ -9,6 +9,7 @@ from pathlib import Path
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.attempt.outcome import Exit, Outcome, decide, read_error_document
+from wingbeat.plugins.attempt.suspension import read_status, status_uri, suspension_variables
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage
@@ -26,6 +27,9 @@ async def conclude(
     stored = await storage.existing(paths.error, paths.outputs, paths.report)
     outputs = paths.outputs in stored
     reported = await _read_error(storage, paths.error) if paths.error in stored else None
+    if not (outputs or reported or exit.out_of_memory) and suspension_variables(context):
+        if waits := (await read_status(storage, paths.prefix)).waits:
+            return Transition(phase=PluginPhase.RUNNING, waits=waits, logs_available=True)
     outcome = decide(exit, outputs=outputs, reported=reported)
     if outcome.error is not None and outcome.error is not exit.error:  # After an eviction, the log may be unreachable.
         outcome = decide(exit, outputs=outputs, reported=reported, log=await log())
@@ -57,5 +61,7 @@ async def clear(storage: Storage, context: TaskExecutionContext) -> None:
     """Remove the result of an interrupted launch, which would otherwise count as that of the next one."""
     for uri in (context.paths.error, context.paths.outputs, context.paths.report):
         await storage.delete_prefix(uri)
+    if suspension_variables(context):
+        await storage.delete_prefix(status_uri(context.paths.prefix))
     if context.paths.raw_data.startswith("/"):
         await asyncio.to_thread(set_raw_data_writable, Path(context.paths.raw_data), True)

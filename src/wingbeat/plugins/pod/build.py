@@ -117,7 +117,7 @@ def _falls_back(context: TaskExecutionContext, settings: PodSettings) -> bool:
     """Whether an interruptible task runs on demand: on its last retry, or after repeated system failures."""
     if not settings.on_demand_after_relaunches:
         return False
-    relaunches = context.generation - (context.attempt - 1)
+    relaunches = context.generation - (context.attempt - 1) - context.suspensions
     return 1 < context.max_attempts <= context.attempt or relaunches >= settings.on_demand_after_relaunches
 
 

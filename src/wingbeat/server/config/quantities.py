@@ -6,11 +6,10 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
+from wingbeat.plugins.common.quantities import NUMBER_AND_UNIT
+from wingbeat.plugins.common.quantities import parse_seconds as parse_seconds
+
 _SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
-_SECONDS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
-_SECONDS |= {word + s: _SECONDS[word[0]] for word in ("second", "minute", "hour", "day", "week") for s in ("", "s")}
-_QUANTITY = re.compile(r"\s*([0-9]+(?:_[0-9]+)*|[0-9]*\.[0-9]+(?:[eE][-+][0-9]{1,2})?)\s*([A-Za-z]*)\s*")
-_DURATION_PART = re.compile(r"[0-9.]{1,20}(?:ms|s|m|h|d)")
 _QUEUE = re.compile(r"([^=]+)=([0-9]+)(?::(-?[0-9]+))?")
 _NEXT_LINK = re.compile(r",(?=[^,=/]+=(?:https?://|mailto:))")
 """Other commas are part of a URL."""
@@ -28,7 +27,7 @@ def parse_size(value: Any) -> Any:
     """Bytes. Anything but text and booleans is given back as it is, for the type check to judge."""
     if not isinstance(value, str | bool):
         return value
-    found = _QUANTITY.fullmatch(str(value))
+    found = NUMBER_AND_UNIT.fullmatch(str(value))
     unit = found[2].lower().removesuffix("b") if found else ""
     if not found or unit not in _SIZES:
         raise ValueError(f"{value!r} is not a size: use bytes, or a number with a unit, such as 512MiB or 8GiB")
@@ -36,21 +35,6 @@ def parse_size(value: Any) -> Any:
     if 0 < size < 1:
         raise ValueError(f"{value!r} is less than one byte; add a unit, as in {found[1]}GiB")
     return int(size)
-
-
-def parse_seconds(value: Any) -> Any:
-    """Seconds. Anything but text and booleans is given back as it is, for the type check to judge."""
-    if not isinstance(value, str | bool):
-        return value
-    parts = _DURATION_PART.findall(str(value))
-    if len(parts) > 1 and "".join(parts) == value:  # as Go writes them: 1h30m0s
-        return sum(map(parse_seconds, parts))
-    found = _QUANTITY.fullmatch(str(value))
-    if not found or found[2].lower() not in _SECONDS:
-        raise ValueError(f"{value!r} is not a duration: use seconds, or a number with a unit, such as 90s, 10m or 7d")
-    if found[2] == "M":
-        raise ValueError(f"{value!r} could mean minutes or months: write {found[1]}min, or days such as 180d")
-    return float(found[1]) * _SECONDS[found[2].lower()]
 
 
 def parse_queues(queues: Iterable[str]) -> dict[str, tuple[int, int]]:
