@@ -11,6 +11,7 @@ from .modules import LOADERS, PROGRAMS
 from .needs import resolve as resolve
 from .needs import unmet
 from .reusable.execution import NEEDS
+from .suspension.patches import NEEDS as SUSPENSION_NEEDS
 
 
 class Feature(NamedTuple):
@@ -71,6 +72,7 @@ FEATURES = {
         required=True,
     ),
     "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
+    "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),
     "container task errors": Feature(
         ("flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),
         "a failed container task reports an exit code instead of its error",

@@ -11,6 +11,7 @@ from importlib.metadata import entry_points
 
 from . import editor, internals, links, masking, passthrough, storage, unpickling
 from .roots import STORAGE_VARIABLE
+from .suspension import patches as suspension
 
 REFUSED = 78
 """The exit code of a refusal. Its message starts with `REFUSAL`."""
@@ -44,6 +45,7 @@ def require(*, main: bool = True) -> None:
     """Install, and exit if this launch needs a patch that does not fit."""
     if main:
         editor.install()
+        suspension.install()
         if "--pkl" in sys.argv:
             unpickling.install(sys.argv[0].rpartition("/")[2])
     risks = {

@@ -27,9 +27,9 @@ async def conclude(
     stored = await storage.existing(paths.error, paths.outputs, paths.report)
     outputs = paths.outputs in stored
     reported = await _read_error(storage, paths.error) if paths.error in stored else None
-    if not (outputs or reported or exit.out_of_memory) and suspension_variables(context):
-        if waits := (await read_status(storage, paths.prefix)).waits:
-            return Transition(phase=PluginPhase.RUNNING, waits=waits, logs_available=True)
+    may_have_suspended = not (outputs or reported or exit.out_of_memory) and suspension_variables(context)
+    if may_have_suspended and (waits := (await read_status(storage, paths.prefix)).waits):
+        return Transition(phase=PluginPhase.RUNNING, waits=waits, logs_available=True)
     outcome = decide(exit, outputs=outputs, reported=reported)
     if outcome.error is not None and outcome.error is not exit.error:  # After an eviction, the log may be unreachable.
         outcome = decide(exit, outputs=outputs, reported=reported, log=await log())

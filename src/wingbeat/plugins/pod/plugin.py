@@ -10,6 +10,7 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, ObjectCache
 from wingbeat.kubernetes.client import MERGE
+from wingbeat.plugins.attempt.suspension import suspension_variables
 from wingbeat.plugins.common.references import substitute
 from wingbeat.plugins.container.requests import data_config, input_renderer
 from wingbeat.plugins.pod.build import FINALIZER, build_pod
@@ -20,12 +21,15 @@ from wingbeat.plugins.pod.kueue import Queues
 from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin
 from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.pod.owner import NamespaceOwner
+from wingbeat.plugins.pod.patched import run_patched
 from wingbeat.plugins.pod.pods import Pod, decode_pod
 from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.sidecars import annotate, task_container
+from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
+from wingbeat.sdk.suspension import patches as suspension
 from wingbeat.storage import Storage
 
 ABORT_GRACE = 30
@@ -191,6 +195,9 @@ class PodPlugin(KubernetesPlugin[Pod]):
         )
         self._pods.kueue.submit(body, context.queue)
         protect_editor(body, context, self._editor_key)
+        if suspension_variables(context):
+            primary = body["metadata"]["annotations"][PRIMARY]
+            run_patched(next(each for each in body["spec"]["containers"] if each["name"] == primary), "a0", suspension)
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:
