@@ -23,6 +23,7 @@ from wingbeat.server.console.site import Pages
 from wingbeat.server.web.application import Application
 from wingbeat.server.web.http import HttpServer
 from wingbeat.storage import FolderStorage
+from wingbeat.stores import SqlStore
 
 from .made import Maker, MemoryLogs
 
@@ -61,7 +62,8 @@ async def served(tmp_path: Path, database_at) -> AsyncIterator[Served]:
     # Nothing starts runs here.
     artifacts = ArtifactApi(db, Publisher(db, storage, None, "ada"), projects, "ada")  # type: ignore[arg-type]
     files = Files(storage, Locations(storage.base_uri, Settings().domains), None)
-    console = Console(Settings(), db, records, None, storage, logs, files, AppMonitor(None, counts_requests=True), None)
+    store, apps = SqlStore(db), AppMonitor(None, counts_requests=True)
+    console = Console(Settings(), db, records, store, storage, logs, files, apps, None)
     pages = Pages(records, storage, logs, artifacts, None, "/data", "flyte run hello.py main", heartbeat_seconds=0.3)
     app = Application([], [*V1.bind(console), *PAGES.bind(pages)])
     server = HttpServer(app)
@@ -70,5 +72,6 @@ async def served(tmp_path: Path, database_at) -> AsyncIterator[Served]:
     async with httpx.AsyncClient(base_url=url, timeout=20, trust_env=False) as http:
         yield Served(Maker(records, storage, logs), http, db, feed, server, url, artifacts)
     await server.stop(1)
+    store.close()
     await feed.close()
     await db.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any, TypedDict
 
@@ -37,6 +37,8 @@ from wingbeat.server.console.story import (
 from wingbeat.storage.protocol import Storage
 
 MAX_FILES = 10
+Notes = Callable[[ActionRecord], Awaitable[Sequence[str]]]
+"""Finds the `notes` of a `History`."""
 
 
 class CacheSource(TypedDict):
@@ -95,9 +97,14 @@ class Io(TypedDict):
     outputs: Values
 
 
-async def story(records: Records, query: ActionQuery) -> Story:
+async def _history(records: Records, id: ActionId, notes: Notes | None) -> History:
+    record = await records.get(id)
+    return History(record, await records.attempts(id), await notes(record) if notes else ())
+
+
+async def story(records: Records, query: ActionQuery, notes: Notes | None = None) -> Story:
     id = query.action_id
-    action, below = History(await records.get(id), await records.attempts(id)), _children_of(id)
+    action, below = await _history(records, id, notes), _children_of(id)
     children: dict[ActionId, History] = {}
     for phases in (UNSUCCESSFUL, *URGENCY):
         chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
@@ -111,11 +118,12 @@ def _children_of(id: ActionId) -> RecordQuery:
     return RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action, order_by=oldest)
 
 
-async def explain(records: Records, query: ActionQuery) -> Why:
+async def explain(records: Records, query: ActionQuery, notes: Notes | None = None) -> Why:
     id = query.action_id
-    record, attempts = await records.get(id), await records.attempts(id)
+    action = await _history(records, id, notes)
+    record, attempts = action.record, action.attempts
     counts = {} if record.phase.terminal else await records.phase_counts(_children_of(id))
-    story = build_story(History(record, attempts), counts, (), now())
+    story = build_story(action, counts, (), now())
     data = [(attempt.attempt, event.data) for attempt in attempts for event in attempt.reasons]
     return {
         "why": story.why,

@@ -21,7 +21,7 @@ from wingbeat.control.pruning.usage import ProjectUsage, UsageReport, UsageReque
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
 from wingbeat.database import Database, DatabaseUnavailable, Records
-from wingbeat.resources import RunId
+from wingbeat.resources import ActionRecord, RunId
 from wingbeat.scheduling.budget import Budget
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console import action, apps, artifacts, files, input_index, logs, runs, signals, site
@@ -38,6 +38,7 @@ from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.server_status import ServerMonitor
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.story import Story
+from wingbeat.server.console.suspension import suspension_blocker
 from wingbeat.server.console.timeline import ActionPage, actions
 from wingbeat.server.console.triggers import (
     OverlapRequest,
@@ -102,6 +103,10 @@ class Console:
         roles = {project: str(role) for project, role in caller().roles.items()}
         return {"user": caller().name, "roles": roles, "project": self.settings.project}
 
+    async def notes(self, record: ActionRecord) -> list[str]:
+        blocker = await suspension_blocker(self.store, self.storage, self.settings.namespace, record)
+        return [f"not suspended: {blocker}"] if blocker else []
+
     async def capacity(self, query: q.ListQuery) -> Capacity:
         return await capacity(self.db, self.store, self.settings.limits_by_queue, self.budget, query)
 
@@ -146,8 +151,8 @@ V1.json(GET, "/session", AUTHENTICATED, q.NoQuery, Session, Console.session)
 V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, lambda c, r: runs.runs(c.db, r))
 V1.json(GET, "/overview", filtered(), q.OverviewQuery, Overview, Console.overview)
 V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
-V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r))
-V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, lambda c, r: action.story(c.records, r))
+V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r, c.notes))
+V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, lambda c, r: action.story(c.records, r, c.notes))
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
 V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))

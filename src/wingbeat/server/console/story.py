@@ -60,6 +60,8 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
 class History(msgspec.Struct, frozen=True):
     record: ActionRecord
     attempts: Sequence[AttemptRecord] = ()
+    notes: Sequence[str] = ()
+    """What else holds the action, which its record does not say. They follow its own reason."""
 
 
 def build_story(
@@ -76,7 +78,7 @@ def build_story(
         name=record.name,
         phase=phase.name,
         summary=f"{state}, {'took' if record.ended_at else 'for'} {span}",
-        why=_why(action, counts, now),
+        why="; ".join(filter(None, (_why(action, counts, now), *action.notes))),
         cache=cache_words(record.cache_status),
         lines=tuple(_lines(record, _with_wait_reason(action))),
         children=tuple(_children(counts, children, now)) if counts else (),
@@ -153,9 +155,9 @@ def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -
 
 
 def _wait_reason(action: History, now: dt.datetime) -> str:
-    """The wait reason or the last event of a waiting action. A backoff shows the time that remains."""
+    """The wait reason or the last event of a waiting or suspended action. A backoff shows the time that remains."""
     record = action.record
-    if record.phase not in WAITING:
+    if record.phase not in WAITING and not (record.phase is ActionPhase.RUNNING and record.wait_reason):
         return ""
     if not action.attempts or not action.attempts[-1].reasons:
         return record.wait_reason
