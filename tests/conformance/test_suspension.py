@@ -22,14 +22,14 @@ def events(server, run, action="a0"):
 
 def suspended(server, run, reason):
     """Wait until the root action is suspended for this reason."""
-    until(lambda: events(server, run)[-1:] == [SUSPENDED + reason], 300, lambda: str(events(server, run)), interval=0.3)
+    until(lambda: events(server, run)[-1:] == [SUSPENDED + reason], 100, lambda: str(events(server, run)), interval=0.3)
 
 
 def answer(server, run, value, name="go"):
     def waiting():
         return [a for a in server.details(run)["actions"].values() if (a["name"], a["phase"]) == (name, "PAUSED")]
 
-    server.ask("signal", run=run, action=until(waiting, 300, interval=0.3)[0]["id"], value=value)
+    server.ask("signal", run=run, action=until(waiting, 100, f"condition {name}", interval=0.3)[0]["id"], value=value)
 
 
 def replays(root):
@@ -41,15 +41,15 @@ def test_a_task_that_waits_for_a_signal_stays_running_and_resumes_in_the_same_at
     ((run, _),) = started
     suspended(server, run, "1 signal")
     assert server.details(run)["phase"] == "RUNNING"
-    assert "finally" not in server.logs(run), "suspension does not unwind the task"
     answer(server, run, 7)
-    done = server.finish(run, 300)
+    done = server.finish(run, 100)
     assert done["outputs"] == [["True", "7", "0"]]
     assert done["root"]["attempts"] == 1
     assert not [reason for reason in done["root"]["each"][0]["reasons"] if "system failure" in reason]
     assert sorted(a["type"] for a in done["actions"].values()) == ["CONDITION", "TASK", "TASK", "TASK", "TRACE"]
     log = server.logs(run)
     assert (log.count("starting"), log.count("drawing")) == (replays(done["root"]) + 1, 1)
+    assert log.count("finally") == 1, "suspension does not unwind the task"
 
 
 @pytest.mark.submits(PROGRAM, "in_sequence")
@@ -73,7 +73,7 @@ def test_a_cancelled_child_is_aborted_and_does_not_start_again(server, started):
     server.until(run, lambda seen: "ABORTED" in {a["phase"] for a in seen})
     (loser,) = [a for a in server.details(run)["actions"].values() if a["phase"] == "ABORTED"]
     answer(server, run, 5)
-    done = server.finish(run, 300)
+    done = server.finish(run, 100)
     assert done["outputs"] == [[4, 5]]
     assert done["actions"][loser["id"]] == loser
 
@@ -86,7 +86,7 @@ def test_a_replay_sees_results_in_the_order_in_which_they_arrived(server, starte
     suspended(server, run, "1 signal")
     answer(server, run, 1, "first")
     answer(server, run, 3, "last")
-    assert server.finish(run, 300)["outputs"] == [[2, 1, 4, 3]]
+    assert server.finish(run, 100)["outputs"] == [[2, 1, 4, 3]]
 
 
 @pytest.mark.submits(PROGRAM, "sleeps", "--seconds", "15")
@@ -118,12 +118,12 @@ BLOCKERS = {
 @pytest.mark.parametrize("kind", [pytest.param(k, marks=[pytest.mark.slow] * (k != "thread")) for k in BLOCKERS])
 def test_a_task_with_work_of_its_own_keeps_running_and_why_says_so(server, kind):
     run = server.start(PROGRAM, "has_work", "--kind", kind)
-    until(lambda: "not suspended" in server.logs(run), 300, interval=0.5)
-    assert f"not suspended: {BLOCKERS[kind]}" in server.logs(run)
-    assert f"not suspended: {BLOCKERS[kind]}" in why(server, run)
+    expected = f"not suspended: {BLOCKERS[kind]}"
+    until(lambda: expected in why(server, run), 100, lambda: why(server, run), interval=0.5)
     answer(server, run, 1)
-    done = server.finish(run, 300)
+    done = server.finish(run, 100)
     assert (done["outputs"], replays(done["root"])) == ([1], 0)
+    assert expected in server.logs(run)
 
 
 DIFFERENCES = {
@@ -140,7 +140,7 @@ def test_a_replay_that_differs_fails_for_good_before_it_starts_anything(server, 
     if how != "inputs":
         suspended(server, run, "1 signal")
         answer(server, run, 1)
-    done = server.finish(run, 300)
+    done = server.finish(run, 100)
     error = done["root"]["error"]
     assert (error["code"], done["root"]["attempts"], len(done["actions"])) == ("ReplayMismatch", 1, 2)
     assert DIFFERENCES[how] in error["message"]
@@ -156,7 +156,7 @@ def test_a_retry_starts_with_an_empty_history(server):
     run = server.start(PROGRAM, "retried")
     suspended(server, run, "1 signal")
     answer(server, run, 3)
-    done = server.finish(run, 300)
+    done = server.finish(run, 100)
     assert (done["outputs"], done["root"]["attempts"], len(done["actions"])) == ([[3, 6]], 2, 3)
 
 
@@ -202,7 +202,7 @@ def test_a_suspended_run_has_no_process_and_survives_a_crash_a_prune_and_a_resto
     try:
         assert why(restored, run) == SUSPENDED + "1 signal"
         answer(restored, run, 7)
-        done = restored.finish(run, 300)
+        done = restored.finish(run, 100)
         assert (done["outputs"], done["root"]["attempts"], len(done["actions"])) == ([["True", "7", "0"]], 1, 5)
     finally:
         restored.stop()

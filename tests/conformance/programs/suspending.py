@@ -80,7 +80,7 @@ async def fan_out(width: int, seconds: float) -> int:
 @env.task
 async def fails_fast() -> str:
     try:
-        await asyncio.gather(child(-1), *(child(n, 600) for n in range(2)))
+        await asyncio.gather(child(-1), *(child(n, 600.0) for n in range(2)))
     except flyte.errors.RuntimeUserError as error:
         return error.code
     return "no error"
@@ -89,7 +89,7 @@ async def fails_fast() -> str:
 @env.task
 async def race() -> list[int]:
     """The loser is cancelled before a later suspension, and must not start again."""
-    racers = [asyncio.create_task(child(1, 600)), asyncio.create_task(child(2))]
+    racers = [asyncio.create_task(child(1, 600.0)), asyncio.create_task(child(2))]
     (winner,), (loser,) = await asyncio.wait(racers, return_when=asyncio.FIRST_COMPLETED)
     loser.cancel()
     with contextlib.suppress(asyncio.CancelledError):

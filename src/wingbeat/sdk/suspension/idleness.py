@@ -99,7 +99,9 @@ def _loop(loop: Any, exempt: Container[object]) -> Iterator[str]:
                 yield f"it awaits something other than a task, condition, run or durable sleep{_place(frames)}"
     if any(not timer.cancelled() and timer not in exempt for timer in list(loop._scheduled)):
         yield "it has a timer, such as the timeout of asyncio.wait_for"
-    if len(loop._selector.get_map()) > 1:  # One is the loop's own wake-up socket.
+    callbacks = (handle._callback for key in loop._selector.get_map().values() for handle in key.data if handle)
+    # The loop and the SDK's HTTP client each have a socket through which other threads wake the loop.
+    if any(each != loop._read_from_self and type(each).__name__ != "LoopWaker" for each in callbacks):
         yield "it is listening on a socket or pipe"
 
 
