@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 import structlog
@@ -45,6 +45,7 @@ from wingbeat.execution.fields import Mode, review_template
 from wingbeat.plugins import PluginRegistry, Transition
 from wingbeat.resources import ActionId, ActionPhase, CacheStatus, PluginPhase, Reason, TaskAction
 from wingbeat.resources.taskaction import FINALIZER
+from wingbeat.scheduling.pauses import Pause
 from wingbeat.storage import Storage, StorageUnavailable
 from wingbeat.stores import Conflict, MetadataPatch, NotFound, Store
 from wingbeat.stores.cache import Informer
@@ -106,6 +107,7 @@ class Controller:
         self._cleanup = Cleanup(store, self._tracker, self._workloads, self._caching, self._policy.abandon_after)
         self._dispatcher: list[asyncio.Task[None]] = []
         self._background: list[asyncio.Task[None]] = []
+        self._pauses: tuple[Pause, ...] = ()
         self.reconciles = 0
 
     async def _advance(self, r: _Reconcile, step: Step, problem: str) -> bool:
@@ -402,6 +404,10 @@ class Controller:
     def wake(self, id: ActionId) -> None:
         """Requeue an action."""
         self._queue.add(id)
+
+    def set_pauses(self, pauses: Iterable[Pause]) -> None:
+        """Replace the set of pauses. It may be called at any time, also before `start`."""
+        self._pauses = tuple(pauses)
 
     def live_actions(self) -> list[TaskAction]:
         """The cached actions that are not terminal."""
