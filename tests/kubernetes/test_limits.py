@@ -1,13 +1,17 @@
-"""`max_action_concurrency` where actions are pods. The test is scheduler and kubelet."""
+"""Admission where actions are pods. The test is scheduler and kubelet."""
 
 from __future__ import annotations
+
+import asyncio
 
 import pytest
 
 from wingbeat.execution.flyte_state import KubernetesState, read_kubernetes_state
 from wingbeat.resources import ActionPhase
+from wingbeat.resources.taskaction import ANNOTATION_QUEUE
+from wingbeat.scheduling.budget import Capacity, Queue
 
-from .world import RUN, World
+from .world import RUN, World, task_action
 
 pytestmark = [pytest.mark.kubernetes]
 
@@ -41,3 +45,31 @@ async def test_a_parent_that_waits_for_a_child_leaves_it_its_turn(cluster: World
     await cluster.runs("r1-child-0")
     await cluster.create("other", parent=parent, run_limit=1)
     await cluster.phase(ActionPhase.WAITING_FOR_RESOURCES, RUN.action("other"))
+
+
+async def test_an_urgent_action_behind_a_thousand_others_gets_one_of_the_next_pods(cluster: World) -> None:
+    cluster.capacity = Capacity(queues={"urgent": Queue(priority=10)}, pending=5)
+    await cluster.restart()
+    parent = await cluster.create()
+    await cluster.runs()
+    await cluster.phase(ActionPhase.RUNNING)
+    for first in range(0, 1000, 20):
+        await asyncio.gather(*(cluster.create(f"n{number}", parent=parent) for number in range(first, first + 20)))
+    urgent = task_action("urgent", storage=cluster.storage, parent=parent)
+    urgent.metadata.annotations[ANNOTATION_QUEUE] = "urgent"
+    await cluster.add(urgent)
+    await cluster.pod("r1-urgent-0")
+    pending = [name for name in await cluster.pods() if name.startswith("r1-n")]
+    assert len(pending) == 5
+
+    # The pods may not be in any status yet. A new leader counts them all the same, and replaces one that is scheduled.
+    await cluster.restart()
+    await cluster.runs(pending[0])
+    await cluster.create("other", parent=parent, image="another/image:1")
+    await cluster.pod("r1-other-0")
+
+    async def fan_out() -> list[str] | None:
+        found = [name for name in await cluster.pods() if name.startswith("r1-n")]
+        return found if len(found) > 5 else None
+
+    assert len(await cluster.until(fan_out, "the next pod of the fan-out")) == 6

@@ -137,6 +137,16 @@ async def test_a_run_that_fans_out_gives_its_result(
             assert text in (await console.get(resource, params={"run": "squares"})).text
 
 
+async def test_a_task_that_waits_for_a_run_leaves_it_its_slot(flyte_command: Callable[..., str]) -> None:
+    run = ("run", "--name", "waits", "--queue", "gpu", "waits_for_run.py", "main", "--n", "21")
+    await asyncio.to_thread(flyte_command, *run, folder=Path(__file__).with_name("programs"))
+    async with asyncio.timeout(200):
+        while "SUCCEEDED" not in (said := await asyncio.to_thread(flyte_command, "get", "run", "waits")):
+            assert "FAILED" not in said
+            await asyncio.sleep(0.5)
+    assert "o0=42" in await asyncio.to_thread(flyte_command, "get", "io", "waits")
+
+
 @pytest.mark.parametrize("auth", ["http", pytest.param("https", marks=pytest.mark.slow)])
 async def test_with_auth_pods_have_a_credential_until_the_run_ends(flyte_command, tmp_path):
     authority = str(tmp_path / "user" / "ca.pem")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime as dt
 import os
 import signal
 import sys
@@ -20,7 +21,8 @@ from wingbeat.plugins import PluginRegistry
 from wingbeat.plugins.pod import PodSettings
 from wingbeat.plugins.shared_pods import SharedPodPlugin, workers
 from wingbeat.plugins.shared_pods.build import PORT
-from wingbeat.resources import ActionPhase, TaskAction
+from wingbeat.resources import ActionPhase, RunId, TaskAction
+from wingbeat.scheduling.pauses import Pause
 from wingbeat.sdk.bundle import bundle
 from wingbeat.sdk.reusable import server
 from wingbeat.server.wiring import context_builder
@@ -462,3 +464,20 @@ async def test_a_retry_gets_the_checkpoint_saved_while_the_shared_pod_terminated
         return sources
 
     assert set(await cluster.until(launched, "the retry is launched")) == set(saved)
+
+
+async def test_a_paused_action_leaves_the_queue_of_its_pool_to_others(cluster: Shared) -> None:
+    for name in "ab":
+        await cluster.begin(name)
+    await cluster.until_begun(2)
+    paused, other = [await cluster.begin(run, run=RunId("local", "p", "d", run)) for run in ("r2", "r3")]
+    for action in (paused, other):
+        await cluster.phase(ActionPhase.WAITING_FOR_RESOURCES, action.id)
+    cluster.controller.set_pauses([Pause(run=paused.id.run_id, since=dt.datetime.now(dt.UTC))])
+    cluster.tell("a")
+    await cluster.phase(ActionPhase.RUNNING, other.id)
+    cluster.tell("b")
+    await cluster.phase(ActionPhase.SUCCEEDED, RUN.action("b"))
+    assert (await cluster.records.get(paused.id)).wait_reason.startswith("paused: run r2")
+    cluster.controller.set_pauses([])
+    await cluster.phase(ActionPhase.RUNNING, paused.id)

@@ -15,6 +15,7 @@ from google.protobuf.json_format import MessageToDict
 
 from wingbeat.database import Database, Records, open_database
 from wingbeat.engine import Controller, Policy
+from wingbeat.engine.admission import Backend
 from wingbeat.execution import Contract
 from wingbeat.kubernetes import ApiError, Client, load_credentials
 from wingbeat.plugins import PluginRegistry
@@ -23,7 +24,7 @@ from wingbeat.plugins.pod import PodPlugin, PodSettings
 from wingbeat.plugins.pod.owner import NamespaceOwner
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, OwnerReference, RunId, TaskAction, TaskActionSpec
 from wingbeat.resources.taskaction import ANNOTATION_RUN_LIMIT, FINALIZER
-from wingbeat.server.kubernetes.limits import Limits
+from wingbeat.scheduling.budget import Capacity
 from wingbeat.server.kubernetes.manifests import back_end
 from wingbeat.server.wiring import context_builder
 from wingbeat.storage import Storage, open_storage
@@ -93,6 +94,7 @@ class World:
     """As on a cluster, but quicker."""
     owner: NamespaceOwner | None = None
     kueue: Any = None
+    capacity = Capacity(pending=100)
 
     def __init__(self, client: Client, own: Client, namespace: str, database: Database, folder: Path) -> None:
         """`own` is the engine's, with its rights; `client` may do everything."""
@@ -125,15 +127,21 @@ class World:
         )
         self.operators = [OperatorPlugin(kind, self.plugin.cluster) for kind in self.kinds] + self.more_plugins()
         build = context_builder(root=self.storage.base_uri, raw_data_prefix=self.storage.raw_data_prefix)
-        limits = Limits({}, lambda id: self.controller.wake(id))
+        pods = self.plugin.cluster.pods
+        backend = Backend(
+            capacity=self.capacity,
+            pod_plugins={self.plugin.id},
+            record_slots=True,
+            has_launch=lambda action, generation: pods.has_launch(action.metadata.uid, generation),
+        )
         self.controller = Controller(
             self.store,
-            PluginRegistry(limits.over([*self.operators, self.plugin])),
+            PluginRegistry([*self.operators, self.plugin]),
             build,
             policy=self.policy,
             storage=self.storage,
+            backend=backend,
         )
-        self.controller.informer.add_handler(limits.saw)
         self.plugin.on_change(self.controller.wake)
 
     async def start(self) -> None:

@@ -89,4 +89,4 @@ class BatchPlugin:
 
 
 def make(services: CommonServices) -> Plugin:
-    return services.limited(BatchPlugin(services))
+    return BatchPlugin(services)

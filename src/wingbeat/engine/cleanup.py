@@ -13,7 +13,7 @@ from wingbeat.crashpoints import crash_point
 from wingbeat.engine.caching import Caching
 from wingbeat.engine.collector import finished_at, settled
 from wingbeat.engine.decide import abort_event
-from wingbeat.engine.state import EngineState
+from wingbeat.engine.state import EngineState, is_placeholder
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import Workload, Workloads
 from wingbeat.resources import ActionId, TaskAction
@@ -36,7 +36,8 @@ class Cleanup:
             return state
         if (tracked := self._tracker.tracked[action.id]).finalized != ended:
             then = action.having(status=msgspec.structs.replace(action.status, attempts=ended.attempt))
-            if workload := self._workload(then, EngineState(generation=ended.generation, plugin=ended.plugin), now):
+            plugin = None if is_placeholder(ended.plugin) else ended.plugin
+            if workload := self._workload(then, EngineState(generation=ended.generation, plugin=plugin), now):
                 await workload.finalize()
             tracked.finalized = ended
         return msgspec.structs.replace(state, ended=None)

@@ -69,4 +69,5 @@ def moved(state: EngineState, seconds: float) -> EngineState:
         queued_at=state.queued_at and state.queued_at + by,
         started_at=state.started_at and state.started_at + by,
         first_queued_at=state.first_queued_at and state.first_queued_at + by,
+        paused_at=state.paused_at and state.paused_at + by,
     )

@@ -18,6 +18,7 @@ import structlog
 from wingbeat._aliases import forward_attributes
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine import checkpoints
+from wingbeat.engine.admission import Admission, Backend
 from wingbeat.engine.caching import Caching, Catalog
 from wingbeat.engine.cleanup import Cleanup
 from wingbeat.engine.clock import JUMP, Clock, moved
@@ -33,11 +34,10 @@ from wingbeat.engine.decide import (
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import TaskFacts, task_facts, validation_problem
 from wingbeat.engine.queueing import ReconcileQueue
-from wingbeat.engine.run_limits import RunLimits
-from wingbeat.engine.state import EngineState, read_state, written_at
+from wingbeat.engine.state import NO_SLOT, EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
 from wingbeat.engine.suspension import Suspensions
-from wingbeat.engine.timeouts import overdue
+from wingbeat.engine.timeouts import overdue, with_pause
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import ContextBuilder, Workload, Workloads
 from wingbeat.execution import AttemptPaths, BadOutputBase
@@ -88,6 +88,7 @@ class Controller:
         storage: Storage | None = None,
         review: Mode | None = None,
         run_limits: Mapping[str, int] | None = None,
+        backend: Backend | None = None,
     ) -> None:
         """A plugin has `plugin_timeout` seconds for `handle`, and `kill_timeout` for `abort`. Checkpoints are looked up
         in `storage`; without it, a retry gets the path of the previous attempt's. `review` is for actions from a
@@ -99,7 +100,7 @@ class Controller:
         self._tracker = Tracker(store, registry, queue)
         self._workloads = Workloads(registry, context, plugin_timeout, kill_timeout)
         self._conditions = Conditions(announce, queue.add)
-        self._run_limits = RunLimits(run_limits or {}, queue.add)
+        self._admission = Admission(backend or Backend(), run_limits or {}, self.informer.get, queue.add)
         self._suspensions = Suspensions(self.informer.get, queue.add, clock)
         self._caching = (
             Caching(catalog, wake=queue.add, find=self.informer.get, clock=clock) if catalog is not None else None
@@ -107,7 +108,6 @@ class Controller:
         self._cleanup = Cleanup(store, self._tracker, self._workloads, self._caching, self._policy.abandon_after)
         self._dispatcher: list[asyncio.Task[None]] = []
         self._background: list[asyncio.Task[None]] = []
-        self._pauses: tuple[Pause, ...] = ()
         self.reconciles = 0
 
     async def _advance(self, r: _Reconcile, step: Step, problem: str) -> bool:
@@ -135,16 +135,15 @@ class Controller:
         if isinstance(workload, Decision):
             return await self._apply(r.action, workload)
 
-        # 4. Wait for a run slot. Look up the cache, and before a relaunch the newest checkpoint.
-        if reason := self._run_limits.wait_reason(r.action.id):
-            waiting = Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason)
-            return await self._apply(r.action, self._decide(r, waiting), workload)
-        if decision := await self._check_cache(r, workload, step) or await self._find_checkpoint(r, workload):
+        # 4. Wait out a pause or a run limit. Look up the cache, and before a relaunch the newest checkpoint.
+        if decision := (
+            self._hold(r) or await self._check_cache(r, workload, step) or await self._find_checkpoint(r, workload)
+        ):
             return await self._apply(r.action, decision, workload)
 
         while True:
-            # 5. Call the plugin.
-            decision = await self._call_plugin(r, workload)
+            # 5. Admit the action, and call the plugin.
+            decision = self._admit(r, workload) or await self._call_plugin(r, workload)
 
             # 6. Write the status and its events. A plugin that asks for it is called again at once.
             again = await self._apply(r.action, decision, workload)
@@ -169,6 +168,7 @@ class Controller:
             state = await self._cleanup.finalize_ended_attempt(action, state, now)
         if step is Step.ABORT:
             await self._cleanup.delete(action, state, now)
+            self._admission.release(id)  # Another finalizer may keep the action in the store.
         elif step is Step.SETTLE:
             await self._cleanup.complete(action, self._clock())
         else:
@@ -255,11 +255,37 @@ class Controller:
             return self._decide(r, checkpoints.wait_for_storage(workload.context))
         return None
 
+    def _hold(self, r: _Reconcile) -> Decision | None:
+        if not (reason := self._admission.hold_reason(r.action, r.state)):
+            return None
+        if r.state.slot is not None:
+            r.state = msgspec.structs.replace(r.state, slot=NO_SLOT)
+        return self._decide(r, Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason))
+
+    def _admit(self, r: _Reconcile, workload: Workload) -> Decision | None:
+        """A decision to wait, or to persist the slot; None if the plugin may be called."""
+        if decision := self._hold(r):  # A pause may have begun during the last await.
+            return decision
+        action, state, admission = r.action, r.state, self._admission
+        if reason := admission.acquire(action, state, workload.plugin):
+            if action.parent_id and not (action.status.plugin_phase or r.facts.limited or admission.is_limited(action)):
+                return Decision()  # It stays queued behind pending pods, so that a fan-out costs no further writes.
+            r.state = msgspec.structs.replace(state, slot=NO_SLOT)
+            return self._decide(r, Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason))
+        if state.slot != state.generation and (state.slot is not None or state.plugin is None):
+            r.state = msgspec.structs.replace(state, slot=state.generation)
+            if admission.must_record(action, state):
+                return self._decide(r, Transition(phase=PluginPhase.QUEUED, again=True))
+        return None
+
     async def _call_plugin(self, r: _Reconcile, workload: Workload) -> Decision:
         loop = asyncio.get_running_loop()
         began = loop.time()
+        workload.context.paused = paused = self._admission.pause_reason(r.action)
         transition = await self._workloads.handle(workload)
         took = loop.time() - began
+        if self._admission.observe(r.action.id, workload.plugin, transition, paused):
+            r.state = msgspec.structs.replace(r.state, slot=NO_SLOT)
         if transition.phase is PluginPhase.RUNNING and r.facts.limited:
             self._read_clock(r)
             if overdue(r.action, r.state, r.facts, transition.phase, r.now):
@@ -339,6 +365,8 @@ class Controller:
     def _read_clock(self, r: _Reconcile) -> None:
         """After each wait, because the system clock may have jumped and moved the state's timestamps."""
         r.now, r.state = self._clock.mend(r.state)
+        if r.facts.queued_timeout:
+            r.state = with_pause(r.state, self._admission.paused_since(r.action), r.now)
 
     def _correct_clock(self, action: TaskAction) -> Decision | None:
         """Move a state from the future to our start. That is written, because the next process could not redo it."""
@@ -354,7 +382,7 @@ class Controller:
     async def start(self) -> None:
         """Returns when every existing action has been queued once."""
         self.informer.add_handler(self._conditions.changed)
-        self.informer.add_handler(self._run_limits.on_watch_event)
+        self.informer.add_handler(self._admission.on_watch_event)
         self.informer.add_handler(self._suspensions.on_watch_event)
         failed: list[Exception] = []
         watch = supervise("TaskAction watch", lambda: self._watch(failed))
@@ -366,7 +394,7 @@ class Controller:
             await watch
             raise failed[0]
         self._resume()
-        self._run_limits.start()
+        self._admission.start()
         self._dispatcher.append(supervise("reconciler", self._queue.run))
         if self._caching is not None:
             self._background.append(supervise("cache reservations", self._caching.run))
@@ -389,6 +417,8 @@ class Controller:
             if (ahead := ((written_at(action) or now) - now).total_seconds()) >= JUMP:
                 self._tracker.tracked[action.id].ahead = action.status.state_json, ahead
                 behind = max(behind, ahead)
+            if not action.is_condition and (plugin := self._workloads.registry.resolve(action.spec.task_type)):
+                self._admission.adopt(action, plugin)
             self._workloads.resume(action, now)
         if behind:
             log.warning("the system clock was set back; timeouts were adjusted", seconds=round(behind, 1))
@@ -407,7 +437,10 @@ class Controller:
 
     def set_pauses(self, pauses: Iterable[Pause]) -> None:
         """Replace the set of pauses. It may be called at any time, also before `start`."""
-        self._pauses = tuple(pauses)
+        tasks = (action for action in self.live_actions() if not action.is_condition)
+        for id in self._admission.set_pauses(pauses, tasks):
+            if not self._tracker.is_held_back(id):
+                self._queue.add(id)
 
     def live_actions(self) -> list[TaskAction]:
         """The cached actions that are not terminal."""

@@ -45,6 +45,9 @@ class Lookahead:
         """Actions that nobody looks at yet."""
         return sum(len(kind.held) for kind in self._kinds.values())
 
+    def holds(self, id: ActionId) -> bool:
+        return id in self._members and id in self._members[id].held
+
     def admits(self, action: TaskAction) -> bool:
         """Take in how an action stands, after each change of it; False while it is held back."""
         status, id = action.status, action.id

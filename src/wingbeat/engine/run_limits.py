@@ -29,7 +29,7 @@ class _Group(msgspec.Struct):
 
 
 class _Run(msgspec.Struct):
-    root: ActionId
+    root: TaskAction
     order: _Order
     groups: list[_Group]
     live: set[str] = set()
@@ -39,8 +39,14 @@ class _Run(msgspec.Struct):
 class RunLimits:
     """`on_watch_event` must be a handler of the engine's watch cache."""
 
-    def __init__(self, by_queue: Mapping[str, int], requeue: Callable[[ActionId], None]) -> None:
-        self._by_queue, self._requeue = by_queue, requeue
+    def __init__(
+        self,
+        by_queue: Mapping[str, int],
+        requeue: Callable[[ActionId], None],
+        paused: Callable[[TaskAction], bool] = lambda root: False,
+    ) -> None:
+        """A run whose root is `paused` takes no slot. Call `admit` when that changes."""
+        self._by_queue, self._requeue, self._paused = by_queue, requeue, paused
         self._groups: dict[tuple[str, ...], _Group] = {}
         self._runs: dict[RunId, _Run] = {}
         self._waiting: list[_Order] = []
@@ -49,7 +55,7 @@ class RunLimits:
     def start(self) -> None:
         """Begin to admit runs, now that every run which holds a slot is known."""
         self._synced = True
-        self._admit()
+        self.admit()
 
     def wait_reason(self, id: ActionId) -> str:
         """Why a root action may not start yet; empty if it may."""
@@ -83,40 +89,40 @@ class RunLimits:
             return
         created = root.metadata.creation_timestamp or dt.datetime.now(dt.UTC)
         order = created, annotations.get(ANNOTATION_RUN_START_TIME, ""), id.run_id
-        run = self._runs[id.run_id] = _Run(id, order, [self._groups.setdefault(each.key, each) for each in groups])
+        run = self._runs[id.run_id] = _Run(root, order, [self._groups.setdefault(each.key, each) for each in groups])
         for group in run.groups:
             group.members += 1
         if _has_launched(root):
             self._hold(run)  # even above a limit that was lowered
         else:
             insort(self._waiting, order)
-            self._admit()
+            self.admit()
 
     def _leave(self, run: _Run) -> None:
-        del self._runs[run.root.run_id]
+        del self._runs[run.root.id.run_id]
         if not run.admitted:
             self._waiting.remove(run.order)
         for group in run.groups:
-            group.holders.discard(run.root.run_id)
+            group.holders.discard(run.root.id.run_id)
             group.members -= 1
             if not group.members:
                 del self._groups[group.key]
-        self._admit()
+        self.admit()
 
     def _hold(self, run: _Run) -> None:
         run.admitted = True
         for group in run.groups:
-            group.holders.add(run.root.run_id)
+            group.holders.add(run.root.id.run_id)
 
-    def _admit(self) -> None:
+    def admit(self) -> None:
         if not self._synced or all(len(group.holders) >= group.limit for group in self._groups.values()):
             return
         waiting = []
         for order in self._waiting:
             run = self._runs[order[2]]
-            if all(len(group.holders) < group.limit for group in run.groups):
+            if all(len(group.holders) < group.limit for group in run.groups) and not self._paused(run.root):
                 self._hold(run)
-                self._requeue(run.root)
+                self._requeue(run.root.id)
             else:
                 waiting.append(order)
         self._waiting = waiting
@@ -124,4 +130,5 @@ class RunLimits:
 
 def _has_launched(root: TaskAction) -> bool:
     state = read_state(root)
-    return bool(state.generation or state.plugin is not None or root.status.plugin_state)  # the last by Flyte's
+    by_flyte = root.status.plugin_state
+    return bool(state.generation or state.plugin is not None or state.slot is not None or by_flyte)

@@ -16,6 +16,9 @@ from wingbeat.plugins.protocol import Waits
 from wingbeat.resources import ActionId, ActionPhase, TaskAction
 
 VERSION = 1
+NO_SLOT = -1
+_WAITS_FOR_SLOT, _HAS_SLOT = "waits_for_turn", "has_turn"
+"""Keys of the states that earlier releases stored in place of a plugin's, before its first call."""
 
 
 class EndedAttempt(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -80,6 +83,11 @@ class EngineState(msgspec.Struct, omit_defaults=True):
     """Set from the first suspension of an attempt to its end."""
     suspensions: int = 0
     """Over all attempts."""
+    slot: int | None = None
+    """The generation that was last given a concurrency slot, or `NO_SLOT` while the action waits for one. Without it,
+    a plugin's state implies a slot."""
+    paused_at: dt.datetime | None = None
+    """When a pause stopped the clock of the queue timeout. The end of the pause moves `queued_at`."""
 
 
 class _Envelope(msgspec.Struct, rename="camel", omit_defaults=True):
@@ -102,9 +110,16 @@ _encoder = msgspec.json.Encoder()
 @lru_cache(maxsize=1024)
 def _read(text: str) -> EngineState | None:
     try:
-        return _decoder.decode(text).wingbeat
+        state = _decoder.decode(text).wingbeat
     except msgspec.MsgspecError:
         return None
+    if state is not None and state.slot is None and state.plugin and is_placeholder(state.plugin):
+        state.slot, state.plugin = state.generation if _HAS_SLOT in state.plugin else NO_SLOT, None
+    return state
+
+
+def is_placeholder(plugin_state: dict[str, Any]) -> bool:
+    return _WAITS_FOR_SLOT in plugin_state or _HAS_SLOT in plugin_state
 
 
 def read_state(action: TaskAction) -> EngineState:

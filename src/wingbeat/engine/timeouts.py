@@ -23,8 +23,8 @@ def overdue(
     if not facts.limited:
         return None
 
-    def over(since: dt.datetime | None, limit: float) -> bool:
-        return limit > 0 and since is not None and (now - since).total_seconds() >= limit
+    def over(since: dt.datetime | None, limit: float, until: dt.datetime = now) -> bool:
+        return limit > 0 and since is not None and (until - since).total_seconds() >= limit
 
     if over(state.first_queued_at, facts.deadline):
         return Timeout("DEADLINE_EXCEEDED", f"did not finish within {facts.deadline:g} s of being queued", False)
@@ -32,7 +32,7 @@ def overdue(
         if over(state.started_at, facts.max_runtime):
             message = f"attempt {action.attempt} exceeded its maximum runtime of {facts.max_runtime:g} s"
             return Timeout("MAX_RUNTIME_EXCEEDED", message, True)
-    elif state.started_at is None and over(state.queued_at, facts.queued_timeout):
+    elif state.started_at is None and over(state.queued_at, facts.queued_timeout, state.paused_at or now):
         return Timeout("QUEUED_TIMEOUT_EXCEEDED", f"did not start within {facts.queued_timeout:g} s", False)
     return None
 
@@ -46,9 +46,21 @@ def next_limit(state: EngineState, facts: TaskFacts, phase: PluginPhase) -> dt.d
         moments.append(state.first_queued_at + dt.timedelta(seconds=facts.deadline))
     if _runs(state, phase) and facts.max_runtime and state.started_at is not None:
         moments.append(state.started_at + dt.timedelta(seconds=facts.max_runtime))
-    if not _runs(state, phase) and facts.queued_timeout and state.queued_at and state.started_at is None:
+    waits = not _runs(state, phase) and state.started_at is None and state.paused_at is None
+    if waits and facts.queued_timeout and state.queued_at:
         moments.append(state.queued_at + dt.timedelta(seconds=facts.queued_timeout))
     return min(moments) if moments else None
+
+
+def with_pause(state: EngineState, since: dt.datetime | None, now: dt.datetime) -> EngineState:
+    """`state` with its queue timeout stopped for a pause that began at `since`, or running again if that is None."""
+    if state.started_at is not None or (since is None) == (state.paused_at is None):
+        return state
+    queued_at = state.queued_at or now
+    if state.paused_at is not None:
+        paused = max(now - max(state.paused_at, queued_at), dt.timedelta(0))
+        return msgspec.structs.replace(state, queued_at=queued_at + paused, paused_at=None)
+    return msgspec.structs.replace(state, paused_at=min(max(since or now, queued_at), now))
 
 
 def _runs(state: EngineState, phase: PluginPhase) -> bool:

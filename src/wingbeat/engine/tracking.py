@@ -61,6 +61,10 @@ class Tracker:
     async def refresh(self, id: ActionId) -> None:
         self.informer.observe(await self._store.get(id))
 
+    def is_held_back(self, id: ActionId) -> bool:
+        """Whether the action is not reconciled yet, because enough like it are waiting."""
+        return self._lookahead.holds(id)
+
     def with_pending_status(self, action: TaskAction) -> TaskAction:
         return self._pending.latest(action)
 

@@ -40,6 +40,9 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     """How many of the earlier launches ended by suspending themselves."""
     replay: bool = False
     """Whether one of them belongs to this attempt."""
+    paused: str = ""
+    """The wait reason of a pause that covers the action. A plugin that has a state but has not started the work yet
+    starts nothing, and returns this reason with the phase WAITING_FOR_RESOURCES."""
 
     @property
     def id(self) -> ActionId:

@@ -38,9 +38,9 @@ class ResourceManager:
     def release(self, resource: str, token: str) -> None:
         """Give a place back, or no longer wait for one. Idempotent."""
         held, waiting = self._held[resource], self._waiting[resource]
-        waiting.pop(token, None)
-        if token not in held:
+        if token not in held and token not in waiting:
             return
+        waiting.pop(token, None)  # It may have been told of a free place, which is now the next one's.
         held.discard(token)
         for other in list(islice(waiting, max(self._limits.get(resource, 0) - len(held), 0))):
             self._on_free(other)

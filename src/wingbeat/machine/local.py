@@ -239,7 +239,7 @@ class LocalMachine:
         async with self._lock(spec.token):
             if spec.token in self._launches:
                 return
-            spec = self._spawner.resolve(spec)
+            spec = self._admitter.with_limits(self._spawner.resolve(spec))
             _, note = self.budget.fit(claim_of(spec))
             await self._spawner.check(spec)
             launch = Launch(spec=spec, state=ProcessState.WAITING, note=note)

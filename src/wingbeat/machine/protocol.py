@@ -168,7 +168,7 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 class Machine(Protocol):
     @property
     def turns(self) -> ConcurrencySlots:
-        """Concurrency slots for actions that are not launches of their own."""
+        """The concurrency slots in this machine's budget. The engine acquires them for every plugin."""
 
     async def start(self) -> None:
         """Take up what an earlier server left running; afterwards `observe` is right about every token."""

@@ -19,7 +19,6 @@ from wingbeat.plugins.attempt import Attempts
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.process import ProcessSettings
 from wingbeat.plugins.protocol import Plugin
-from wingbeat.plugins.turns import InTurn
 from wingbeat.resources import ActionId
 from wingbeat.storage import Storage
 
@@ -84,7 +83,7 @@ class CommonServices(msgspec.Struct, frozen=True, kw_only=True):
         self.hooks.on_stop.append(hook)
 
     def limited(self, plugin: Plugin) -> Plugin:
-        """`plugin` under the concurrency limits of runs and queues. On a cluster they apply to every plugin."""
+        """Returns `plugin`. The engine applies the concurrency limits to every plugin."""
         return plugin
 
 
@@ -95,9 +94,6 @@ class Services(CommonServices, frozen=True, kw_only=True):
     """Starts processes on this computer, within its budget."""
     processes: ProcessSettings
     """How tasks are run as processes: for plugins that build on `ProcessPlugin`."""
-
-    def limited(self, plugin: Plugin) -> Plugin:
-        return InTurn(plugin, self.machine.turns)
 
 
 class ClusterServices(CommonServices, frozen=True, kw_only=True):

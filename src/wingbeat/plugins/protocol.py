@@ -82,6 +82,9 @@ class Plugin(Protocol):
     #
     # And `resume(context)`: called for each attempt of its that is there when an engine starts, before any is handled.
     # For one that counts what is under way.
+    #
+    # And `uses_machine = True`, if each attempt is one `Machine.launch` and nothing else. That launch then waits for
+    # the action's concurrency slot and its resources together, and the engine does not wait for the slot first.
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         """Look, do at most one idempotent thing, say how it stands. An exception is a system failure, except

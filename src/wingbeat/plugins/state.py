@@ -53,6 +53,7 @@ class Current:
         self.plugin = plugin
         self.id = plugin.id
         self.state_version = plugin.state_version
+        self.uses_machine: bool = getattr(plugin, "uses_machine", False)
 
     @property
     def task_types(self) -> tuple[str, ...]:

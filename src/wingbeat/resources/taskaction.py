@@ -42,6 +42,7 @@ ANNOTATION_RUN_LIMIT = "wingbeat.dev/max-action-concurrency"
 ANNOTATION_USER = "wingbeat.dev/user"
 ANNOTATION_SERIAL_TRIGGER = "wingbeat.dev/serial-trigger"
 ANNOTATION_SERVICE_ACCOUNT = "wingbeat.dev/service-account"
+ANNOTATION_AWAITS = "wingbeat.dev/awaits"
 ANNOTATION_ABORT_REASON = "wingbeat.dev/abort-reason"
 ANNOTATION_ABORTED_BY = "wingbeat.dev/aborted-by"
 

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
+from wingbeat.resources import ActionId
 from wingbeat.scheduling.claims import NO_QUEUE as NO_QUEUE
 from wingbeat.scheduling.claims import Admission as Admission
 from wingbeat.scheduling.claims import Amount as Amount
@@ -27,6 +28,7 @@ from wingbeat.scheduling.fair_share import FairShare
 
 OVER_BUDGET = "started over budget to avoid a deadlock with the actions that are waiting for it"
 _HELD_BY_APPS = "; an app keeps its GPUs during a deployment, and for its minimum number of replicas"
+_NO_SLOT = "waiting for a concurrency slot: "
 _RESOURCES = ("cpus", "memory", "gpus")
 _SLACK = 1e-9  # rounding in sums of fractional CPUs
 
@@ -46,6 +48,7 @@ class _Allocation(msgspec.Struct):
     over_budget: bool = False
     starting: bool = False
     blocked: bool = False
+    scheduled: bool = False
 
 
 class Budget:
@@ -64,6 +67,10 @@ class Budget:
         """The tokens that can be stopped, now or after a time slice, to give a claim their GPUs."""
         self.awaits: Callable[[Claim, Claim], bool] = lambda blocked, queued: True
         """Whether the run of a blocked claim is, or may be waiting for, that of a queued one."""
+        self.waits: Callable[[ActionId], bool] = lambda action: False
+        """Whether an action has unfinished children. It then counts toward no concurrency limit, blocked or not."""
+        self.paused: Callable[[Claim], str] = lambda claim: ""
+        """The wait reason of a pausable claim that a pause covers."""
 
     def fit(self, claim: Claim) -> tuple[Claim, str]:
         """The claim with its CPUs capped at the capacity, and a note if they were. Raises LaunchError if it needs more
@@ -127,9 +134,9 @@ class Budget:
                 del self._by_shape[shape]
 
     def ready(self, token: str) -> None:
-        """Release its start-up slot."""
-        if token in self._allocations:
-            self._allocations[token].starting = False
+        """Release its start-up slot, and stop counting it as pending."""
+        if allocation := self._allocations.get(token):
+            allocation.starting, allocation.scheduled = False, True
 
     def set_waiting(self, token: str, waiting: bool) -> None:
         """Mark it as blocked on its children, or as active again."""
@@ -143,7 +150,7 @@ class Budget:
     def admit(self) -> list[Admission]:
         """Dequeue every claim that may start now, in fair share order.
 
-        - A claim at the concurrency limit of its run or queue is skipped, and delays no other.
+        - A claim that is paused, or at a limit of its run, queue or pending group, is skipped and delays no other.
         - A claim that does not fit is overtaken only by claims that need none of the resources it lacks. When nothing
           is active, any claim that fits may overtake, since the blocked ones may be waiting for it.
         - If no claim would fit even after all active work has finished, the deepest is admitted over budget to break
@@ -165,7 +172,7 @@ class Budget:
     def _next(self) -> Admission | None:
         may_start = self._starting() < self.startups
         slots = self._slots_in_use()
-        heads = [claim for claim in self._heads() if (may_start or claim.bodiless) and not self._limit(claim, slots)]
+        heads = self._heads(lambda claim: (may_start or claim.bodiless) and not self._limit(claim, slots))
         if not heads:
             return None
         allocations = list(self._allocations.values())
@@ -270,7 +277,7 @@ class Budget:
     def gpu_claims(self) -> list[Claim]:
         """The queued claims for GPUs that are next in line, in order."""
         slots = self._slots_in_use()
-        return [claim for claim in self._heads() if claim.gpus and not self._limit(claim, slots)]
+        return self._heads(lambda claim: bool(claim.gpus) and not self._limit(claim, slots))
 
     def gpu_shortage(self) -> Shortage | None:
         """Of the first queued claim that an eviction would help: within its project's quota, then on the machine."""
@@ -298,27 +305,41 @@ class Budget:
     def is_admitted(self, token: str) -> bool:
         return token in self._allocations
 
-    def _heads(self) -> list[Claim]:
+    def is_held(self, token: str) -> bool:
+        """Whether a pause or a limit keeps this queued claim from being admitted."""
+        return bool(self._limit(self._queued[token], self._slots_in_use()))
+
+    def _heads(self, keep: Callable[[Claim], bool] | None = None) -> list[Claim]:
         """The oldest claim of each shape, in fair share order."""
-        tokens = sorted((next(iter(group)) for group in self._by_shape.values()), key=self._order.rank)
-        return [self._queued[token] for token in tokens]
+        heads = filter(keep, (next(iter(group.values())) for group in self._by_shape.values()))
+        return sorted(heads, key=lambda claim: self._order.rank(claim.token))
 
     def _starting(self) -> int:
         return len([each for each in self._allocations.values() if each.starting])
 
-    def _slots_in_use(self) -> Counter[tuple[str, str]]:
-        active = [each.claim for each in self._allocations.values() if not each.blocked and not each.claim.shared]
-        return Counter(group for claim in active for group in (("run", claim.run), ("queue", claim.queue)))
+    def _slots_in_use(self) -> Counter[tuple[str, Hashable]]:
+        used: list[tuple[str, Hashable]] = []
+        for each in self._allocations.values():
+            claim = each.claim
+            if claim.pending_group is not None and not each.scheduled:
+                used.append(("pending", claim.pending_group))
+            if not (each.blocked or claim.shared or (claim.action and self.waits(claim.action))):
+                used += ("run", claim.run), ("queue", claim.queue)
+        return Counter(used)
 
-    def _limit(self, claim: Claim, slots: Counter[tuple[str, str]]) -> str:
-        """The concurrency limit that the claim has reached, as a message; empty if a slot is free."""
+    def _limit(self, claim: Claim, slots: Counter[tuple[str, Hashable]]) -> str:
+        """The wait reason of a claim that is paused or has reached a limit; otherwise empty."""
+        if claim.pausable and (pause := self.paused(claim)):
+            return pause
         if claim.shared:
             return ""
         if claim.run_limit and slots["run", claim.run] >= claim.run_limit:
-            return f"its run has reached max_action_concurrency ({claim.run_limit})"
+            return f"{_NO_SLOT}its run has reached max_action_concurrency ({claim.run_limit})"
         limit = self.settings.queues.get(claim.queue, NO_QUEUE).limit
         if limit and slots["queue", claim.queue] >= limit:
-            return f"the queue {claim.queue!r} has reached its limit ({limit})"
+            return f"{_NO_SLOT}the queue {claim.queue!r} has reached its limit ({limit})"
+        if claim.pending_group is not None and 0 < self.settings.pending <= slots["pending", claim.pending_group]:
+            return f"waiting for earlier pods of its task to be scheduled: pending_pods is {self.settings.pending}"
         return ""
 
     def _devices(self, claim: Claim) -> tuple[str, ...]:
@@ -392,7 +413,7 @@ class Budget:
             return OVER_BUDGET if token in self._allocations and self._allocations[token].over_budget else ""
         claim = self._queued[token]
         if limit := self._limit(claim, self._slots_in_use()):
-            return f"waiting for a concurrency slot: {limit}"
+            return limit
         if shortages := self._quota_shortages(claim):
             return "waiting for its project's quota: " + "; ".join(shortages)
         allocations, total = list(self._allocations.values()), self.total()
@@ -450,7 +471,7 @@ def _shortage(resource: str, claim: Claim, allocations: list[_Allocation], capac
 
 def _shape(claim: Claim) -> Claim:
     """The claim without its identity. Claims of one shape are admissible under the same conditions."""
-    return replace(claim, token="", name="")
+    return replace(claim, token="", name="", action=None)
 
 
 def _count(value: float, unit: str) -> str:

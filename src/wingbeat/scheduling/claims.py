@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 import msgspec
+
+from wingbeat.resources import ActionId
 
 
 class Queue(msgspec.Struct, frozen=True):
@@ -42,6 +46,8 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """The CUDA names of the GPUs; empty means their indexes."""
     quotas: dict[str, Amount] = {}
     """By project; `*` is for every project without its own."""
+    pending: int = 0
+    """Pending pods per `Claim.pending_group`; 0 is unlimited."""
 
     def quota(self, project: str) -> Amount | None:
         """The server's own work, such as building an image that several projects use, has no quota."""
@@ -75,6 +81,11 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     """An app replica. It is blocked for as long as it lives, and never shares a GPU."""
     urgent: bool = False
     """It is ahead of every queue."""
+    action: ActionId | None = None
+    pausable: bool = False
+    """It starts new work, as opposed to an app replica or a further launch of a running attempt."""
+    pending_group: Hashable = None
+    """From its admission until `Budget.ready`, it counts toward `Capacity.pending` of this group."""
 
 
 class Shortage(msgspec.Struct, frozen=True):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime as dt
+import shlex
+from collections.abc import Iterable
 
 import msgspec
 
@@ -17,3 +19,34 @@ class Pause(msgspec.Struct, frozen=True, kw_only=True):
     since: dt.datetime
     by: str = ""
     reason: str = ""
+
+    @property
+    def wait_reason(self) -> str:
+        if self.run is not None:
+            what, target = f"run {self.run.run}", self.run.run
+        elif self.queue:
+            what, target = f"the queue {self.queue!r}", f"--queue {shlex.quote(self.queue)}"
+        else:
+            what, target = "the server", "--server"
+        by, reason = f" by {self.by}" if self.by else "", f" ({self.reason})" if self.reason else ""
+        return f"paused: {what} was paused{by}{reason}; to continue: wingbeat resume {target}"
+
+
+class Pauses:
+    """A set of pauses. Runs are given as text, as in `Claim.run`."""
+
+    def __init__(self, pauses: Iterable[Pause] = ()) -> None:
+        self._by_scope = {(str(each.run), "") if each.run else ("", each.queue): each for each in pauses}
+
+    def covering(self, run: str, queue: str) -> list[Pause]:
+        """The narrowest first."""
+        if not self._by_scope:
+            return []
+        return [
+            self._by_scope[key] for key in dict.fromkeys([(run, ""), ("", queue), ("", "")]) if key in self._by_scope
+        ]
+
+    def wait_reason(self, run: str, queue: str) -> str:
+        """Empty if no pause covers this run and queue."""
+        found = self.covering(run, queue)
+        return found[0].wait_reason if found else ""

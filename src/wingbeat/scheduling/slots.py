@@ -1,17 +1,21 @@
-"""Concurrency slots for actions without a local process of their own: pods, connector jobs, actions in a worker.
+"""The concurrency slots of actions, as claims without resources.
 
-They need no resources, but share the concurrency limits of runs and queues with local processes.
+While an action has local processes, their claims take the place of its slot. So it is not counted twice, and holds no
+slot while it waits for resources, which could be those of a parent whose child needs that slot.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 
 import msgspec
 
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.scheduling.budget import Budget, Claim
 from wingbeat.scheduling.reservations import Reservations
+
+ENGINE_TOKEN = "engine:"
+"""Begins the tokens of the engine's requests. Released plugins also make their own."""
 
 
 class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,23 +27,46 @@ class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
     queue: str = ""
     run_limit: int = 0
     user: str = ""
+    pending_group: Hashable = None
+    running: bool = False
+    """The attempt is running already."""
 
 
 class ConcurrencySlots:
     def __init__(self, budget: Budget, admit: Callable[[], None], requeue: Callable[[ActionId], None]) -> None:
         """`admit` must run the budget's admission and pass each admitted slot or reservation to `grant`, which calls
         `requeue` for its action."""
-        self._budget = budget
-        self._admit = admit
+        self.budget = budget
+        self.admit = admit
+        self.describe: Callable[[ActionId], SlotRequest | None] = lambda action: None
+        """The request that the engine would make for an action; None for anything else, such as an app."""
         self._requeue = requeue
         self._actions: dict[str, ActionId] = {}
+        self._claims: dict[str, Claim] = {}
+        self._launches: dict[ActionId, set[str]] = {}
+        self._requesting = ""
         self._tokens: dict[ActionId, str] = {}
         self._blocked: set[ActionId] = set()
         self.reservations = Reservations(budget, admit)
 
+    @classmethod
+    def of(cls, budget: Budget, requeue: Callable[[ActionId], None]) -> ConcurrencySlots:
+        """For a budget that has no other claims."""
+
+        def admit() -> None:
+            for admission in budget.admit():
+                slots.grant(admission.claim.token)
+
+        slots = cls(budget, admit, requeue)
+        return slots
+
     def limits(self, turn: SlotRequest) -> bool:
-        """Whether a concurrency limit applies to the request."""
-        return self._budget.limits(turn.queue, turn.run_limit)
+        """Whether a limit applies to the request."""
+        return turn.pending_group is not None or self.budget.limits(turn.queue, turn.run_limit)
+
+    def token_of(self, action: ActionId) -> str:
+        """Of its slot or request; empty if it has neither."""
+        return self._tokens.get(action, "")
 
     def acquire(self, turn: SlotRequest, *, had: bool = False) -> str:
         """Queue the request, once. Returns why it must wait; empty when it holds a slot or needs none. An attempt
@@ -47,9 +74,12 @@ class ConcurrencySlots:
         if not self.limits(turn):
             return ""
         token, action = turn.token, turn.action
+        by_engine = token.startswith(ENGINE_TOKEN)
+        if not by_engine and self.token_of(action).startswith(ENGINE_TOKEN):
+            return ""
         if token not in self._actions:
             self.forget(action)
-            claim = Claim(
+            self._claims[token] = Claim(
                 token=token,
                 name=f"{action.run}/{action.action}",
                 run=str(action.run_id),
@@ -61,22 +91,56 @@ class ConcurrencySlots:
                 queue=turn.queue,
                 run_limit=turn.run_limit,
                 bodiless=True,
+                action=action,
+                pending_group=turn.pending_group,
             )
             self._actions[token], self._tokens[action] = action, token
-            if had:
-                self._budget.adopt(claim)
-                self._budget.set_waiting(token, action in self._blocked)
-            else:
-                self._budget.add(claim)
-                self._admit()
-        return self._budget.reason(token)
+            if action in self._launches:
+                return ""
+            self.budget.add(self._claims[token])
+            if not had and not self.budget.is_held(token):
+                self._requesting = token if by_engine else ""  # The engine sees a grant without being requeued.
+                self.admit()
+                self._requesting = ""
+        if had and self.budget.is_queued(token):
+            self._adopt(token)
+        return self.budget.reason(token)
+
+    def _adopt(self, token: str) -> None:
+        self.budget.adopt(self._claims[token])
+        self.budget.set_waiting(token, self._actions[token] in self._blocked)
+
+    def scheduled(self, action: ActionId) -> None:
+        """Its pod is no longer pending."""
+        if (claim := self._claims.get(self.token_of(action))) and claim.pending_group is not None:
+            self._claims[claim.token] = msgspec.structs.replace(claim, pending_group=None)
+            limited = self.budget.limits(claim.queue, claim.run_limit)
+            (self.budget.ready if limited else self.budget.remove)(claim.token)
+            self.admit()
+
+    def add_launch(self, action: ActionId, token: str) -> None:
+        """A process of the action is queued or running. The caller runs admission."""
+        self._launches.setdefault(action, set()).add(token)
+        self.budget.remove(self.token_of(action))
+
+    def remove_launch(self, action: ActionId, token: str) -> None:
+        """After its last process, an action has its slot again until that is released."""
+        if token in (tokens := self._launches.get(action, set())):
+            tokens.remove(token)
+            if not tokens:
+                del self._launches[action]
+                if action in self._tokens:
+                    self._adopt(self._tokens[action])
+
+    def has_launches(self, action: ActionId) -> bool:
+        return action in self._launches
 
     def release(self, token: str) -> None:
         """Release a slot, or cancel its request. Idempotent."""
         if token in self._actions:
-            del self._tokens[self._actions.pop(token)]
-            self._budget.remove(token)
-            self._admit()
+            del self._tokens[self._actions.pop(token)], self._claims[token]
+            self.budget.remove(token)
+            self.admit()
 
     def forget(self, action: ActionId) -> None:
         """Release the action's slot, whichever attempt holds it."""
@@ -96,15 +160,16 @@ class ConcurrencySlots:
                 self._requeue(self.reservations.actions[token])
         elif token in self._actions:
             # A retry may start out blocked on the children of the previous attempt.
-            self._budget.set_waiting(token, self._actions[token] in self._blocked)
-            self._requeue(self._actions[token])
+            self.budget.set_waiting(token, self._actions[token] in self._blocked)
+            if token != self._requesting:
+                self._requeue(self._actions[token])
         else:
-            self._budget.remove(token)
+            self.budget.remove(token)
 
     def set_waiting(self, action: ActionId, waiting: bool) -> None:
         """An action that is blocked on its children counts toward no limit."""
         (self._blocked.add if waiting else self._blocked.discard)(action)
         if action in self._tokens:
-            self._budget.set_waiting(self._tokens[action], waiting)
+            self.budget.set_waiting(self._tokens[action], waiting)
 
     ask, leave, saw, came = acquire, release, on_watch_event, grant  # released names, reachable as `Machine.turns`

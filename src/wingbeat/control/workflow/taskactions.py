@@ -27,6 +27,7 @@ from wingbeat.resources.taskaction import (
     ACTION_TYPE_TASK,
     ANNOTATION_ABORT_REASON,
     ANNOTATION_ABORTED_BY,
+    ANNOTATION_AWAITS,
     ANNOTATION_CACHE_OVERWRITE,
     ANNOTATION_CACHE_SCOPE,
     ANNOTATION_DEPTH,
@@ -60,6 +61,7 @@ _NOT_INHERITED = (
     ANNOTATION_ABORTED_BY,
     ANNOTATION_RECOVER_FROM,
     ANNOTATION_SERIAL_TRIGGER,
+    ANNOTATION_AWAITS,
     LABEL_TERMINATION_STATUS,
     LABEL_COMPLETED_TIME,
 )
@@ -82,7 +84,13 @@ def run_annotations(
 ) -> dict[str, str]:
     """What the run specification says that the custom resource has no field for."""
     annotations = dict(run_spec.annotations.values)
-    for name in (ANNOTATION_TASK_DEFAULTS, ANNOTATION_USER, ANNOTATION_SERIAL_TRIGGER, ANNOTATION_SHARD_KEY):
+    for name in (
+        ANNOTATION_TASK_DEFAULTS,
+        ANNOTATION_USER,
+        ANNOTATION_SERIAL_TRIGGER,
+        ANNOTATION_SHARD_KEY,
+        ANNOTATION_AWAITS,
+    ):
         annotations.pop(name, None)  # set only by the server
     if user:
         annotations[ANNOTATION_USER] = user

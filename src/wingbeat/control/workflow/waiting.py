@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from wingbeat.control.workflow.feed import News
 from wingbeat.resources import ActionId, ActionType, RunId
@@ -15,6 +15,8 @@ class Waiting:
 
     def __init__(self, set_waiting: SetWaiting) -> None:
         self._set_waiting = set_waiting
+        self.record: Callable[[ActionId, ActionId], Awaitable[bool]] | None = None
+        """Stores that a task waits for an action, for an engine in another process. False asks for another try."""
         self._watches: dict[ActionId, set[Watch]] = {}
         self._waits: set[ActionId] = set()
 

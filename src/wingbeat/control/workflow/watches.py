@@ -87,10 +87,13 @@ class Watches:
     async def details(self, id: ActionId, watcher: ActionId | None = None) -> AsyncGenerator[Any, None]:
         """ActionDetails, as `record`. The task `watcher` waits for the action as a parent does for a child."""
         with closing(self._waiting.open(watcher, id.run_id)) if watcher and watcher != id else nullcontext() as watch:
+            store = self._waiting.record
             async with aclosing(self.record(id)) as records:
                 async for record in records:
                     if watch:
                         watch.saw(record)
+                        if store and watch.live and await store(watch.parent, id):
+                            store = None
                     yield await self.details_of(record)
 
     async def details_of(self, record: ActionRecord) -> Any:

@@ -36,20 +36,37 @@ class Admitter:
         self._tokens: dict[ActionId, set[str]] = {}
         self._blocked: set[ActionId] = set()
 
+    def with_limits(self, spec: LaunchSpec) -> LaunchSpec:
+        """An action's first launch takes the place of its slot, so it is in the action's queue whatever it names."""
+        request = self.slots.describe(spec.action)
+        if request is None or spec.shared or self.slots.has_launches(spec.action):
+            return spec
+        return msgspec.structs.replace(
+            spec, queue=request.queue or spec.queue, run_limit=request.run_limit or spec.run_limit
+        )
+
     def enqueue(self, handle: Handle) -> None:
         """Put it at the back of the queue, also if it was admitted before."""
         spec = handle.spec
         self.budget.remove(spec.token)
-        self.budget.add(self.budget.fit(claim_of(spec))[0])
+        request = self.slots.describe(spec.action)
+        pausable = spec.shared if request is None else not request.running
+        self.budget.add(self.budget.fit(msgspec.structs.replace(claim_of(spec), pausable=pausable))[0])
         self._queued[spec.token] = handle
         if spec.gpus:
             self.evictor.requeue()
-        self._tokens.setdefault(spec.action, set()).add(spec.token)
+        self._track(spec)
 
     def adopt(self, spec: LaunchSpec) -> None:
         self.budget.adopt(claim_of(spec), devices_of(spec))
         self.budget.set_waiting(spec.token, spec.token.startswith(APP_TOKEN))
+        self._track(spec)
+
+    def _track(self, spec: LaunchSpec) -> None:
         self._tokens.setdefault(spec.action, set()).add(spec.token)
+        counted = spec.queue or spec.run_limit or not self.slots.has_launches(spec.action)
+        if counted and not spec.shared:
+            self.slots.add_launch(spec.action, spec.token)
 
     def admit(self) -> None:
         if not self.budget.may_admit():
@@ -84,6 +101,7 @@ class Admitter:
     def release(self, spec: LaunchSpec) -> None:
         self.budget.remove(spec.token)
         self._queued.pop(spec.token, None)
+        self.slots.remove_launch(spec.action, spec.token)
         self._blocked.discard(spec.action)  # the next attempt starts out active
         if others := self._tokens.pop(spec.action, set()) - {spec.token}:
             self._tokens[spec.action] = others
@@ -106,6 +124,7 @@ def claim_of(spec: LaunchSpec) -> Claim:
         shared=spec.shared,
         service=spec.token.startswith(APP_TOKEN),
         urgent=spec.urgent,
+        action=spec.action,
     )
 
 

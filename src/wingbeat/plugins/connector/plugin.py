@@ -112,6 +112,9 @@ class ConnectorPlugin:
         connector = self._find(context)
         if connector is None:
             return self._unserved(context.template, begun=context.state is not None or job is not None)
+        if job is None and context.paused:
+            self._forget(context)
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
         if job is None:
             return await self._create(context, connector)
         if context.state is None:

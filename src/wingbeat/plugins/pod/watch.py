@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from wingbeat.kubernetes import Client, ObjectCache, Resource
-from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_MANAGED
+from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_MANAGED
 from wingbeat.plugins.pod.kueue import LABEL_QUEUE, Kueue, Queues, Workload
 from wingbeat.plugins.pod.nodes import LostPods
 from wingbeat.plugins.pod.pods import LABEL_ACTION, LABEL_POOL, Pod, Status, decode_pod
@@ -87,6 +87,10 @@ class PodWatch:
     def of(self, uid: str) -> dict[str, Pod]:
         """The pods of an action, by name."""
         return dict(self._pods.get(uid, {}))
+
+    def has_launch(self, uid: str, generation: int) -> bool:
+        """Whether this launch of an action has a pod."""
+        return any(x.metadata.labels.get(LABEL_GENERATION) == str(generation) for x in self._pods.get(uid, {}).values())
 
     def of_attempt(self, id: ActionId, attempt: int) -> list[Pod]:
         """Those of an action that is expected."""

@@ -45,6 +45,7 @@ class ProcessPlugin:
     task_types: tuple[str, ...] = ("python", "python-task", "container", "actor", "sandboxed-python")
     state_version = STATE_VERSION
     lookahead = 256
+    uses_machine = True
 
     def __init__(self, machine: Machine, storage: Storage, secrets: Secrets, settings: ProcessSettings) -> None:
         self._machine = machine
@@ -78,6 +79,8 @@ class ProcessPlugin:
         state = context.state or {}
         if status.state is ProcessState.UNKNOWN and state.get("boot", boot_id()) != boot_id():
             return _lost_in_reboot(context)
+        if status.state is ProcessState.UNKNOWN and context.paused:
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
         if status.state is ProcessState.UNKNOWN:
             context = with_container(context)
             try:

@@ -56,6 +56,9 @@ class ReusablePlugin:
             token = launch_token(context)
             if context.generation:
                 await self._results.clear(context)
+        if context.paused and not replica:
+            self.replicas.withdraw(context.id, token)
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
         pool = self.replicas.pool(context, token)
         if replica:
             if (end := self.replicas.ends.get(token)) is not None:

@@ -210,6 +210,13 @@ class WarmProcesses(abc.ABC, Generic[E]):
             del self._tokens[id]
             self._waiting.discard(id)
 
+    def withdraw(self, id: ActionId, token: str) -> None:
+        """Take a paused action out of its pool's queue, so that those behind it move up."""
+        pools = [pool for pool in self.pools.values() if token in pool.waiting]
+        self.release(id, token)
+        for pool in pools:
+            self._offer(pool)
+
     # - news -
 
     def _ready(self, pool: Pool, name: str) -> None:

@@ -69,10 +69,13 @@ class SharedPodPlugin(PodPlugin):
         if not pod and (
             self._cached(self._name(context)) is not None
             or self._still_going(uid) is not None
-            or self.workers.gives_up(context)
+            or (not context.paused and self.workers.gives_up(context))
         ):
             self.workers.release(context.id, token)
             return await super()._handle(msgspec.structs.replace(context, state=None))
+        if context.paused and not pod:
+            self.workers.withdraw(context.id, token)
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
         if not token:
             if before := self.workers.still_in(uid):
                 return self._wait_for(before)

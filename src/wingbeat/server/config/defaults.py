@@ -21,6 +21,7 @@ class _Default(NamedTuple):
 _DEFAULTS = {
     "cache_disk": _Default(0, lambda settings: shutil.disk_usage(settings.data_dir).total // 4),
     "keep_audit": _Default(0.0, lambda _: 365 * 86400.0),
+    "pending_pods": _Default(0, lambda _: 100),
     "trigger_state": _Default("overwrite", lambda _: "keep"),
 }
 

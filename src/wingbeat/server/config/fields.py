@@ -424,6 +424,12 @@ class KubernetesFields:
     webhook_port: Port = Field(0, description="Port of the webhook that injects secrets into pods. 0: disabled.")
     archive_logs: bool = Field(True, description="Copy each pod's log to the storage when it ends.")
     lease: bool = Field(True, description="Use leader election, so that extra replicas stand by.")
+    pending_pods: int | None = Field(
+        None,
+        ge=0,
+        description="Unscheduled pods per task; its further actions wait without a pod. 0: unlimited. "
+        "Default: 100 for a new installation of `serve`, otherwise 0.",
+    )
 
 
 class ServeFields:

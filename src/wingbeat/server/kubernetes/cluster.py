@@ -17,6 +17,7 @@ from prometheus_client import Gauge
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.engine import Catalog, parse_template
+from wingbeat.engine.admission import Backend
 from wingbeat.engine.conditions import Announce
 from wingbeat.engine.controller import Trace
 from wingbeat.execution import Contract
@@ -29,14 +30,13 @@ from wingbeat.plugins.loading import ClusterServices, load_plugins
 from wingbeat.plugins.operators import telling
 from wingbeat.plugins.pod import Cluster, Pod, PodPlugin, PodSettings
 from wingbeat.plugins.pod.owner import NamespaceOwner
-from wingbeat.resources import ActionEvent, ActionId, AttemptRecord
-from wingbeat.scheduling.budget import Queue
+from wingbeat.resources import ActionEvent, ActionId, AttemptRecord, TaskAction
+from wingbeat.scheduling.budget import Capacity, Queue
 from wingbeat.server.config.limits import parse_kueue
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.engine import build_engine, collect_garbage, connector_plugins
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore
 from wingbeat.server.kubernetes.coexistence import watch_writers
-from wingbeat.server.kubernetes.limits import Limits
 from wingbeat.server.kubernetes.namespace_plugins import NamespacePlugins
 from wingbeat.server.kubernetes.podlogs import PODS, log_context
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
@@ -156,7 +156,6 @@ class ClusterEngine:
                 supervise=self._supervise,
                 action=lambda id: self.controller.informer.get(id),
             )
-        limits = Limits({name: Queue(*given) for name, given in settings.limits_by_queue.items()}, self._wake)
         readable = secrets or ClusterSecrets(client, settings.namespace)
         attempts = Attempts(
             self._contract,
@@ -189,8 +188,18 @@ class ClusterEngine:
         # Before pods: of a type that nobody knows yet, a server that has not answered may be the one for it.
         plugins += connector_plugins(settings, services, self._supervisor, self._job_logs.keep)
         plugins += map(self._routed, home.pods)
-        self.controller = self._build_engine(settings, self._store, limits.over(plugins))
-        self.controller.informer.add_handler(limits.saw)
+        queues = {name: Queue(*given) for name, given in settings.limits_by_queue.items()}
+        backend = Backend(
+            capacity=Capacity(queues=queues, pending=settings.pending_pods or 0),
+            pod_plugins={home.pod.id, *(each.id for each in home.operators)},
+            record_slots=True,
+            has_launch=self._has_pod,
+        )
+        self.controller = self._build_engine(settings, self._store, plugins, backend=backend)
+
+    def _has_pod(self, action: TaskAction, generation: int) -> bool:
+        own = self._router.plugins_of(action.id.project) if self._router else None
+        return any(each.cluster.pods.has_launch(action.metadata.uid, generation) for each in (own, self._home) if each)
 
     def _routed(self, plugin: Any) -> Any:
         return Routed(plugin, self._router) if self._router else plugin

@@ -32,6 +32,7 @@ from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.pod_metrics import PodMetrics
 from wingbeat.server.kubernetes.podlogs import PodLogs
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces, load_template
+from wingbeat.server.kubernetes.run_waits import record_wait
 from wingbeat.server.kubernetes.shared_keys import ensure_keys
 from wingbeat.server.kubernetes.tls_secrets import read_certificate
 from wingbeat.server.kubernetes.webhook import secrets_webhook
@@ -176,6 +177,7 @@ class ClusterServer(_OnKubernetes):
             projects=self.projects,
         )
         self.logs.shared_place = self.engine.shared_place
+        self.control.waiting.record = partial(record_wait, self.store, self.settings.limits_by_queue)
 
     async def wait(self, stop: asyncio.Event) -> None:
         """Services route to a pod for a moment after its deletion. A preStop hook would cover that too, but the pod

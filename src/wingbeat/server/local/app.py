@@ -25,6 +25,7 @@ from wingbeat.apps.service import AppServing
 from wingbeat.control import Builder
 from wingbeat.database import Records
 from wingbeat.engine import read_state
+from wingbeat.engine.admission import Backend
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.images.compiler import Compiler
@@ -194,11 +195,10 @@ class Server(Assembly):
             attempts=attempts,
         )
         jobs = connector_plugins(settings, services, self.supervisor, logs.keep)
-        limited = services.limited
-        in_place = limited(SleepPlugin(storage)), limited(EchoPlugin(storage))
-        plugins = [*load_plugins(services), limited(self.reusable), containers, *in_place, plugin, *map(limited, jobs)]
-        self.controller = build_engine(settings, self.store, plugins, storage=self.storage, **self.engine_options())
-        self.controller.informer.add_handler(self.machine.turns.saw)
+        in_place = SleepPlugin(storage), EchoPlugin(storage)
+        plugins = [*load_plugins(services), self.reusable, containers, *in_place, plugin, *jobs]
+        options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
+        self.controller = build_engine(settings, self.store, plugins, **options)
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
         self.machine.on_change(self.controller.wake)
         await self.reusable.replicas.start(self.controller.wake)

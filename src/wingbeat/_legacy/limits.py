@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from wingbeat.plugins import InTurn, Plugin
+from wingbeat._legacy.turns import InTurn
+from wingbeat.plugins import Plugin
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.scheduling.budget import Budget, Capacity, Queue
 from wingbeat.scheduling.slots import ConcurrencySlots

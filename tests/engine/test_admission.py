@@ -1,0 +1,205 @@
+"""The engine applies limits and pauses to every plugin, with no help from the plugin."""
+
+import datetime as dt
+
+import pytest
+from engine_support import RUN, SUCCESS, USER, new_action
+
+from wingbeat.engine import Clock, EngineState, read_state
+from wingbeat.engine.admission import Backend
+from wingbeat.engine.state import write_state
+from wingbeat.plugins import InTurn, Transition
+from wingbeat.plugins.protocol import Waits
+from wingbeat.resources import ActionPhase, PluginPhase, RunId, TaskActionStatus
+from wingbeat.resources.taskaction import ANNOTATION_AWAITS, ANNOTATION_QUEUE
+from wingbeat.scheduling.budget import Budget, Capacity, Queue
+from wingbeat.scheduling.pauses import Pause
+from wingbeat.scheduling.slots import ConcurrencySlots
+from wingbeat.stores import MetadataPatch
+
+QUEUES = {"one": Queue(limit=1), "urgent": Queue(priority=10)}
+LIMITED = Backend(capacity=Capacity(queues=QUEUES))
+NOW = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
+RUNNING, WAITING = ActionPhase.RUNNING, ActionPhase.WAITING_FOR_RESOURCES
+UNSCHEDULED = Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason="not scheduled")
+
+
+async def restart(world, backend=LIMITED, pauses=(), **options):
+    await world.controller.stop()
+    world.controller = world.new_controller(backend=backend, **options)
+    world.controller.set_pauses(pauses)
+    await world.controller.start()
+
+
+async def submit(world, name, phase=None, *, queue="one", run="r1", **options):
+    action = new_action(name, **options)
+    action.spec.run_name, action.metadata.name = run, f"{run}-{name}"
+    action.metadata.annotations[ANNOTATION_QUEUE] = queue
+    action = await world.create(action)
+    if phase:
+        await reaches(world, action, phase)
+    return action
+
+
+async def reaches(world, action, phase, reason=""):
+    async def check():
+        record = await world.records.get(action.id)
+        return record if record.phase is phase and record.wait_reason.startswith(reason) else None
+
+    return await world.until(check, f"{action.id} is {phase.name} {reason}")
+
+
+def report(world, action, *transitions):
+    world.plugin.say[action.id.action, 1] = list(transitions)
+    world.controller.wake(action.id)
+
+
+async def test_a_queue_limit_holds_across_a_restart(world):
+    await restart(world)
+    first, second = await submit(world, "z", RUNNING), await submit(world, "a", WAITING)
+    await restart(world)
+    third = await submit(world, "b", WAITING)
+    assert list(world.plugin.launched) == ["z/1/0"]
+    report(world, first, SUCCESS)
+    await reaches(world, second, RUNNING)
+    await world.store.delete(second.id)
+    await reaches(world, third, RUNNING)
+
+
+@pytest.mark.parametrize(
+    "transition",
+    [USER, Transition(phase=PluginPhase.RUNNING, waits=Waits(until=NOW + dt.timedelta(days=36500)))],
+    ids=["in backoff", "suspended"],
+)
+async def test_an_action_without_a_launch_holds_no_slot(world, transition):
+    await restart(world)
+    first = await submit(world, "a", RUNNING, retries=1, metadata={"retries": {"backoff": {"base": {"seconds": 999}}}})
+    second = await submit(world, "b", WAITING)
+    report(world, first, transition)
+    await reaches(world, second, RUNNING)
+    await world.store.delete(second.id)
+    await restart(world)
+    await submit(world, "c", RUNNING)
+
+
+async def test_a_task_that_waits_for_a_child_or_another_run_holds_no_slot(world):
+    await restart(world)
+    parent = await submit(world, "a0", RUNNING)
+    child = await submit(world, "child", RUNNING, parent=parent)
+    other = await submit(world, "root", WAITING, run="r2")
+    await world.store.patch(child.id, MetadataPatch(annotations={ANNOTATION_AWAITS: "p/d/r2/root"}))
+    await reaches(world, other, RUNNING)
+    report(world, other, SUCCESS)
+    await reaches(world, other, ActionPhase.SUCCEEDED)
+    await submit(world, "late", WAITING, run="r3")
+
+
+@pytest.mark.parametrize("noted", [False, True])
+async def test_a_released_plugin_that_wraps_itself_is_counted_once(world, noted):
+    slots = ConcurrencySlots.of(Budget(Capacity(queues=QUEUES)), lambda id: world.controller.wake(id))
+    inner, world.plugin = world.plugin, InTurn(world.plugin, slots, noted=noted)
+    await restart(world, Backend(slots=slots))
+    first, second = await submit(world, "a", RUNNING), await submit(world, "b", WAITING)
+    inner.say["a", 1] = [SUCCESS]
+    world.controller.wake(first.id)
+    await reaches(world, second, RUNNING)
+
+
+async def test_states_that_an_earlier_release_stored_for_its_slots_are_understood(world):
+    await world.controller.stop()
+    actions = {}
+    for key in ("waits_for_turn", "has_turn"):
+        action = actions[key] = await submit(world, key.replace("_", "-"))
+        state = write_state(action.id, "", EngineState(plugin={"v": 1, key: True}), NOW)
+        await world.store.patch_status(
+            action.id, TaskActionStatus(state_json=state), resource_version=action.metadata.resource_version
+        )
+    await restart(world)
+    await reaches(world, actions["has_turn"], RUNNING)
+    await reaches(world, actions["waits_for_turn"], WAITING, "waiting for a concurrency slot")
+    report(world, actions["has_turn"], SUCCESS)
+    await reaches(world, actions["waits_for_turn"], RUNNING)
+
+
+async def test_pending_pods_delay_only_actions_that_are_alike_and_cost_no_writes(world):
+    await restart(world, Backend(capacity=Capacity(queues=QUEUES, pending=2), pod_plugins={"handmade"}))
+    parent = await submit(world, "a0", RUNNING, queue="")
+    world.plugin.say |= {(name, 1): [UNSCHEDULED] for name in "abcd"}
+    a, _ = [await submit(world, name, WAITING, queue="", parent=parent) for name in "ab"]
+    c, d = [await submit(world, name, queue="", parent=parent) for name in "cd"]
+    await submit(world, "urgent", RUNNING, queue="urgent", parent=parent)
+    await submit(world, "other-task", RUNNING, queue="", parent=parent, retries=1)
+    root = await submit(world, "root", WAITING, queue="", run="r2")
+    await reaches(world, root, WAITING, "waiting for earlier pods of its task")
+    report(world, a, Transition(phase=PluginPhase.INITIALIZING))
+    await reaches(world, c, WAITING, "not scheduled")
+    assert (await world.store.get(d.id)).status == d.status
+
+
+@pytest.mark.parametrize(
+    ("scope", "words"),
+    [
+        ({"run": RUN}, "run r1 was paused by ann (upgrade); to continue: wingbeat resume r1"),
+        (
+            {"queue": "urgent"},
+            "the queue 'urgent' was paused by ann (upgrade); to continue: wingbeat resume --queue urgent",
+        ),
+        ({}, "the server was paused by ann (upgrade); to continue: wingbeat resume --server"),
+    ],
+)
+async def test_a_pause_lets_attempts_finish_and_holds_launches_and_retries(world, scope, words):
+    finishes, retried = [await submit(world, name, RUNNING, queue="urgent", retries=1) for name in "ab"]
+    pauses = [Pause(since=NOW, by="ann", reason="upgrade", **scope)]
+    world.controller.set_pauses(pauses)
+    new = await submit(world, "c", queue="urgent")
+    report(world, finishes, SUCCESS)
+    report(world, retried, USER)
+    await reaches(world, finishes, ActionPhase.SUCCEEDED)
+    await restart(world, pauses=pauses)
+    for action in (new, retried):
+        assert (await reaches(world, action, WAITING, "paused")).wait_reason == f"paused: {words}"
+    assert list(world.plugin.launched) == ["a/1/0", "b/1/0"]
+    world.controller.set_pauses([])
+    for action in (new, retried):
+        await reaches(world, action, RUNNING)
+
+
+async def test_a_paused_run_keeps_no_other_run_from_a_slot(world):
+    await restart(world, run_limits={"urgent": 1})
+    holders = [await submit(world, f"h-{queue}", RUNNING, queue=queue, run=f"h{queue}") for queue in QUEUES]
+    paused = [await submit(world, f"p-{queue}", WAITING, queue=queue, run=f"p{queue}") for queue in QUEUES]
+    others = [await submit(world, f"o-{queue}", WAITING, queue=queue, run=f"o{queue}") for queue in QUEUES]
+    world.controller.set_pauses(Pause(run=each.id.run_id, since=NOW) for each in paused)
+    for holder, other in zip(holders, others, strict=True):
+        report(world, holder, SUCCESS)
+        await reaches(world, other, RUNNING)
+        report(world, other, SUCCESS)
+        await reaches(world, other, ActionPhase.SUCCEEDED)
+    world.controller.set_pauses([Pause(run=RunId("local", "p", "d", "unrelated"), since=NOW)])
+    for action in paused:
+        await reaches(world, action, RUNNING)
+
+
+async def test_paused_time_counts_toward_the_deadline_but_not_the_queue_timeout(world):
+    elapsed = 0
+
+    def now():
+        return NOW + dt.timedelta(seconds=elapsed)
+
+    await restart(world, clock=Clock(now))
+    await submit(world, "holder", RUNNING)
+    patient = await submit(world, "a", WAITING, metadata={"timeouts": {"queued_timeout": {"seconds": 100}}})
+    hurried = await submit(world, "b", WAITING, metadata={"timeouts": {"deadline": {"seconds": 100}}})
+    await world.controller.stop()
+    elapsed = 5000  # The pause was stored at 40 s, and the server died before its engine saw it.
+    await restart(world, pauses=[Pause(since=NOW + dt.timedelta(seconds=40))], clock=Clock(now))
+    await reaches(world, hurried, ActionPhase.TIMED_OUT)
+    await reaches(world, patient, WAITING, "paused")
+    elapsed = 9000
+    await restart(world, clock=Clock(now))
+    await reaches(world, patient, WAITING, "waiting for a concurrency slot")
+    state = read_state(await world.store.get(patient.id))
+    assert (now() - state.queued_at, state.paused_at) == (dt.timedelta(seconds=40), None)
+    elapsed = 9060
+    world.controller.wake(patient.id)
+    await reaches(world, patient, ActionPhase.TIMED_OUT)
