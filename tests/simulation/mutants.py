@@ -11,7 +11,7 @@ from unittest import mock
 import msgspec
 from tests.simulation import simulator, world
 
-from wingbeat.engine import caching, checkpoints, cleanup, controller, decide, draft, gathering, tracking
+from wingbeat.engine import admission, caching, checkpoints, cleanup, controller, decide, draft, gathering, tracking
 from wingbeat.machine.launch import lifecycle
 from wingbeat.plugins import Transition
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
@@ -242,4 +242,27 @@ def an_end_is_told_twice_with_different_words() -> Iterator[None]:
         await real(self, action, now)
 
     with mock.patch.object(cleanup.Cleanup, "complete", complete):
+        yield
+
+
+@mutant
+def a_new_engine_does_not_count_what_is_running() -> Iterator[None]:
+    with mock.patch.object(admission.Admission, "adopt", lambda self, action, plugin: None):
+        yield
+
+
+@mutant
+def a_pause_does_not_hold_a_relaunch() -> Iterator[None]:
+    real = admission.Admission.pause_reason
+
+    def pause_reason(self: Any, action: Any) -> str:
+        return "" if controller.read_state(action).generation else real(self, action)
+
+    with mock.patch.object(admission.Admission, "pause_reason", pause_reason):
+        yield
+
+
+@mutant
+def paused_time_counts_toward_the_queue_timeout() -> Iterator[None]:
+    with mock.patch.object(controller, "with_pause", lambda state, since, now: state):
         yield

@@ -25,6 +25,7 @@ from tests.simulation import clock
 from tests.simulation.database import InlineDatabase
 from tests.simulation.faults import ALIVE, Faults, FaultyCatalog, FaultyStore, Life
 from tests.simulation.launches import Process
+from tests.simulation.limits import QUEUES
 from tests.simulation.world import EPOCH, Machine, PodPlugin, ProcessPlugin, Violation, Witness
 
 from wingbeat.catalog import OutputCatalog
@@ -32,6 +33,7 @@ from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.control.workflow.endings import Signals
 from wingbeat.database import RecordChange, RecordQuery, Records
 from wingbeat.engine import Controller, Policy
+from wingbeat.engine.admission import Backend
 from wingbeat.engine.clock import Clock
 from wingbeat.engine.transitions import STEPS
 from wingbeat.execution import TaskExecutionContext, attempt_paths
@@ -50,6 +52,7 @@ from wingbeat.resources import (
     TaskActionSpec,
 )
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, LABEL_ORG
+from wingbeat.scheduling.budget import Capacity
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, SqlStore, Unavailable
 
 KNOWN = {step.name for step in STEPS if not step.requeued}
@@ -159,6 +162,12 @@ class Simulation:
         if not self.pods:
             await self.machine.launcher.start(list(self.machine.processes.values()))
         plugin = (PodPlugin if self.pods else ProcessPlugin)(self.machine, self.faults)
+        backend = Backend(capacity=Capacity(queues=QUEUES))
+        if self.pods:
+            capacity = Capacity(queues=QUEUES, pending=int(self.machine.limits.enabled))
+            backend = Backend(
+                capacity=capacity, pod_plugins={plugin.id}, record_slots=True, has_launch=self.machine.has_launch
+            )
         self.controller = Controller(
             faulty,
             PluginRegistry([plugin]),
@@ -169,8 +178,17 @@ class Simulation:
             clock=Clock(self.now, asyncio.get_running_loop().time),
             kill_timeout=60,
             storage=self.machine.checkpoints,  # type: ignore[arg-type]
+            backend=backend,
         )
+        self._set_pauses()
         await self.controller.start()
+
+    def _set_pauses(self) -> None:
+        if self.controller is not None:
+            self.controller.set_pauses(self.machine.limits.pauses)
+
+    async def _pauses(self) -> None:
+        await self.machine.limits.operate(lambda: self.faults.enabled, self._set_pauses)
 
     def _crash(self) -> None:
         """The server is gone: nothing that it had in hand goes on."""
@@ -337,7 +355,11 @@ class Simulation:
             owners = [OwnerReference(name=owner.name, uid=owner.uid)]
         action = TaskAction(
             metadata=ObjectMeta(
-                name=f"{id.run}-{id.action}", namespace="flyte", labels={LABEL_ORG: id.org}, owner_references=owners
+                name=f"{id.run}-{id.action}",
+                namespace="flyte",
+                labels={LABEL_ORG: id.org},
+                owner_references=owners,
+                annotations=self.machine.limits.annotations(id, leaf=not plan.children),
             ),
             spec=TaskActionSpec(
                 run_name=id.run,
@@ -410,6 +432,8 @@ class Simulation:
             step = f"{was} > {_phase(key)}"
             requeued = step in REQUEUED and id in self.machine.launcher.requeued
             must(step in KNOWN or requeued, "{}: {} is not in the table of steps", id, step)
+            if not self.jumps:
+                self.machine.limits.check_event(event, self.plans[id].queued_timeout)
             self.transitions[step] += 1
             if event.phase is ActionPhase.PAUSED and self.plans[event.id].eager:
                 self.asked.put_nowait(event.id)
@@ -417,7 +441,9 @@ class Simulation:
 
     async def run(self) -> Outcome:
         loop = asyncio.get_running_loop()
-        helpers = [asyncio.create_task(helper()) for helper in (self._keep_alive, self._jumps, self._signals)]
+        helpers = [
+            asyncio.create_task(helper()) for helper in (self._keep_alive, self._jumps, self._signals, self._pauses)
+        ]
         runs = 0
         while True:
             idle = runs and helpers[-1].done() and next(self._unfinished(), None) is None

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 from tests.simulation.faults import Faults
 from tests.simulation.launches import Launcher, Process
+from tests.simulation.limits import Limits
 
 from wingbeat.engine import read_state
 from wingbeat.execution import TaskExecutionContext
@@ -88,6 +89,7 @@ class Machine:
         self.processes: dict[str, Process] = {}
         self.launcher = Launcher(self._random, witness.must, self._run, self._changed)
         self.checkpoints = Checkpoints(seed)
+        self.limits = Limits(seed, witness.must, clock)
         self.work: Work = _nothing
         self.not_before: Callable[[TaskExecutionContext], dt.datetime] = lambda context: EPOCH
         """When an attempt may start at the earliest."""
@@ -132,6 +134,7 @@ class Machine:
         must(failures <= FAILURES_IN_A_ROW, "{} is launched after {} that the machine let down", token, failures)
         given, newest = context.paths.previous_checkpoint, context.generation and self.checkpoints.newest(context)
         must(given == (newest or ""), "{} resumes from {!r}, but the newest checkpoint is {!r}", token, given, newest)
+        self.limits.check_launch(context.id, self.processes.values())
         self.checkpoints.maybe_save(context.paths.checkpoint)
         process = self.processes[token] = Process(token=token, action=context.id, attempt=context.attempt, named=named)
         self.launcher.launch(process)
@@ -166,6 +169,9 @@ class Machine:
         if process is not None and (process.live or process.alive):
             await self.launcher.kill(process)
 
+    def has_launch(self, action: TaskAction, generation: int) -> bool:
+        return any(token.endswith(f".{generation}.{action.metadata.uid}") for token in self.processes)
+
     def state(self, process: Process) -> str:
         launch = self.launcher.launches.get(process.token)
         return process.result or (launch.state if launch else "waiting")
@@ -188,9 +194,16 @@ class ProcessPlugin:
         self._faults = faults
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
-        result: Transition = await self._faults.call(
-            lambda: f"handle {context.id}", lambda: self._handle(context), OSError
-        )
+        machine = self._machine
+        paused = machine.limits.covering(context.id) and _token(context) not in machine.processes
+
+        async def handle() -> Transition:
+            transition = await self._handle(context)
+            launched = _token(context) in machine.processes
+            machine.witness.must(not (paused and launched), "{} was launched in a pause", context.id)
+            return transition
+
+        result: Transition = await self._faults.call(lambda: f"handle {context.id}", handle, OSError)
         return result
 
     async def abort(self, context: TaskExecutionContext) -> None:
@@ -210,6 +223,8 @@ class ProcessPlugin:
         if context.state is None:
             return Transition(phase=PluginPhase.QUEUED, state={"token": _token(context)}, again=True)
         token = context.state["token"]
+        if context.paused and token not in self._machine.processes:
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
         await self._machine.launch(context, token)
         process = self._machine.processes[token]
         match self._machine.state(process):
