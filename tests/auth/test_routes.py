@@ -24,15 +24,15 @@ PROJECT = "probed"
 NEEDS = {  # The first match counts.
     r"AuthMetadataService/|^/(healthz|readyz|oauth2/|log(in|out)|signal/|favicon|v2/static/)": "anonymous",
     r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2|app-login)?$|/apps/(list|keys)$": "outsider",
-    r"^/wingbeat/v1/(session|runs|overview|openapi.json)$|^/v2/overview$|^/wingbeat/usage$": "outsider",
+    r"^/wingbeat/v1/(session|runs|overview|pauses|openapi.json)$|^/v2/overview$|^/wingbeat/usage$": "outsider",
     r"^/wingbeat/backfills/(list|show)$": "viewer",
     r"/LiteralsToLaunchFormJson$|^/wingbeat/v1/": "viewer",
     r"TranslatorService/|/(ListDomains|GetDomain)$": "outsider",
-    r"DomainService/|^/v2/users$": "server admin",
+    r"DomainService/|^/v2/users$|^/wingbeat/(pause|resume)/(queue|server)$": "server admin",
     r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(doctor|prune|users/)": "server admin",
     r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",
     r"Service/(Get|List|Stat|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
-    r"Service/|^/wingbeat/(apps|backfills|triggers|uploads)/": "runner",
+    r"Service/|^/wingbeat/(apps|backfills|pause|resume|triggers|uploads)/": "runner",
 }
 
 

@@ -322,6 +322,15 @@ export interface Part {
   tags: Record<string, string>;
 }
 
+/** Without a run or a queue, it covers the whole server. */
+export interface Pause {
+  run: RunId | null;
+  queue: string;
+  since: string;
+  by: string;
+  reason: string;
+}
+
 export interface Pod {
   name: string;
   namespace: string;
@@ -397,6 +406,14 @@ export interface RunCounts {
 export interface RunFailures {
   groups: FailedActions[];
   truncated: boolean;
+}
+
+/** One run. Hashable and ordered, so it can be a key. */
+export interface RunId {
+  org: string;
+  project: string;
+  domain: string;
+  run: string;
 }
 
 export interface RunName {

@@ -11,6 +11,8 @@ from wingbeat.database.protocol import Connection
 from wingbeat.database.records import TOPIC
 from wingbeat.resources import TERMINAL_PHASES, RunId
 
+PAUSES_TOPIC = "pauses"
+"""The table `pauses` has changed."""
 _RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
 _TERMINAL = ", ".join(str(int(phase)) for phase in sorted(TERMINAL_PHASES))
 
@@ -43,6 +45,8 @@ def remove_run(c: Connection, run: RunId, folders: Sequence[str], *, records: bo
         c.next_revision()
         for name, _ in names:
             c.memo.drop((TOPIC, run.action(name)))
+    if c.execute(f"DELETE FROM pauses WHERE {_RUN}", key):  # It must not hold a later run of this name.
+        c.notify(PAUSES_TOPIC, "")
     c.execute(f"DELETE FROM input_summaries WHERE {_RUN}", key)  # They quote the data.
     c.execute(f"DELETE FROM removals WHERE {_RUN}", key)
     c.execute(

@@ -24,6 +24,8 @@ from wingbeat.control.pruning.retention import RunLogs
 from wingbeat.control.pruning.usage import UsageReport
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.control.tenancy.secrets import SecretKeeper
+from wingbeat.control.workflow.pause_feed import PauseFeed
+from wingbeat.control.workflow.pauses import Pauses
 from wingbeat.control.workflow.waiting import SetWaiting
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
@@ -42,6 +44,7 @@ from wingbeat.server.console.routes import (
     BACKFILLS,
     DEBUGGER,
     PAGES,
+    PAUSES,
     PRUNE,
     SIGNALS,
     TRIGGERS,
@@ -168,6 +171,11 @@ class Assembly(ABC):
     async def stop(self) -> None:
         await self._stack.aclose()
 
+    async def load_pauses(self) -> None:
+        """Give `controller` the stored pauses. Await it before each `controller.start`."""
+        if self.has_control_plane:
+            await self._pause_feed.load()
+
     def cache_size(self, project: str) -> int:
         """Bytes of the project's download caches. Called in a thread."""
         return 0
@@ -201,6 +209,7 @@ class Assembly(ABC):
             self._stack.push_async_callback(self.tracing.close)
         if self.has_control_plane:
             self.control = self._build_control_plane()
+            self._pause_feed = PauseFeed(self.database, lambda pauses: self.controller.set_pauses(pauses))
         await self.start_engine()
         self._stack.push_async_callback(self.supervisor.resign)
         services, pages = await self._start_control_plane() if self.has_control_plane else ([], [])
@@ -317,6 +326,8 @@ class Assembly(ABC):
         self.supervisor.start("retention", lambda: retention.run(policy), leader_only=True)
         await control.start()
         self._stack.push_async_callback(control.close)
+        self._pause_feed.start()
+        self._stack.push_async_callback(self._pause_feed.close)
         self.editors = Editors(self.database, control.vault, logins=self.access is not None)
         self.apps = await self.build_apps()
         await self.apps.start()
@@ -354,6 +365,7 @@ class Assembly(ABC):
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
         routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))
         routes += BACKFILLS.bind(Backfills(self.database))
+        routes += PAUSES.bind(Pauses(self.database, self.store, settings.limits_by_queue, self._pause_feed.refresh))
         routes += [*TRIGGERS.bind(self.database), *UPLOADS.bind(Uploads(self.storage, control.projects))]
         routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs, self.cache_size))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice
 from typing import Any, TypedDict
 
@@ -30,6 +30,7 @@ from wingbeat.server.console.story import (
     URGENCY,
     WAITING,
     History,
+    Holds,
     Line,
     Story,
     build_story,
@@ -37,8 +38,7 @@ from wingbeat.server.console.story import (
 from wingbeat.storage.protocol import Storage
 
 MAX_FILES = 10
-Notes = Callable[[ActionRecord], Awaitable[Sequence[str]]]
-"""Finds the `notes` of a `History`."""
+FindHolds = Callable[[ActionRecord], Awaitable[Holds]]
 
 
 class CacheSource(TypedDict):
@@ -97,14 +97,14 @@ class Io(TypedDict):
     outputs: Values
 
 
-async def _history(records: Records, id: ActionId, notes: Notes | None) -> History:
+async def _history(records: Records, id: ActionId, holds: FindHolds | None) -> History:
     record = await records.get(id)
-    return History(record, await records.attempts(id), await notes(record) if notes else ())
+    return History(record, await records.attempts(id), await holds(record) if holds else Holds())
 
 
-async def story(records: Records, query: ActionQuery, notes: Notes | None = None) -> Story:
+async def story(records: Records, query: ActionQuery, holds: FindHolds | None = None) -> Story:
     id = query.action_id
-    action, below = await _history(records, id, notes), _children_of(id)
+    action, below = await _history(records, id, holds), _children_of(id)
     children: dict[ActionId, History] = {}
     for phases in (UNSUCCESSFUL, *URGENCY):
         chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
@@ -118,9 +118,9 @@ def _children_of(id: ActionId) -> RecordQuery:
     return RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action, order_by=oldest)
 
 
-async def explain(records: Records, query: ActionQuery, notes: Notes | None = None) -> Why:
+async def explain(records: Records, query: ActionQuery, holds: FindHolds | None = None) -> Why:
     id = query.action_id
-    action = await _history(records, id, notes)
+    action = await _history(records, id, holds)
     record, attempts = action.record, action.attempts
     counts = {} if record.phase.terminal else await records.phase_counts(_children_of(id))
     story = build_story(action, counts, (), now())

@@ -20,9 +20,19 @@ from wingbeat.control.pruning.retention import Pruned
 from wingbeat.control.pruning.usage import ProjectUsage, UsageReport, UsageRequest
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
+from wingbeat.control.workflow.pauses import (
+    PauseResult,
+    Pauses,
+    QueuePauseRequest,
+    RunPauseRequest,
+    ServerPauseRequest,
+    pauses_of,
+    visible_pauses,
+)
 from wingbeat.database import Database, DatabaseUnavailable, Records
 from wingbeat.resources import ActionRecord, RunId
 from wingbeat.scheduling.budget import Budget
+from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console import action, apps, artifacts, files, input_index, logs, runs, signals, site
 from wingbeat.server.console import query as q
@@ -37,7 +47,7 @@ from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.server_status import ServerMonitor
 from wingbeat.server.console.site import Pages
-from wingbeat.server.console.story import Story
+from wingbeat.server.console.story import Holds, Story
 from wingbeat.server.console.suspension import suspension_blocker
 from wingbeat.server.console.timeline import ActionPage, actions
 from wingbeat.server.console.triggers import (
@@ -103,9 +113,9 @@ class Console:
         roles = {project: str(role) for project, role in caller().roles.items()}
         return {"user": caller().name, "roles": roles, "project": self.settings.project}
 
-    async def notes(self, record: ActionRecord) -> list[str]:
+    async def holds(self, record: ActionRecord) -> Holds:
         blocker = await suspension_blocker(self.store, self.storage, self.settings.namespace, record)
-        return [f"not suspended: {blocker}"] if blocker else []
+        return Holds(await pauses_of(self.db, self.store, record), blocker)
 
     async def capacity(self, query: q.ListQuery) -> Capacity:
         return await capacity(self.db, self.store, self.settings.limits_by_queue, self.budget, query)
@@ -150,9 +160,10 @@ V1.raw(GET, "/openapi.json", AUTHENTICATED, Console.openapi)
 V1.json(GET, "/session", AUTHENTICATED, q.NoQuery, Session, Console.session)
 V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, lambda c, r: runs.runs(c.db, r))
 V1.json(GET, "/overview", filtered(), q.OverviewQuery, Overview, Console.overview)
+V1.json(GET, "/pauses", filtered(), q.NoQuery, list[Pause], lambda c, r: visible_pauses(c.db))
 V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
-V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r, c.notes))
-V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, lambda c, r: action.story(c.records, r, c.notes))
+V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r, c.holds))
+V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, lambda c, r: action.story(c.records, r, c.holds))
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
 V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))
@@ -198,6 +209,12 @@ BACKFILLS.json(POST, "/cancel", runner("project"), BackfillRequest, Backfill, Ba
 
 TRIGGERS = Routes[Database]("/wingbeat/triggers", command_errors({Missing: 404, **_REFUSALS}))
 TRIGGERS.json(POST, "/overlap", runner("project"), OverlapRequest, NoneType, change_overlap)
+
+PAUSES = Routes[Pauses]("/wingbeat", command_errors({InvalidRequest: 400, Missing: 404, **_REFUSALS}))
+for _verb, _handler in (("pause", Pauses.pause), ("resume", Pauses.resume)):
+    PAUSES.json(POST, f"/{_verb}/run", runner("project"), RunPauseRequest, PauseResult, _handler)
+    PAUSES.json(POST, f"/{_verb}/queue", admin(), QueuePauseRequest, PauseResult, _handler)
+    PAUSES.json(POST, f"/{_verb}/server", admin(), ServerPauseRequest, PauseResult, _handler)
 
 UPLOADS = Routes[Uploads](
     "/wingbeat/uploads", command_errors({TooLarge: 413, InvalidRequest: 400, Missing: 404, **_REFUSALS})

@@ -11,6 +11,8 @@ import msgspec
 from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
 from wingbeat.resources.event_data import Retry, SystemFailure
+from wingbeat.scheduling.pauses import Pause
+from wingbeat.server.console.pause_words import pause_words, resume_command
 from wingbeat.server.console.words import (
     cache_words,
     error_line,
@@ -57,11 +59,17 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     """A command that tells more, or that helps."""
 
 
+class Holds(msgspec.Struct, frozen=True):
+    """What affects an action that its record does not say."""
+
+    pauses: Sequence[Pause] = ()
+    suspension_blocker: str = ""
+
+
 class History(msgspec.Struct, frozen=True):
     record: ActionRecord
     attempts: Sequence[AttemptRecord] = ()
-    notes: Sequence[str] = ()
-    """What else holds the action, which its record does not say. They follow its own reason."""
+    holds: Holds = Holds()
 
 
 def build_story(
@@ -78,7 +86,7 @@ def build_story(
         name=record.name,
         phase=phase.name,
         summary=f"{state}, {'took' if record.ended_at else 'for'} {span}",
-        why="; ".join(filter(None, (_why(action, counts, now), *action.notes))),
+        why="; ".join(filter(None, (_why(action, counts, now), *_notes(action)))),
         cache=cache_words(record.cache_status),
         lines=tuple(_lines(record, _with_wait_reason(action))),
         children=tuple(_children(counts, children, now)) if counts else (),
@@ -154,6 +162,14 @@ def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -
     return f"waiting for {plural(live, 'child', 'children')}" if live else ""
 
 
+def _notes(action: History) -> list[str]:
+    """A running parent has no wait reason, although a pause holds its children."""
+    pauses, blocker = action.holds.pauses, action.holds.suspension_blocker
+    said = action.record.wait_reason.startswith("paused: ")
+    notes = [] if said else [f"paused: {pause_words(pause)}" for pause in pauses]
+    return [*notes, f"not suspended: {blocker}"] if blocker else notes
+
+
 def _wait_reason(action: History, now: dt.datetime) -> str:
     """The wait reason or the last event of a waiting or suspended action. A backoff shows the time that remains."""
     record = action.record
@@ -199,6 +215,8 @@ def _next(action: History, children: Sequence[ActionRecord]) -> str:
     id, phase = action.record.id, action.record.phase
     if phase is ActionPhase.PAUSED:
         return f"flyte signal condition {id.run} {id.action}"
+    if action.holds.pauses:
+        return resume_command(action.holds.pauses[0])
     urgent = next((child for phases in URGENCY for child in children if child.phase in phases), None)
     if phase is not ActionPhase.SUCCEEDED and urgent is not None:
         return f"wingbeat why {id.run}/{urgent.id.action}"
