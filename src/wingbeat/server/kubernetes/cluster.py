@@ -117,6 +117,8 @@ class ClusterEngine:
         self._editor_key, self._builds, self._projects = editor_key, builds, projects
         self.on_namespace: Callable[[Cluster], None] = lambda cluster: None
         """Called for each project's namespace before its watches start. Loops that it starts end with them."""
+        self.before_start: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
+        """Awaited in each term as leader, just before the controller starts."""
         self._build_engine = partial(
             build_engine,
             storage=storage,
@@ -360,6 +362,7 @@ class ClusterEngine:
         await self.plugin.cache.synced.wait()
         sent = await self._redeliver()
         await self._hooks.start()
+        await self.before_start()
         await self.controller.start()
         self._started = True
         live = len(self.controller.live_actions())

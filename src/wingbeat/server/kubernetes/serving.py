@@ -77,6 +77,7 @@ class _OnKubernetes(Assembly):
         self.engine = ClusterEngine(self.client, self.store, storage, settings, **options)
         await self.engine.check_installed()
         self.engine.on_namespace = self._archive_logs
+        self.engine.before_start = self.load_pauses
         self.engine.on_build(self._wire_engine)
         for name, probe in self.engine.checks().items():
             self.watch_dependency(name, probe)

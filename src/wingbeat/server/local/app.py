@@ -308,6 +308,7 @@ class Server(Assembly):
         """Start the engine, clean up after an earlier server, then collect now and then. Without an engine there is
         nothing to serve for: a failure ends the server."""
         try:
+            await self.load_pauses()
             await self.controller.start()
             # As of now: no action has been looked at yet.
             actions = {action.id: action for action in self.controller.live_actions()}
