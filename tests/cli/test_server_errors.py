@@ -13,6 +13,7 @@ from wingbeat.cli.root import cli
 from wingbeat.cli.running import readiness, try_rpc
 
 COMMANDS = ["apps", "backfill", "prune --dry-run", "triggers", "usage", "users list", "why run"]
+COMMANDS += ["pause --list", "pause run", "resume --server"]
 RESPONSES = {
     "text": (500, b"Internal Server Error", "HTTP 500 Internal Server Error"),
     "empty": (502, b"", "HTTP 502 Bad Gateway"),

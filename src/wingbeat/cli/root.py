@@ -12,7 +12,7 @@ from wingbeat.cli.command_groups import CommandGroup
 
 _SECTIONS = {
     "Set up and run a server": ("up", "init", "status", "stop", "config", "doctor", "version"),
-    "Runs and apps": ("why", "triggers", "backfill", "apps"),
+    "Runs and apps": ("why", "pause", "resume", "triggers", "backfill", "apps"),
     "Administration": ("users", "images", "usage", "prune", "backup", "restore", "reset"),
     "Kubernetes": ("serve", "controller", "manifests", "projects", "preflight", "handback"),
 }

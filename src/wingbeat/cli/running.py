@@ -17,6 +17,7 @@ from wingbeat.server.local.folder import DataFolder, ServerInfo
 
 PAUSE = 0.05
 """Seconds between two looks."""
+PAUSES_PATH = "/wingbeat/v1/pauses"
 
 
 def endpoint_url(host: str, port: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
@@ -9,11 +10,20 @@ import time
 from typing import Any
 
 import click
+import msgspec
 
+from wingbeat.auth.owner import owner_headers
+from wingbeat.cli import client
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, command
 from wingbeat.cli.expiry import SERVED_CERTIFICATE, expiry_of
 from wingbeat.cli.options import folder_of, output_option, setting_options
-from wingbeat.cli.running import data_dir_option, describe, readiness
+from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
+from wingbeat.cli.tables import printable
+from wingbeat.scheduling.pauses import Pause
+from wingbeat.server.console.pause_words import pause_words
+from wingbeat.server.local.folder import DataFolder
+
+SHOWN_PAUSES = 5
 
 
 @click.command()
@@ -57,10 +67,28 @@ def status(output: str, **values: Any) -> None:
         what = "ready" if ready else f"running, but not ready: {why}"
         since = _duration(time.time() - info.started_at)
         text = f"Wingbeat {info.version} is {what} (pid {info.pid}, for {since}).\n"
+        pauses = _pauses(folder, info.endpoint) if ready else None
+        facts["pauses"] = msgspec.to_builtins(pauses)
+        text += _pause_lines(folder, pauses or [])
         text += describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None)
         code = 0 if ready else EXIT_FAILED
     click.echo(json.dumps(facts, indent=2) if output == "json" else text)
     sys.exit(code)
+
+
+def _pauses(folder: DataFolder, endpoint: str) -> list[Pause] | None:
+    """None if the server does not say, as one of an earlier release."""
+    with contextlib.suppress(*client.FAILURES, msgspec.MsgspecError):
+        _, content = client.request(endpoint, PAUSES_PATH, headers=owner_headers(folder.path), timeout=5.0)
+        return msgspec.json.decode(content, type=list[Pause])
+    return None
+
+
+def _pause_lines(folder: DataFolder, pauses: list[Pause]) -> str:
+    lines = [printable(pause_words(pause)) for pause in pauses[:SHOWN_PAUSES]]
+    if (more := len(pauses) - SHOWN_PAUSES) > 0:
+        lines.append(f"{more:,} more; list them: {command('wingbeat', 'pause', '--list', *data_dir_option(folder))}")
+    return "".join(f"{click.style('Paused:', fg='yellow', bold=True)} {line}\n" for line in lines)
 
 
 def _duration(seconds: float) -> str:

@@ -1,0 +1,112 @@
+"""What `wingbeat pause` and `wingbeat resume` share."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime as dt
+import shlex
+from collections.abc import Callable
+from typing import Any
+
+import click
+import msgspec
+
+from wingbeat.cli.apps import NotFound, Server, chosen_server, domain_option, server_options
+from wingbeat.cli.errors import EXIT_USAGE, CliError, pasted
+from wingbeat.cli.options import folder_of, output_option
+from wingbeat.cli.running import PAUSES_PATH, data_dir_option
+from wingbeat.cli.tables import printable
+from wingbeat.resources import DEFAULT_ORG, RunId
+from wingbeat.scheduling.pauses import Pause
+from wingbeat.server.console.pause_words import pause_target, pause_words, resume_command
+
+
+class _Result(msgspec.Struct):
+    outcome: str
+    holding: list[Pause]
+
+
+_OUTCOMES = {
+    ("pause", "paused"): "Paused {}. Running attempts finish, and nothing new starts.",
+    ("pause", "updated"): "Already paused: {}. Its reason was replaced.",
+    ("pause", "unchanged"): "Already paused: {}. Nothing changed.",
+    ("resume", "resumed"): "Resumed {}.",
+    ("resume", "unchanged"): "There is no pause of {}. Nothing changed.",
+}
+
+
+def target_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    function = server_options(domain_option(output_option(function)))
+    function = click.option("--server", "whole_server", is_flag=True, help="All runs of all projects.")(function)
+    function = click.option("--queue", metavar="NAME", help="The actions in this queue, in all projects.")(function)
+    return click.argument("run", required=False, metavar="[[PROJECT/DOMAIN/]RUN]")(function)
+
+
+def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
+    """`values` are those of `target_options`."""
+    run, queue = values["run"], values["queue"]
+    _check_target(verb, run, queue, values["whole_server"])
+    server, scope, fields = chosen_server(values), "server", {}
+    target = Pause(queue=queue or "", since=dt.datetime.now(dt.UTC))
+    if queue:
+        scope, fields = "queue", {"queue": queue}
+    elif run:
+        project, domain, name = [server.project, values["domain"] or server.domain, *run.split("/")][-3:]
+        scope, fields = "run", {"project": project, "domain": domain, "run": name}
+        target = msgspec.structs.replace(target, run=RunId(DEFAULT_ORG, project, domain, name))
+    try:
+        response = server.post(f"/wingbeat/{verb}/{scope}", fields | ({"reason": reason} if reason else {}))
+        result = msgspec.convert(response, _Result)
+    except NotFound:
+        list_pauses(server)  # Raises if it is the route that is missing.
+        raise
+    except msgspec.ValidationError:
+        raise _unsupported(server) from None
+    if values["output"] == "json":
+        click.echo(as_json(result))
+        return
+    own = next((each for each in result.holding if pause_target(each) == pause_target(target)), None)
+    subject = pause_words(own) if own and result.outcome != "paused" else pause_target(target)
+    lines = [_OUTCOMES[verb, result.outcome].format(subject)]
+    also = "Also paused:" if verb == "pause" else "Still held by the pause of"
+    lines += [f"{also} {pause_words(each)}" for each in result.holding if each is not own]
+    if following := own or next(iter(result.holding), None):
+        lines.append(f"To resume: {pasted(resume_command(following))} {shlex.join(_where(server, values))}".rstrip())
+    click.echo("\n".join(map(printable, lines)))
+
+
+def _check_target(verb: str, run: str | None, queue: str | None, whole_server: bool) -> None:
+    given = [run is not None, queue is not None, whole_server].count(True)
+    if given != 1:
+        problem = f"{verb} takes only one of" if given else f"say what to {verb}:"
+        message = f"{problem} RUN, --queue NAME or --server"
+    elif queue == "":
+        message = "the name after --queue is empty"
+    elif run is not None and (run.count("/") not in (0, 2) or "" in run.split("/")):
+        message = f"invalid run {run[:100]!r}: use RUN or PROJECT/DOMAIN/RUN. A pause covers all actions of a run"
+    else:
+        return
+    raise CliError(message, f"wingbeat {verb} --help", EXIT_USAGE)
+
+
+def _where(server: Server, values: dict[str, Any]) -> tuple[str, ...]:
+    """The options that select the same server in a suggested command."""
+    return ("--endpoint", server.endpoint) if server.client[0] == "--endpoint" else data_dir_option(folder_of(values))
+
+
+def list_pauses(server: Server) -> list[Pause]:
+    with contextlib.suppress(NotFound, msgspec.ValidationError):
+        return msgspec.convert(server.get(PAUSES_PATH), list[Pause])
+    raise _unsupported(server)
+
+
+def _unsupported(server: Server) -> CliError:
+    return CliError(
+        f"the server at {server.endpoint} does not support pauses. They need `wingbeat up` or `wingbeat serve` of "
+        "this version; `wingbeat controller` has no database to store them in",
+        "",
+    )
+
+
+def as_json(value: object) -> str:
+    return msgspec.json.format(msgspec.json.encode(value)).decode()
