@@ -1,7 +1,11 @@
 import { useResource } from "../api/queries";
+import { useMayAdminister } from "../api/session";
 import type { Capacity, Holder } from "../api/types";
 import { bytes, plural } from "../lib/format";
 import { actionPath, pagePath } from "../lib/location";
+import { PauseButton } from "../pauses/PauseButton";
+import { PausedRuns } from "../pauses/PausedRuns";
+import { findPause, usePauses } from "../pauses/pauses";
 import { DataTable } from "../ui/DataTable";
 import { Elapsed } from "../ui/Elapsed";
 import { Page, Section } from "../ui/layout";
@@ -12,8 +16,10 @@ import { BudgetMeters } from "./BudgetMeters";
 
 export default function CapacityPage() {
   const query = useResource("capacity", {}, { refetchInterval: 5000 });
+  const pauses = usePauses();
+  const admin = useMayAdminister()("*");
   return (
-    <Page title="Capacity">
+    <Page title="Capacity" actions={admin && <PauseButton target={{}} suffix=" server" />}>
       <Loaded query={query}>
         {({ budget, holders = [], queues, waiting, paused, running }) => (
           <>
@@ -32,9 +38,12 @@ export default function CapacityPage() {
                   ["Concurrency limit", ({ limit }) => limit || "None"],
                   ["Priority", ({ priority }) => priority],
                   ["Unfinished actions of this project", ({ actions }) => actions.toLocaleString()],
+                  ["Admission", ({ name }) => (findPause(pauses, { queue: name }) ? <Status state="paused" /> : "Open")],
+                  admin && ["Actions", ({ name }) => <PauseButton target={{ queue: name }} />, 110],
                 ]}
               />
             </Section>
+            <PausedRuns />
             <Actions title="Waiting to start" {...waiting} />
             {paused.total > 0 && <Actions title="Waiting for a signal" {...paused} />}
             <Actions title="Running" {...running} />

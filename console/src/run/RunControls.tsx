@@ -6,6 +6,8 @@ import { useMayRun } from "../api/session";
 import { rerunRequest, useCreateRun } from "../launch/requests";
 import { pagePath, useGo, useNamed, useUrlState } from "../lib/location";
 import { isFailure, isTerminal } from "../lib/phases";
+import { PauseButton } from "../pauses/PauseButton";
+import { runTarget } from "../pauses/pauses";
 import { Abort } from "../runs/Abort";
 import { Confirm, Dialog } from "../ui/Dialog";
 import { firstFailure } from "./analysis";
@@ -39,6 +41,7 @@ export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) 
       <Button variant="default" onClick={() => go(pagePath(runId, "runs", runId.name, "compare"))}>
         Compare
       </Button>
+      {mayRepeat && !isTerminal(phase) && <PauseButton target={runTarget(runId)} />}
       {mayRun && !isTerminal(phase) && (
         <Abort
           label="Abort"

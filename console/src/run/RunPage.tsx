@@ -4,6 +4,7 @@ import { useMemo } from "react";
 import { ActionPanel } from "../action/ActionPanel";
 import { flyte } from "../api/flyte";
 import { useNamed, useUrlState } from "../lib/location";
+import { RunPause } from "../pauses/PauseNotices";
 import { Page } from "../ui/layout";
 import { Loaded } from "../ui/states";
 import { Explorer } from "./Explorer";
@@ -32,6 +33,7 @@ export function RunPage() {
         {({ more }) =>
           tree && (
             <>
+              <RunPause />
               <RunFacts run={run} root={tree.root.action} />
               <div className="run" data-tab={tab}>
                 <Explorer tree={tree} loading={more} />

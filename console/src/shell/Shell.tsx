@@ -3,6 +3,7 @@ import { Button, useComputedColorScheme, useMantineColorScheme } from "@mantine/
 import { Outlet } from "@tanstack/react-router";
 import { LogOut, Moon, Sun } from "lucide-react";
 import { useSession } from "../api/session";
+import { SharedPauses } from "../pauses/PauseNotices";
 import { Link } from "../ui/links";
 import { Connection } from "./Connection";
 import { KnownScope } from "./KnownScope";
@@ -33,6 +34,7 @@ export function Shell() {
       </header>
       <main id="main">
         <Connection />
+        <SharedPauses />
         <KnownScope>
           <Outlet />
         </KnownScope>
