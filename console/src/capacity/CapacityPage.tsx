@@ -38,7 +38,10 @@ export default function CapacityPage() {
                   ["Concurrency limit", ({ limit }) => limit || "None"],
                   ["Priority", ({ priority }) => priority],
                   ["Unfinished actions of this project", ({ actions }) => actions.toLocaleString()],
-                  ["Admission", ({ name }) => (findPause(pauses, { queue: name }) ? <Status state="paused" /> : "Open")],
+                  [
+                    "Admission",
+                    ({ name }) => (findPause(pauses, { queue: name }) ? <Status state="paused" /> : "Open"),
+                  ],
                   admin && ["Actions", ({ name }) => <PauseButton target={{ queue: name }} />, 110],
                 ]}
               />

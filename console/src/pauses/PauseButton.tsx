@@ -7,7 +7,12 @@ export function PauseButton({ target, suffix = "" }: { target: Target; suffix?: 
   const name = targetName(target);
   if (findPause(usePauses(), target)) {
     return (
-      <Confirm key="resume" label={`Resume${suffix}`} title={`Resume ${name}?`} perform={() => changePause("resume", target)}>
+      <Confirm
+        key="resume"
+        label={`Resume${suffix}`}
+        title={`Resume ${name}?`}
+        perform={() => changePause("resume", target)}
+      >
         <Text>Waiting actions start, unless another pause covers them.</Text>
       </Confirm>
     );
@@ -19,7 +24,9 @@ export function PauseButton({ target, suffix = "" }: { target: Target; suffix?: 
       title={`Pause ${name}?`}
       perform={({ reason }) => changePause("pause", target, reason)}
     >
-      <Text>Running attempts finish. Nothing new starts{target.run ? "" : ", in any project,"} until it is resumed.</Text>
+      <Text>
+        Running attempts finish. Nothing new starts{target.run ? "" : ", in any project,"} until it is resumed.
+      </Text>
       <TextInput name="reason" label="Reason" placeholder="Optional" data-autofocus />
     </Confirm>
   );
