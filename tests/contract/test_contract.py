@@ -41,6 +41,14 @@ def test_a_retry_after_a_memory_kill_gets_more_memory(back_end):
     assert back_end.run("needs_more") == "attempt 1"
 
 
+def test_a_waiting_parent_is_suspended_and_replayed_with_one_log(back_end):
+    server, mode = back_end.server, {"CONTRACT_REUSABLE": "1" * back_end.reusable}
+    done = server.go("contract", "suspends", options=("--env", "WINGBEAT_SUSPEND_AFTER=0s"), timeout=500, **mode)
+    assert (done["outputs"], done["root"]["attempts"], len(done["actions"])) == ([[True, True]], 1, 4), done["root"]
+    assert done["root"]["each"][0]["reasons"].count("suspended: waiting for 1 child") == 2
+    assert server.logs(done["run"]).split().count("launched") == 3
+
+
 def test_the_remaining_differences_are_those_in_the_manual(back_end):
     expected = dict(zip(differences.QUESTIONS, differences.DIFFERENCES[back_end.name], strict=True))
     seconds = 0 if expected["disk"] == "not enforced" else 200  # The kubelet measures disks periodically.

@@ -100,6 +100,24 @@ async def endings(ways: str) -> dict[str, str]:
     return {how: await result(swells() if how == "container" else ends(how)) for how in ways.split(",")}
 
 
+@plain.task
+async def late(text: str) -> str:
+    await asyncio.sleep(5)
+    return text
+
+
+@flyte.trace
+async def draw() -> str:
+    return os.urandom(8).hex()
+
+
+@parents.task
+async def suspends() -> list[bool]:
+    print("launched")
+    drawn = await draw()
+    return [await late(drawn) == drawn, await late(drawn + "$$") == drawn + "$$"]
+
+
 @growing.task(retries=1)
 async def needs_more() -> str:
     subprocess.run([sys.executable, "-c", ALLOCATE], check=True)
