@@ -67,6 +67,7 @@ def test_a_paused_queue_survives_a_restore_and_does_not_use_up_a_queue_timeout(s
     server.data = server.data.with_name("restored")
     server.wingbeat("restore", tmp_path / "backup")
     server.up()
+    server.flyte("delete", "local-cache")  # as the manual says after a restore
     (pause,) = json.loads(server.wingbeat("status", "-o", "json").out)["pauses"]
     assert (pause["queue"], pause["reason"]) == ("gpu", "driver update")
     # A deadline does count paused time, and this one is longer than the first run's queue timeout.

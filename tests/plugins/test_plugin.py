@@ -8,6 +8,7 @@ from flyteidl2.core import execution_pb2
 
 from wingbeat.machine import ProcessState, ProcessStatus
 from wingbeat.plugins.process.results import Results
+from wingbeat.resources import TaskAction
 from wingbeat.storage import FolderStorage
 
 
@@ -29,6 +30,8 @@ def context(storage) -> SimpleNamespace:
     return SimpleNamespace(
         id="a0",
         attempt=1,
+        action=TaskAction(),
+        environment={},
         paths=SimpleNamespace(**paths, prefix=storage.base_uri),
         template=SimpleNamespace(container=SimpleNamespace(resources=resources)),
     )

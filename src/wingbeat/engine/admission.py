@@ -81,6 +81,8 @@ class Admission:
     def set_pauses(self, pauses: Iterable[Pause], actions: Iterable[TaskAction]) -> list[ActionId]:
         """Returns those of `actions` that the change affects."""
         old, self.pauses = self.pauses, Pauses(pauses)
+        if old == self.pauses:
+            return []
         self._runs.admit()
         self._slots.admit()
         return [each.id for each in actions if old.covering(*_scope(each)) != self.pauses.covering(*_scope(each))]

@@ -437,7 +437,7 @@ class Controller:
 
     def set_pauses(self, pauses: Iterable[Pause]) -> None:
         """Replace the set of pauses. It may be called at any time, also before `start`."""
-        tasks = (action for action in self.live_actions() if not action.is_condition)
+        tasks = (action for action in self.informer.items() if not (action.terminal or action.is_condition))
         for id in self._admission.set_pauses(pauses, tasks):
             if not self._tracker.is_held_back(id):
                 self._queue.add(id)

@@ -38,6 +38,9 @@ class Pauses:
     def __init__(self, pauses: Iterable[Pause] = ()) -> None:
         self._by_scope = {(str(each.run), "") if each.run else ("", each.queue): each for each in pauses}
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Pauses) and self._by_scope == other._by_scope
+
     def covering(self, run: str, queue: str) -> list[Pause]:
         """The narrowest first."""
         if not self._by_scope:

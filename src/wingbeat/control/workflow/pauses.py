@@ -19,6 +19,7 @@ from wingbeat.database.times import from_micros, to_micros
 from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, TERMINAL_PHASES, ActionRecord, RunId
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
 from wingbeat.scheduling.pauses import Pause
+from wingbeat.scheduling.pauses import Pauses as PauseSet
 from wingbeat.stores import Store, StoreError
 
 MAX_REASON = 200
@@ -167,7 +168,9 @@ async def pauses_of(db: Database, store: Store, record: ActionRecord) -> list[Pa
 
 
 def _covering(pauses: Sequence[Pause], run: RunId | None, queues: Collection[str]) -> list[Pause]:
-    return [pause for pause in pauses if pause.run in (None, run) and pause.queue in ("", *queues)]
+    rules = PauseSet(pauses)
+    found = {pause for queue in ("", *queues) for pause in rules.covering(str(run or ""), queue)}
+    return [pause for pause in pauses if pause in found]
 
 
 def _any_queue(pauses: Sequence[Pause]) -> bool:

@@ -10,3 +10,5 @@ CREATE TABLE pauses (
   reason TEXT NOT NULL,
   PRIMARY KEY (queue, org, project, domain, run)
 );
+-- An installation in use keeps its unlimited number of pending pods.
+INSERT INTO kept_defaults SELECT 'pending_pods' WHERE EXISTS (SELECT 1 FROM projects);

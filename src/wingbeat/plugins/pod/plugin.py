@@ -13,7 +13,7 @@ from wingbeat.kubernetes.client import MERGE
 from wingbeat.plugins.attempt.suspension import suspension_variables
 from wingbeat.plugins.common.references import substitute
 from wingbeat.plugins.container.requests import data_config, input_renderer
-from wingbeat.plugins.pod.build import FINALIZER, build_pod
+from wingbeat.plugins.pod.build import FINALIZER, LABEL_RELAUNCHED, build_pod
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify
 from wingbeat.plugins.pod.copilot import uploaded
 from wingbeat.plugins.pod.editor import announce_editor, protect_editor
@@ -198,6 +198,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         if suspension_variables(context):
             primary = body["metadata"]["annotations"][PRIMARY]
             run_patched(next(each for each in body["spec"]["containers"] if each["name"] == primary), "a0", suspension)
+            body["metadata"]["labels"][LABEL_RELAUNCHED] = "true"  # so that `handback` deletes it
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:

@@ -95,6 +95,8 @@ def _loop(loop: Any, exempt: Container[object]) -> Iterator[str]:
             frames = _awaiting(task.get_coro())
             if frames and _is(frames[0], "tasks.py", "sleep"):
                 yield f"it has a timer (asyncio.sleep{_place(frames)})"
+            elif frames and _is(frames[0], "tasks.py", "wait_for"):
+                continue  # Its timer is reported below.
             elif not (frames and _synchronizes(frames[0])):
                 yield f"it awaits something other than a task, condition, run or durable sleep{_place(frames)}"
     if any(not timer.cancelled() and timer not in exempt for timer in list(loop._scheduled)):

@@ -58,7 +58,7 @@ def install() -> None:
     """Does nothing unless the server has enabled suspension for this launch. Its subprocesses do not inherit that."""
     after, replay = os.environ.pop(AFTER_VARIABLE, ""), bool(os.environ.pop(REPLAY_VARIABLE, ""))
     if not after:
-        return
+        return None
     if problem := unmet(NEEDS):
         return say(f"not suspended: this version of flyte is not supported: {problem}")
 

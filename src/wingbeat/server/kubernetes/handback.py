@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from collections.abc import Callable
 
+from wingbeat.engine import read_state
 from wingbeat.kubernetes import FLYTE_LEASE, ApiError, Client
 from wingbeat.kubernetes.election import LEASES, VACANT, is_pinned
 from wingbeat.plugins.operators import KINDS
 from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
+from wingbeat.plugins.pod.pods import decode_pod
 from wingbeat.plugins.pod.watch import PODS
+from wingbeat.resources.taskaction import decode
 from wingbeat.server.kubernetes.coexistence import find, find_all
 from wingbeat.server.kubernetes.manifests import webhook_name
 from wingbeat.server.kubernetes.preflight import WEBHOOKS
+from wingbeat.stores.kubernetes.objects import TASKACTIONS
 
 LEASE_SECONDS, VACANT_SECONDS = 15.0, 3.0
 """Within these, a live leader has renewed the lease, and a live standby has taken a vacant one."""
@@ -60,7 +65,14 @@ async def hand_back(client: Client, namespace: str, say: Callable[[str], None]) 
 
 
 async def _end_relaunched(client: Client, namespace: str, say: Callable[[str], None]) -> None:
-    """Flyte would not find these by name, and would start their attempts again beside them."""
+    """Flyte would not find these by name, and would start their attempts again beside them. It would take a pod that
+    has suspended itself for one that has finished."""
+    actions = (decode(json.dumps(each)) for each in await find_all(client, TASKACTIONS.path(namespace)))
+    suspended = {action.metadata.uid for action in actions if not action.terminal and read_state(action).replay}
+    marked = (
+        decode_pod(json.dumps(x).encode()) for x in await find_all(client, PODS.path(namespace), _UNKNOWN_TO_FLYTE)
+    )
+    replayed = [pod.metadata.name for pod in marked if pod.finished and pod.action_uid in suspended]
 
     async def running() -> list[str]:
         pods = await find_all(client, PODS.path(namespace), _UNKNOWN_TO_FLYTE)
@@ -71,7 +83,7 @@ async def _end_relaunched(client: Client, namespace: str, say: Callable[[str], N
         for resource in {kind.resource for kind in KINDS}
         for job in await find_all(client, resource.path(namespace), _UNKNOWN_TO_FLYTE)
     ]
-    for resource, name in [*jobs, *((PODS, name) for name in await running())]:
+    for resource, name in [*jobs, *((PODS, name) for name in [*replayed, *await running()])]:
         say(f"Deleting {resource.plural}/{name}, which Flyte cannot adopt.")
         try:
             await client.request("DELETE", resource.path(namespace, name), body={"gracePeriodSeconds": GRACE_SECONDS})

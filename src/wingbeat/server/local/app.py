@@ -26,6 +26,7 @@ from wingbeat.control import Builder
 from wingbeat.database import Records
 from wingbeat.engine import read_state
 from wingbeat.engine.admission import Backend
+from wingbeat.engine.suspension import is_suspended
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.images.compiler import Compiler
@@ -347,11 +348,17 @@ class Server(Assembly):
         self.machine.set_waiting(id, waiting)
         self.reusable.replicas.set_waiting(id, waiting)
 
+    def _working(self) -> int:
+        """The live actions that a stop waits for. Suspended ones, and their conditions, lose nothing by it."""
+        live = self.controller.live_actions()
+        suspended = {action.id for action in live if is_suspended(action)}
+        return sum((action.parent_id if action.is_condition else action.id) not in suspended for action in live)
+
     async def drain(self, seconds: float, hurry: asyncio.Event) -> None:
         """Refuse new runs and wait for live actions; `hurry` or the end of `seconds` ends the wait."""
         self.control.submission.drain()
         deadline = asyncio.get_running_loop().time() + seconds
-        while self.controller.live_actions() and not hurry.is_set():
+        while self._working() and not hurry.is_set():
             left = deadline - asyncio.get_running_loop().time()
             if left <= 0:
                 return
@@ -372,7 +379,7 @@ class Server(Assembly):
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, signalled, number)
         await stop.wait()
-        if not hurry.is_set() and (live := len(self.controller.live_actions())):
+        if not hurry.is_set() and (live := self._working()):
             log.info(
                 "draining: waiting for running actions; press Ctrl-C again to terminate them now", live_actions=live
             )

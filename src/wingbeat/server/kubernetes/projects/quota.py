@@ -88,7 +88,8 @@ class QuotaWaits:
         runs = sorted({id.run for id in self._holding})
         return (
             f"deadlock: the tasks that hold the quota all wait for children that need it (runs: {', '.join(runs[:5])}"
-            f"{', ...' * (len(runs) > 5)}); abort a run, give parents smaller requests, or have the quota raised"
+            f"{', ...' * (len(runs) > 5)}); abort a run, let parents suspend (WINGBEAT_SUSPEND_AFTER), or have the "
+            "quota raised"
         )
 
     def _live(self, id: ActionId) -> bool:
