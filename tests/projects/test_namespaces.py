@@ -4,6 +4,7 @@ import base64
 import json
 import subprocess
 import sys
+from pathlib import Path
 
 import httpx
 import operator_definitions
@@ -139,6 +140,26 @@ async def test_a_full_quota_is_a_wait_and_a_deadlock_is_named(site):
     await site.start(quota={"requests.cpu": 2}, overrides={"default": {"quota": {"requests.cpu": 3}}})
     await site.finishes(child)
     assert len(await site.records.attempts(child)) == 1
+
+
+async def test_a_suspended_parent_leaves_the_quota_to_its_child(site):
+    await site.start(quota={"requests.cpu": 1})
+    opt_in = {"env": [{"key": "WINGBEAT_SUSPEND_AFTER", "value": "30s"}]}
+    pod = await site.runs(parent := await site.run("nightly", container=opt_in))
+    await site.reports(child := await site.run("nightly", child="large"), "limited: requests.cpu=1")
+    args = pod["spec"]["containers"][0]["args"]
+    prefix = Path(args[args.index("--outputs-path") + 1].removeprefix("file://"))
+    prefix.mkdir(parents=True, exist_ok=True)
+    (prefix / "suspension.json").write_text(json.dumps({"waits": {"children": ["large"]}}))
+    await site._report(parent, "Succeeded", {"terminated": {"exitCode": 0}})
+    await site.reports(parent, "suspended: waiting for 1 child")
+    await site.finishes(child)
+
+    async def relaunched():
+        return len(await site.pods(parent)) == 2
+
+    await until(relaunched, "the parent has a second pod")
+    assert len(await site.records.attempts(parent)) == 1
 
 
 async def test_a_job_shows_the_quota_that_refuses_its_pods(site):

@@ -45,6 +45,10 @@ class Calls:
         self._settling: asyncio.AbstractEventLoop | None = None
         self._frozen = False
 
+    @property
+    def withholds(self) -> bool:
+        return bool(self._finished)
+
     def numbered(self, key: str) -> str:
         """A key for a call that the SDK does not name."""
         with self.lock:

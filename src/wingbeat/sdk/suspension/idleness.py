@@ -20,9 +20,7 @@ from types import FrameType
 from typing import Any
 
 BUSY = "it is running code of its own"
-_ASYNCIO = os.path.dirname(asyncio.__file__)
-_STANDARD_LIBRARY = os.path.dirname(_ASYNCIO)
-_SYNCHRONIZATION = {os.path.join(_ASYNCIO, name) for name in ("locks.py", "queues.py", "taskgroups.py")}
+_SYNCHRONIZATION = ("asyncio.locks", "asyncio.queues", "asyncio.taskgroups")
 _PR_SET_CHILD_SUBREAPER = 36
 
 
@@ -68,12 +66,12 @@ def _threads(exempt: Container[object]) -> Iterator[str]:
     threads = {thread.ident: thread for thread in threading.enumerate()}
     for ident, frame in sys._current_frames().items():
         thread = threads.get(ident)
-        if thread in exempt or _is(frame, "thread.py", "_worker"):
+        if thread in exempt or _is(frame, "concurrent.futures.thread", "_worker"):
             continue
         caller = frame.f_back
-        if caller and _is(frame, "selectors.py", "select") and _is(caller, "base_events.py", "_run_once"):
+        if caller and _is(frame, "selectors", "select") and _is(caller, "asyncio.base_events", "_run_once"):
             yield from _loop(caller.f_locals["self"], exempt)
-        elif caller and _is(frame, "threading.py", "wait") and _is(caller, "_base.py", "result"):
+        elif caller and _is(frame, "threading", "wait") and _is(caller, "concurrent.futures._base", "result"):
             if caller.f_locals["timeout"] is not None:
                 yield f"it has a timeout{_place(_stack(frame))}"
             elif not _is_in_progress(caller.f_locals["self"]):
@@ -93,9 +91,9 @@ def _loop(loop: Any, exempt: Container[object]) -> Iterator[str]:
             yield BUSY
         elif task not in exempt and not _is_internal(waiter):
             frames = _awaiting(task.get_coro())
-            if frames and _is(frames[0], "tasks.py", "sleep"):
+            if frames and _is(frames[0], "asyncio.tasks", "sleep"):
                 yield f"it has a timer (asyncio.sleep{_place(frames)})"
-            elif frames and _is(frames[0], "tasks.py", "wait_for"):
+            elif frames and _is(frames[0], "asyncio.tasks", "wait_for"):
                 continue  # Its timer is reported below.
             elif not (frames and _synchronizes(frames[0])):
                 yield f"it awaits something other than a task, condition, run or durable sleep{_place(frames)}"
@@ -131,9 +129,9 @@ def _is_in_progress(future: Any) -> bool:
 
 def _synchronizes(frame: FrameType) -> bool:
     """Whether the coroutine waits for other tasks, through a lock, event, queue, task group or `asyncio.wait`."""
-    if _is(frame, "tasks.py", "_wait"):
+    if _is(frame, "asyncio.tasks", "_wait"):
         return all(each.done() or _is_internal(each) for each in frame.f_locals["fs"])
-    return frame.f_code.co_filename in _SYNCHRONIZATION
+    return frame.f_globals.get("__name__") in _SYNCHRONIZATION
 
 
 def _captured(function: Any, name: str, variable: str) -> Any:
@@ -160,15 +158,13 @@ def _stack(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def _is(frame: FrameType, file: str, function: str) -> bool:
-    code = frame.f_code
-    in_file = code.co_filename.startswith(_STANDARD_LIBRARY) and os.path.basename(code.co_filename) == file
-    return code.co_name == function and in_file
+def _is(frame: FrameType, module: str, function: str) -> bool:
+    return frame.f_code.co_name == function and frame.f_globals.get("__name__") == module
 
 
 def _place(frames: Iterator[FrameType] | list[FrameType]) -> str:
     """The innermost line outside the standard library."""
     for frame in frames:
         if frame.f_globals.get("__name__", "").partition(".")[0] not in sys.stdlib_module_names:
-            return f" at {os.path.basename(frame.f_code.co_filename)}:{frame.f_lineno}"
+            return f" at {Path(frame.f_code.co_filename).name}:{frame.f_lineno}"
     return ""

@@ -26,7 +26,7 @@ SHORTEST_SLEEP = 1.0
 REPORT_AFTER, REPORT_INTERVAL = 1.0, 10.0
 """Seconds before a blocker is reported, and between reports."""
 STALL_SECONDS = 60.0
-"""A replay fails after this long without a call or result, plus twice the duration of the launch that it repeats."""
+"""A replay that withholds a result fails after this long without progress, plus twice the last launch's duration."""
 _ACTIONS = ("children", "conditions")
 
 
@@ -95,9 +95,11 @@ class Monitor:
         if quiet < REPORT_AFTER:
             return
         # A wait may be for a result that was recorded, and that the server is slow to send again.
-        stuck = history.replaying and history.next_end() in {value for _, value in list(calls.waits.values())}
-        idle = not stuck and self._stays_idle() and changes == calls.changes
-        if idle or (history.replaying and quiet > STALL_SECONDS + 2 * history.seconds):
+        with calls.lock:
+            if history.replaying and history.next_end() in {value for _, value in list(calls.waits.values())}:
+                return
+        stalled = calls.withholds and quiet > STALL_SECONDS + 2 * history.seconds
+        if stalled or (self._stays_idle() and changes == calls.changes):
             with calls.lock:
                 if not calls.unblock_replay():
                     parked = next(iter(list(calls.parked.values())), "")

@@ -196,9 +196,11 @@ class _Hooks:
     async def find_trace(self, original: Any, controller: Any, action_id: Any, *args: Any, **kwargs: Any) -> Any:
         """The SDK runs a trace again if its watch has not delivered the record within 5 seconds."""
         deadline = time.monotonic() + TRACE_SYNC_SECONDS * (action_id.name in self._calls.history.labels)
-        while (found := await original(controller, action_id, *args, **kwargs)) is None and time.monotonic() < deadline:
+        while True:
+            found = await original(controller, action_id, *args, **kwargs)
+            if found is not None or time.monotonic() >= deadline:
+                return found
             await asyncio.sleep(0.1)
-        return found
 
     async def begin_trace(
         self, original: Any, controller: Any, interface: Any, function: Any, /, *a: Any, **k: Any

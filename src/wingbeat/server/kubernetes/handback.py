@@ -69,10 +69,9 @@ async def _end_relaunched(client: Client, namespace: str, say: Callable[[str], N
     has suspended itself for one that has finished."""
     actions = (decode(json.dumps(each)) for each in await find_all(client, TASKACTIONS.path(namespace)))
     suspended = {action.metadata.uid for action in actions if not action.terminal and read_state(action).replay}
-    marked = (
-        decode_pod(json.dumps(x).encode()) for x in await find_all(client, PODS.path(namespace), _UNKNOWN_TO_FLYTE)
-    )
-    replayed = [pod.metadata.name for pod in marked if pod.finished and pod.action_uid in suspended]
+    marked = await find_all(client, PODS.path(namespace), _UNKNOWN_TO_FLYTE)
+    pods = (decode_pod(json.dumps(each).encode()) for each in marked)
+    replayed = [pod.metadata.name for pod in pods if pod.finished and pod.action_uid in suspended]
 
     async def running() -> list[str]:
         pods = await find_all(client, PODS.path(namespace), _UNKNOWN_TO_FLYTE)
