@@ -49,7 +49,7 @@ def test_a_task_that_waits_for_a_signal_stays_running_and_resumes_in_the_same_at
     assert sorted(a["type"] for a in done["actions"].values()) == ["CONDITION", "TASK", "TASK", "TASK", "TRACE"]
     log = server.logs(run)
     assert (log.count("starting"), log.count("drawing")) == (replays(done["root"]) + 1, 1)
-    assert log.count("finally") == 1, "suspension does not unwind the task"
+    assert set(re.findall(r"finally (\w+)", log)) == {"7"}, "suspension does not unwind the task"
 
 
 @pytest.mark.submits(PROGRAM, "in_sequence")
@@ -104,6 +104,18 @@ def test_a_run_that_the_task_has_started_is_awaited_and_not_started_again(outcom
     assert re.findall(r"started (\w+)", outcome.logs()) == [name, name]
 
 
+@pytest.mark.submits(PROGRAM, "keys")
+def test_a_dict_has_the_same_order_in_every_launch(outcome):
+    assert outcome.outputs == ["abcdef"]
+
+
+@pytest.mark.slow
+@pytest.mark.submits("suspending_frames", "main")
+def test_a_parent_that_passes_a_data_frame_by_value_keeps_running(outcome):
+    assert (outcome.outputs, len(outcome.actions)) == ([6], 3)
+    assert "not suspended: it has stored a file or data frame" in outcome.logs()
+
+
 BLOCKERS = {
     "timer": "it has a timer, such as the timeout of asyncio.wait_for",
     "sleep": "it has a timer (asyncio.sleep)",
@@ -111,6 +123,8 @@ BLOCKERS = {
     "subprocess": "it has a subprocess (sleep)",
     "socket": "it is listening on a socket or pipe",
     "trace": "trace notify returned no value, so the SDK would run it again",
+    "checkpoint": "it uses a checkpoint",
+    "file": "it has stored a file or data frame",
     "future": "it awaits something other than a task, condition, run or durable sleep",
 }
 

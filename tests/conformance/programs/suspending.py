@@ -12,6 +12,7 @@ import uuid
 import flyte
 import flyte.durable
 import flyte.errors
+import flyte.io
 from stamps import count, stamp
 
 AFTER = {"WINGBEAT_SUSPEND_AFTER": os.environ.get("AFTER", "0s")}
@@ -60,10 +61,11 @@ async def approval() -> list[str]:
     print("starting")
     drawn = await draw()
     first = await echo(drawn)
+    answer = None
     try:
         answer = await ask()
     finally:
-        print("finally")
+        print("finally", answer)
     return [str(first == drawn == await echo(drawn)), str(answer), str(flyte.ctx().attempt_number)]
 
 
@@ -133,6 +135,10 @@ async def has_work(kind: str) -> int:
         await asyncio.start_server(lambda reader, writer: None, "127.0.0.1")
     elif kind == "trace":
         await notify()
+    elif kind == "checkpoint":
+        await flyte.ctx().checkpoint.load()
+    elif kind == "file":
+        await flyte.io.File.from_local(__file__)
     elif kind == "future":
         pending = asyncio.ensure_future(asyncio.wait([asyncio.Future()]))  # noqa: F841, RUF006
     return await ask()
@@ -165,3 +171,13 @@ async def retried() -> list[int]:
     if flyte.ctx().attempt_number == 0:
         raise RuntimeError("on purpose")
     return [answer, await child(answer)]
+
+
+@plain.task
+async def scores() -> dict[str, int]:
+    return {key: index for index, key in enumerate("fedcba")}
+
+
+@env.task
+async def keys() -> str:
+    return "".join(await scores())

@@ -155,7 +155,7 @@ class Monitor:
         message = (
             f"the replay of {self._task} after its suspension differs: {difference}. Nothing was started twice. A task "
             "that may be suspended must make the same calls with the same inputs each time: move clocks, random "
-            "numbers, uploads and other outside state into a @flyte.trace function or a child task, or remove "
+            "numbers and other outside state into a @flyte.trace function or a child task, or remove "
             "WINGBEAT_SUSPEND_AFTER"
         )
         errors = import_module("flyteidl2.core.execution_pb2").ExecutionError

@@ -31,7 +31,12 @@ _RUN_TASK = "flyte._internal.runtime.taskrunner:run_task"
 _SLEEP = "flyte.durable._time:durable_sleep.fn"
 _CREATE_RUN = "flyteidl2.workflow.run_service_connect:RunServiceClient.create_run"
 _WAIT = "flyte.remote._action:Action.wait"
+_READ_DICT = "flyte.types._type_engine:DictTransformer.to_python_value"
+_RAW_DATA, _TASK_CONTEXT = "flyte.models:RawDataPath", "flyte.models:TaskContext"
 NEEDS = (
+    f"{_READ_DICT}(lv)",
+    f"{_RAW_DATA}.get_random_remote_path",
+    f"{_TASK_CONTEXT}.checkpoint.fget",
     f"{_RUN_TASK}(tctx,controller,task)",
     *(f"{_CORE}.{name}(action)" for name in ("submit_and_wait_for_action", "start_action", "wait_for_action")),
     f"{_CORE}.cancel_action",
@@ -52,6 +57,7 @@ TRACE_SYNC_SECONDS = 60.0
 
 _key: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_call", default="")
 """Of the call in progress, from the inner function that knows its name to the outer one that returns its result."""
+_recording_trace = contextvars.ContextVar("wingbeat_recording_trace", default=False)
 
 
 def install() -> None:
@@ -81,7 +87,14 @@ def install() -> None:
         finally:
             monitor.stopped = True
 
+    _wrap(_READ_DICT, _read_dict)
     return _wrap(_RUN_TASK, run_task)
+
+
+async def _read_dict(original: Any, transformer: Any, lv: Any, *args: Any, **kwargs: Any) -> Any:
+    """Protobuf orders a map differently in each interpreter, and a replay must see the same order."""
+    value = await original(transformer, lv, *args, **kwargs)
+    return {key: value[key] for key in sorted(value)} if lv.HasField("map") and type(value) is dict else value
 
 
 async def _load_history(prefix: str) -> History:
@@ -127,6 +140,23 @@ class _Hooks:
         _wrap(f"{_CORE}._bg_wait_for_action", self.wait_for_action)
         for need, hook in recorded.items():
             _wrap(need, hook, applies=self._is_replayed)
+        raw_data, context = resolve(_RAW_DATA), resolve(_TASK_CONTEXT)
+        raw_data.get_random_remote_path = self._unrepeatable(
+            raw_data.get_random_remote_path,
+            "it has stored a file or data frame, which a replay would store again; store it in a trace or a child, "
+            "and pass frames on as flyte.io.DataFrame",
+        )
+        context.checkpoint = property(
+            self._unrepeatable(context.checkpoint.fget, "it uses a checkpoint, from which a replay would continue")
+        )
+
+    def _unrepeatable(self, original: Callable[..., Any], reason: str) -> Callable[..., Any]:
+        def patched(*args: Any, **kwargs: Any) -> Any:
+            if self._is_replayed() and not _recording_trace.get():
+                self._calls.unrepeatable = reason
+            return original(*args, **kwargs)
+
+        return patched
 
     def _is_replayed(self) -> bool:
         """A replay skips the body of a trace, with all calls in it."""
@@ -222,7 +252,11 @@ class _Hooks:
             self._calls.unrepeatable = f"{label} has failed, so the SDK would run it again"
         elif info.output is None or not info.interface.has_outputs():
             self._calls.unrepeatable = f"{label} returned no value, so the SDK would run it again; return one"
-        await original(controller, info)
+        token = _recording_trace.set(True)  # What it stores of the result is part of the record.
+        try:
+            await original(controller, info)
+        finally:
+            _recording_trace.reset(token)
         if self._calls.open_traces.pop(key, None):
             await self._finish(key)
 
