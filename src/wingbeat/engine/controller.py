@@ -121,8 +121,8 @@ class Controller:
             return await self._add_finalizer(r.action)
         if step is Step.CONDITION:
             return await self._apply(r.action, self._conditions.reconcile(r.action, r.state, r.now))
-        if r.state.suspended is not None and self._caching is not None:
-            self._caching.hold(r.action)
+        if r.state.replay is not None and self._caching is not None:
+            self._caching.hold(r.action)  # Its relaunch may be held back before step 4 reaches the cache.
         if step is Step.SUSPENDED:
             progress = self._suspensions.progress(r.action.id, r.state)
             return await self._apply(r.action, decide_suspended(r.action, r.state, r.facts, progress, now=r.now))

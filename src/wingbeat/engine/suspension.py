@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from wingbeat.engine.clock import Clock
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.state import EngineState, Replay, read_state
 from wingbeat.engine.status import show_phase
@@ -29,6 +30,8 @@ class Progress(msgspec.Struct):
 
     pending: set[ActionId]
     first_end: dt.datetime | None = None
+    clock_jumped: float = 0.0
+    """The `Clock.jumped` that `first_end` goes by."""
     signalled: bool = False
     """A condition has ended."""
     failed: bool = False
@@ -108,7 +111,7 @@ class Suspensions:
         self,
         find: Callable[[ActionId], TaskAction | None],
         requeue: Callable[[ActionId], None],
-        clock: Callable[[], dt.datetime],
+        clock: Clock,
     ) -> None:
         self._find, self._requeue, self._clock = find, requeue, clock
         self._progress: dict[ActionId, tuple[int, Progress]] = {}
@@ -119,7 +122,7 @@ class Suspensions:
         """Of a suspended action. From the first call on, each end of an awaited action requeues it."""
         known, waits = self._progress.get(id), state.suspended
         if known is not None and known[0] == state.generation:
-            return known[1]
+            return self._follow_clock(known[1])
         assert waits is not None
         self.forget(id)
         conditions = {id.run_id.action(name) for name in waits.conditions}
@@ -152,8 +155,15 @@ class Suspensions:
             self._ended(progress, action.is_condition, not _succeeded(action))
             self._requeue(id)
 
+    def _follow_clock(self, progress: Progress) -> Progress:
+        if progress.first_end is not None:
+            progress.first_end += dt.timedelta(seconds=self._clock.jumped - progress.clock_jumped)
+            progress.clock_jumped = self._clock.jumped
+        return progress
+
     def _ended(self, progress: Progress, signalled: bool, failed: bool) -> None:
-        progress.first_end = progress.first_end or self._clock()
+        if progress.first_end is None:
+            progress.first_end, progress.clock_jumped = self._clock(), self._clock.jumped
         progress.signalled |= signalled
         progress.failed |= failed
 
