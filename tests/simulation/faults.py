@@ -135,8 +135,9 @@ class FaultyCatalog:
 class FaultyStore:
     """A store at the other end of a bad line."""
 
-    def __init__(self, store: Any, faults: Faults, told: Callable[[Any], None], *, shared: bool = False) -> None:
-        """`told` gets the events that have been stored. `shared`: others look after the actions too."""
+    def __init__(self, store: Any, faults: Faults, told: Callable[..., None], *, shared: bool = False) -> None:
+        """`told` gets the events that have been stored, and the action if its status was written with them. `shared`:
+        others look after the actions too."""
         self.work = EVERYTHING if shared else store.work
         self._store = store
         self._faults = faults
@@ -165,7 +166,7 @@ class FaultyStore:
 
         async def write() -> Any:
             written = await self._store.patch_status(id, status, **kwargs)
-            self._told(kwargs.get("events", ()))
+            self._told(kwargs.get("events", ()), written)
             return written
 
         def what() -> str:

@@ -16,6 +16,7 @@ from wingbeat.machine.launch import lifecycle
 from wingbeat.machine.launch.facts import Claim, Exit, Kill
 from wingbeat.machine.launch.lifecycle import Do, Launch, On
 from wingbeat.machine.protocol import LaunchSpec, ProcessState
+from wingbeat.plugins.protocol import Waits
 from wingbeat.resources import ActionId, ErrorInfo
 
 PID = {"pid": 7, "start": 1}
@@ -30,7 +31,7 @@ class Process(msgspec.Struct, kw_only=True):
     action: ActionId
     attempt: int
     result: str = ""
-    """As first reported: succeeded, failed, broken (the machine's fault) or killed."""
+    """As first reported: succeeded, failed, suspended, broken (the machine's fault) or killed."""
     error: ErrorInfo | None = None
     started_at: dt.datetime | None = None
     ended_at: dt.datetime | None = None
@@ -45,6 +46,7 @@ class Process(msgspec.Struct, kw_only=True):
     claim: Claim | None = None
     kill: Kill | None = None
     exit: Exit | None = None
+    waits: Waits | None = None
 
     # Its child.
     work: asyncio.Task[None] | None = None

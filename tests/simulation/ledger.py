@@ -33,7 +33,7 @@ class Block(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     @property
     def missing(self) -> list[str]:
-        return [step.name for step in STEPS if not (step.requeued or self.steps.get(step.name))]
+        return [step.name for step in STEPS if step.expected and not self.steps.get(step.name)]
 
     def take(self, outcome: Outcome) -> None:
         size = {"actions": outcome.actions, "kinds of fault": len(outcome.faults), "calls": outcome.steps}

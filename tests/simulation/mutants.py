@@ -11,7 +11,18 @@ from unittest import mock
 import msgspec
 from tests.simulation import simulator, world
 
-from wingbeat.engine import admission, caching, checkpoints, cleanup, controller, decide, draft, gathering, tracking
+from wingbeat.engine import (
+    admission,
+    caching,
+    checkpoints,
+    cleanup,
+    controller,
+    decide,
+    draft,
+    gathering,
+    suspension,
+    tracking,
+)
 from wingbeat.machine.launch import lifecycle
 from wingbeat.plugins import Transition
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
@@ -265,4 +276,42 @@ def a_pause_does_not_hold_a_relaunch() -> Iterator[None]:
 @mutant
 def paused_time_counts_toward_the_queue_timeout() -> Iterator[None]:
     with mock.patch.object(controller, "with_pause", lambda state, since, now: state):
+        yield
+
+
+@mutant
+def a_suspended_action_is_woken_only_by_ends_that_the_engine_watched() -> Iterator[None]:
+    real = suspension.Suspensions.progress
+
+    def progress(self: Any, id: Any, state: Any) -> Any:
+        known = id in self._progress
+        found = real(self, id, state)
+        if not known:
+            found.first_end = None
+        return found
+
+    with mock.patch.object(suspension.Suspensions, "progress", progress):
+        yield
+
+
+@mutant
+def a_suspension_is_charged_as_a_system_failure() -> Iterator[None]:
+    real = decide.decide_suspend
+
+    def charged(action: Any, state: Any, *args: Any, **kwargs: Any) -> Any:
+        state = msgspec.structs.replace(state, total_system_failures=state.total_system_failures + 1)
+        return real(action, state, *args, **kwargs)
+
+    with mock.patch.object(decide, "decide_suspend", charged):
+        yield
+
+
+@mutant
+def a_suspension_restarts_the_maximum_runtime() -> Iterator[None]:
+    real = decide.decide_resume
+
+    def resume(action: Any, state: Any, *args: Any, **kwargs: Any) -> Any:
+        return real(action, msgspec.structs.replace(state, started_at=None), *args, **kwargs)
+
+    with mock.patch.object(decide, "decide_resume", resume):
         yield

@@ -4,6 +4,7 @@ all is as it must be."""
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
 import gc
 import itertools
@@ -11,7 +12,6 @@ import random
 import uuid
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from typing import Any
 from unittest import mock
 
@@ -26,6 +26,7 @@ from tests.simulation.database import InlineDatabase
 from tests.simulation.faults import ALIVE, Faults, FaultyCatalog, FaultyStore, Life
 from tests.simulation.launches import Process
 from tests.simulation.limits import QUEUES
+from tests.simulation.suspensions import Suspended
 from tests.simulation.world import EPOCH, Machine, PodPlugin, ProcessPlugin, Violation, Witness
 
 from wingbeat.catalog import OutputCatalog
@@ -38,6 +39,7 @@ from wingbeat.engine.clock import Clock
 from wingbeat.engine.transitions import STEPS
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.plugins import PluginRegistry
+from wingbeat.plugins.protocol import Waits
 from wingbeat.resources import (
     ActionEvent,
     ActionId,
@@ -55,7 +57,8 @@ from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, LABEL_ORG
 from wingbeat.scheduling.budget import Capacity
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, SqlStore, Unavailable
 
-KNOWN = {step.name for step in STEPS if not step.requeued}
+KNOWN = {step.name for step in STEPS if not (step.requeued or step.resumed)}
+RESUMED = {step.name for step in STEPS if step.resumed}
 REQUEUED = {step.name for step in STEPS if step.requeued}
 ACTIONS, FAULTS, CALLS = 20, 3, 200
 """Each seed has at least so many actions, kinds of fault, and calls between the engine and the world."""
@@ -88,6 +91,10 @@ class Plan(msgspec.Struct):
     task_type: str = "python"
     cache_key: str = ""
     serialized: bool = False
+    suspend_after: float | None = None
+    """Seconds of waiting for its children after which its process exits."""
+    sleeps: float = 0.0
+    """Seconds of a durable sleep, beside its children."""
 
 
 class NoObjects:
@@ -125,6 +132,9 @@ class Simulation:
         self.records = Records(self.database)
         self.witness = Witness()
         self.machine = Machine(seed, self.now, self._stored, self.witness)
+        self.suspended = Suspended(self.witness.must)
+        self.alarms: dict[ActionId, dt.datetime] = {}
+        """The end of each durable sleep."""
         self.machine.work = self._work
         self.machine.changed = self._wake
         self.machine.cursed = lambda id: self.plans[id].cursed
@@ -277,6 +287,12 @@ class Simulation:
                 cache_key=key if not children else "",
                 serialized=rarely() < 0.5,
             )
+            dice, plan = random.Random(f"suspension {self.seed} {run.run} {name}"), self.plans[run.action(name)]
+            if children and dice.random() < 0.35:
+                plan.suspend_after = dice.choice((0.0, 5.0, 60.0))
+                plan.max_runtime = dice.choice((plan.max_runtime, plan.max_runtime, 150.0))
+                # A sleep goes by the wall clock, so it would last for hours if that were set back.
+                plan.sleeps = 0.0 if self.faults.rates["clock set"] else dice.choice((0.0, 0.0, 200.0))
 
     async def _work(self, process: Process) -> tuple[str, ErrorInfo | None]:
         plan = self.plans[process.action]
@@ -286,14 +302,35 @@ class Simulation:
         for child in plan.children:
             if not await self._create(run.action(child), process.action):
                 return "failed", ErrorInfo("its parent has ended", code="Gone", kind="USER")
-        for child in plan.children:
-            await self.ended[run.action(child)].wait()
+        if plan.suspend_after is None:
+            for child in plan.children:
+                await self.ended[run.action(child)].wait()
+        elif waits := await self._wait_briefly(process.action, plan):
+            process.waits = waits
+            return "suspended", None
         if dice.random() < plan.hangs:
             await asyncio.sleep(10 * CALM_SECONDS if plan.max_runtime or plan.deadline else 600)
         if dice.random() < plan.fails:
             final = dice.random() < 0.2
             return "failed", ErrorInfo("no luck", code="NoLuck", kind="USER", recoverable=not final)
         return "succeeded", None
+
+    async def _wait_briefly(self, id: ActionId, plan: Plan) -> Waits | None:
+        """What a parent still waits for when it is time to suspend itself."""
+        children = [id.run_id.action(name) for name in plan.children]
+        until = self.alarms.setdefault(id, self.now() + dt.timedelta(seconds=plan.sleeps)) if plan.sleeps else None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(plan.suspend_after):
+                for child in children:
+                    await self.ended[child].wait()
+        pending = [child for child in children if not self.ended[child].is_set()]
+        waits = Waits(
+            children=tuple(each.action for each in pending if not self.plans[each].condition),
+            conditions=tuple(each.action for each in pending if self.plans[each].condition),
+            until=until if until and until > self.now() else None,
+            calls=len(children),
+        )
+        return waits if pending or waits.until else None
 
     def _recorded(self, change: RecordChange) -> None:
         if change.row is not None and change.phase.terminal:
@@ -415,8 +452,10 @@ class Simulation:
 
     # - what must be
 
-    def _told(self, events: list[ActionEvent]) -> None:
+    def _told(self, events: list[ActionEvent], written: TaskAction | None = None) -> None:
         """Every event that reaches the records, in its order."""
+        if written is not None and (plan := self.plans[written.id]).suspend_after is not None:
+            self.suspended.check_write(written, self.machine.processes.values(), 0 if self.jumps else plan.max_runtime)
         for event in events:
             seen = self.events.setdefault(event.id, [])
             key = (event.attempt, int(event.phase), event.version, event.final and event.phase.terminal)
@@ -431,7 +470,8 @@ class Simulation:
             was = "NEW" if before is None else _phase(before)
             step = f"{was} > {_phase(key)}"
             requeued = step in REQUEUED and id in self.machine.launcher.requeued
-            must(step in KNOWN or requeued, "{}: {} is not in the table of steps", id, step)
+            resumed = step in RESUMED and event.attempt in self.suspended.attempts.get(id, ())
+            must(step in KNOWN or requeued or resumed, "{}: {} is not in the table of steps", id, step)
             if not self.jumps:
                 self.machine.limits.check_event(event, self.plans[id].queued_timeout)
             self.transitions[step] += 1
@@ -459,6 +499,8 @@ class Simulation:
             if loop.time() > CALM_SECONDS:
                 raise Violation(f"not done after an hour without faults: {list(self._unfinished())}")
             await asyncio.sleep(20)
+            if self.controller is not None:
+                self.suspended.check_slots(self.controller)
             if self.witness.first is not None:
                 raise self.witness.first
             for helper in filter(asyncio.Task.done, helpers):
@@ -524,7 +566,7 @@ def _phase(key: tuple[int, int, int, bool]) -> str:
     return name if key[3] or not ActionPhase(key[1]).terminal else f"{name} (retried)"
 
 
-@contextmanager
+@contextlib.contextmanager
 def _steady(seed: int) -> Iterator[None]:
     """The same in every run of a seed: names, and that garbage is not collected in the middle, which closes things."""
     dice = random.Random(f"uuid {seed}")

@@ -47,7 +47,7 @@ class Witness:
 
 
 Work = Callable[[Process], Any]
-"""What a process does while it runs: a coroutine that returns `succeeded` or `failed`, with an error."""
+"""What a process does while it runs: a coroutine that returns `succeeded`, `suspended` or `failed`, with an error."""
 
 
 class Checkpoints:
@@ -124,13 +124,17 @@ class Machine:
             if other.action == context.id:
                 must(not other.live, "{} was launched while {} is {}", token, other.token, self.state(other))
         must(stored and not stored.terminal, "{} was launched for an action that is at its end", token)
+        must(state and state.suspended is None, "{} was launched for an action that is suspended", token)
         must(self._clock() >= self.not_before(context), "{} was launched before its back-off was over", token)
         attempt, most = context.attempt, context.max_attempts
         must(attempt <= most, "{} is attempt {} of {}", token, attempt, most)
         mine = [p for p in self.processes.values() if p.action == context.id and p.attempt == context.attempt]
         failures = 0
-        for broken in (p for p in mine if p.result == "broken"):
-            failures = 1 if broken.lasted else failures + 1
+        for earlier in mine:
+            if earlier.result == "suspended":
+                failures = 0
+            elif earlier.result == "broken":
+                failures = 1 if earlier.lasted else failures + 1
         must(failures <= FAILURES_IN_A_ROW, "{} is launched after {} that the machine let down", token, failures)
         given, newest = context.paths.previous_checkpoint, context.generation and self.checkpoints.newest(context)
         must(given == (newest or ""), "{} resumes from {!r}, but the newest checkpoint is {!r}", token, given, newest)
@@ -155,7 +159,7 @@ class Machine:
             process.ended_at = now
             process.lasted = (now - (process.started_at or now)).total_seconds() >= PROGRESS
             if launch.exit is not None and launch.exit.code is not None:
-                process.result = "failed" if launch.exit.code else "succeeded"
+                process.result = "failed" if launch.exit.code else "suspended" if process.waits else "succeeded"
             elif launch.killed:
                 process.result = "killed"
             elif launch.out_of_memory:
@@ -240,6 +244,8 @@ class ProcessPlugin:
                 return Transition(
                     phase=PluginPhase.SUCCESS, occurred_at=process.ended_at, output_uri=context.paths.prefix
                 )
+            case "suspended":
+                return Transition(phase=PluginPhase.RUNNING, waits=process.waits)
             case "killed":
                 error = ErrorInfo("it was killed", code="Killed", kind="SYSTEM")
                 return Transition(phase=PluginPhase.RETRYABLE_FAILURE, occurred_at=process.ended_at, error=error)

@@ -1,7 +1,7 @@
 """How the phase of an action moves, as clients see it: every step there is, and when it is taken.
 
 The rules themselves are in `decide.py`. This table says what comes of them: the simulation fails on a step that is not
-here, and on one that is here and never happens, unless it is `requeued`. docs/reference/phases.md draws the table.
+here, and on one that is `expected` and never happens. docs/reference/phases.md draws the table.
 """
 
 from __future__ import annotations
@@ -24,6 +24,13 @@ class Step(msgspec.Struct, frozen=True):
     """What lies between was too quick to be seen; pictures leave it out."""
     requeued: bool = False
     """Taken only when a full disk or a restart sends a launch back to the queue before it has run user code."""
+    resumed: bool = False
+    """Taken only by an attempt that has been suspended. If `requeued` is set too, either is enough."""
+
+    @property
+    def expected(self) -> bool:
+        """Whether it is common enough that a long simulation must take it."""
+        return not (self.shortcut and (self.requeued or self.resumed))
 
     @property
     def name(self) -> str:
@@ -58,7 +65,7 @@ def _forward() -> tuple[Step, ...]:
     steps = []
     live = (P.QUEUED, P.WAITING_FOR_RESOURCES, P.INITIALIZING, P.RUNNING)
     why = {
-        P.QUEUED: "system failure or server restart: it restarts within the same attempt",
+        P.QUEUED: "system failure, server restart or the end of a suspension: it restarts within the same attempt",
         P.WAITING_FOR_RESOURCES: "it is waiting for CPUs, memory, GPUs or the cache; the reason says which",
         P.INITIALIZING: "its process is starting",
         P.RUNNING: "its process is running",
@@ -77,7 +84,14 @@ def _forward() -> tuple[Step, ...]:
         steps.append(Step(before, P.ABORTED, "its run or its parent was aborted, or its parent ended"))
     steps.append(Step(P.WAITING_FOR_RESOURCES, P.WAITING_FOR_RESOURCES, "the reason for waiting changed"))
     for before, after in combinations(live[:0:-1], 2):
-        steps.append(Step(before, after, "its launch was requeued", shortcut=True, requeued=True))
+        resumed = before is P.RUNNING
+        when = "its launch was requeued" + (", or it is relaunched after a suspension" if resumed else "")
+        shortcut = not (resumed and after is P.WAITING_FOR_RESOURCES)
+        steps.append(Step(before, after, when, shortcut=shortcut, requeued=True, resumed=resumed))
+    steps.append(Step(P.RUNNING, P.RUNNING, "it was suspended, or its suspension ended", resumed=True))
+    for before in live[:-1]:
+        when = "its maximum runtime passed before its relaunch ran, and retries are left"
+        steps.append(Step(before, P.TIMED_OUT, when, retried=True, shortcut=True, resumed=True))
     steps.append(Step(P.RUNNING, P.TIMED_OUT, "the attempt timed out and retries are left", retried=True))
     steps.append(Step(P.FAILED, P.QUEUED, "the next attempt"))
     steps.append(Step(P.TIMED_OUT, P.QUEUED, "the next attempt"))
