@@ -70,7 +70,7 @@ PHASES = """\
 | `QUEUED` | Accepted, or waiting for a retry or relaunch |
 | `WAITING_FOR_RESOURCES` | [Waiting](../operations/troubleshooting.md) for capacity or the cache |
 | `INITIALIZING` | The process or pod is starting |
-| `RUNNING` | The task is executing |
+| `RUNNING` | The task is executing, or is suspended |
 | `PAUSED` | A condition is waiting for a signal |
 | `SUCCEEDED` | Outputs are available, possibly from the cache |
 | `FAILED`, `TIMED_OUT` | Terminal: the last attempt failed or timed out |
