@@ -97,6 +97,7 @@ _NAME_MOVES = (
     ("control.data.logs", "logs", "LogSource NoLogs"),
     ("database.postgresql", "database.connecting", "CONNECT_SECONDS"),
     ("engine.controller", "engine.queueing", "FIRST_RETRY IN_FLIGHT LAST_RETRY"),
+    ("engine.decide", "engine.cleanup", "abort_event"),
     ("engine.decide", "engine.steps", "Step next_step"),
     ("images.site", "_legacy.helpers", "too_large"),
     ("machine", "_legacy.scheduling", "Turn Turns"),

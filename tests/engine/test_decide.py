@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from wingbeat.engine.caching import CatalogAnswer
+from wingbeat.engine.cleanup import abort_event
 from wingbeat.engine.conditions import decide_condition
 from wingbeat.engine.decide import (
     Policy,
-    abort_event,
     decide_cache_hit,
     decide_invalid,
     decide_system_failure,

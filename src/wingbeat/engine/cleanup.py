@@ -12,15 +12,34 @@ import structlog
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine.caching import Caching
 from wingbeat.engine.collector import finished_at, settled
-from wingbeat.engine.decide import abort_event
 from wingbeat.engine.state import EngineState, is_placeholder
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import Workload, Workloads
-from wingbeat.resources import ActionId, TaskAction
+from wingbeat.resources import ActionEvent, ActionId, ActionPhase, Reason, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, ANNOTATION_ABORTED_BY, FINALIZER
 from wingbeat.stores import EVERYTHING, MetadataPatch, NotFound, Store
 
 log = structlog.get_logger("wingbeat.engine")
+
+
+def abort_event(action: TaskAction, state: EngineState, now: dt.datetime, *, left: str = "") -> ActionEvent:
+    """The event that tells of an abort, with the reason that came with the request, and of what was `left` behind."""
+    notes = action.metadata.annotations
+    reason = notes.get(ANNOTATION_ABORT_REASON, "") or "aborted"
+    return ActionEvent(
+        id=action.id,
+        attempt=action.attempt,
+        phase=ActionPhase.ABORTED,
+        version=state.event_version,
+        occurred_at=now,
+        abort_reason=reason,
+        aborted_by=notes.get(ANNOTATION_ABORTED_BY, ""),
+        logs_available=state.logs_available,
+        reasons=(
+            Reason(message=f"aborted: {reason}", occurred_at=now),
+            *([Reason(message=left, occurred_at=now, warning=True)] if left else []),
+        ),
+    )
 
 
 class Cleanup:

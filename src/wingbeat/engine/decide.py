@@ -25,7 +25,6 @@ from wingbeat.plugins import UNCHARGED, Transition
 from wingbeat.plugins.attempt.memory import memory_retry
 from wingbeat.plugins.attempt.outcome import OOM_KILLED
 from wingbeat.resources import (
-    ActionEvent,
     ActionPhase,
     CacheStatus,
     ErrorInfo,
@@ -37,7 +36,6 @@ from wingbeat.resources import (
     TaskActionStatus,
 )
 from wingbeat.resources.event_data import CacheHit, Retry, SystemFailure
-from wingbeat.resources.taskaction import ANNOTATION_ABORT_REASON, ANNOTATION_ABORTED_BY
 
 
 class Policy(msgspec.Struct, frozen=True):
@@ -484,29 +482,6 @@ def _timed_out(
     draft.status.error_state = ErrorState(code=error.code, kind=error.kind, message=error.message)
     draft.event(ActionPhase.TIMED_OUT, error=error, reasons=transition.reasons)
     return draft.finish(wait_reason="", abort=True, finalize=True)
-
-
-# -- the end by request ----------------------------------------------------------------------------------------------
-
-
-def abort_event(action: TaskAction, state: EngineState, now: dt.datetime, *, left: str = "") -> ActionEvent:
-    """The event that tells of an abort, with the reason that came with the request, and of what was `left` behind."""
-    notes = action.metadata.annotations
-    reason = notes.get(ANNOTATION_ABORT_REASON, "") or "aborted"
-    return ActionEvent(
-        id=action.id,
-        attempt=action.attempt,
-        phase=ActionPhase.ABORTED,
-        version=state.event_version,
-        occurred_at=now,
-        abort_reason=reason,
-        aborted_by=notes.get(ANNOTATION_ABORTED_BY, ""),
-        logs_available=state.logs_available,
-        reasons=(
-            Reason(message=f"aborted: {reason}", occurred_at=now),
-            *([Reason(message=left, occurred_at=now, warning=True)] if left else []),
-        ),
-    )
 
 
 forward_attributes(__name__)

@@ -52,7 +52,12 @@ class SharedObjects:
         except ApiError as error:
             if error.status != 409:
                 raise
-            found = json.loads(await self._client.request("GET", self._resource.path(self._namespace, name)))
+            try:
+                found = json.loads(await self._client.request("GET", self._resource.path(self._namespace, name)))
+            except ApiError as again:
+                if again.status == 404:  # It was deleted between the two requests.
+                    raise BeingDeleted(name) from again
+                raise
             if found["metadata"].get("deletionTimestamp"):
                 raise BeingDeleted(name) from error
         self._some.set()
