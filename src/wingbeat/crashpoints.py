@@ -32,6 +32,16 @@ POINTS = (
     "commit.after",
 )
 """All there are; a test goes through every one of them."""
+SLURM_POINTS = (
+    "slurm.before-sbatch",
+    "slurm.after-sbatch",
+    "slurm.before-claim",
+    "slurm.after-claim",
+    "slurm.after-request",
+    "slurm.before-result",
+    "slurm.after-result",
+)
+"""Those that only a server with Slurm passes."""
 
 _point, _, _count = os.environ.get("WINGBEAT_CRASH_AT", "").partition(":")
 _left = int(_count or 1)

@@ -19,6 +19,8 @@ BACK_ENDS = {
     "Podman": ("podman", False, [pytest.mark.podman]),
     "Pod": ("pod", False, [NODE]),
     "Reusable pod": ("pod", True, [NODE]),
+    "Slurm job": ("slurm", False, [SLOW, pytest.mark.slurm]),
+    "Reusable Slurm job": ("slurm", True, [SLOW, pytest.mark.slurm]),
 }
 
 
@@ -92,3 +94,14 @@ def pod(tmp_path_factory):
 
     with serving(new_server(tmp_path_factory), tmp_path_factory.mktemp("shared")) as server:
         yield with_secret(server)
+
+
+@pytest.fixture(scope="session")
+def slurm():
+    """Every task of the programs requests resources, so parents are jobs too."""
+    from tests.slurm.cluster import Cluster, LoginServer
+
+    settings = {"slurm_queues": {"cpu": "--partition=main"}, "slurm_default_queue": "cpu", "containers": "sandbox"}
+    programs = Path(__file__).with_name("programs")
+    with Cluster() as cluster, running(LoginServer(cluster, settings, programs)) as server:
+        yield server

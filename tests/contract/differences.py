@@ -16,6 +16,8 @@ DIFFERENCES = {
     "Podman": ("gone", "not enforced", "masked"),
     "Pod": ("gone", "DiskLimitExceeded", "readable"),
     "Reusable pod": ("visible", "DiskLimitExceeded", "readable"),
+    "Slurm job": ("visible", "not enforced", "masked"),
+    "Reusable Slurm job": ("visible", "not enforced", "masked"),
 }
 
 

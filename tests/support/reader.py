@@ -7,7 +7,6 @@ import itertools
 import json
 import pathlib
 import subprocess
-import sys
 import threading
 from typing import Any
 
@@ -22,7 +21,7 @@ class Reader:
     """One long-lived client process of the SDK that reads things back; see readback.py."""
 
     def __init__(self, server: Any, *options: str) -> None:
-        command = [sys.executable, str(READBACK), str(server.data / "flyte.yaml"), "--serve", *options]
+        command = [*server.readback_command(), "--serve", *options]
         self._errors = open(server.home / "reader.log", "a")  # noqa: SIM115
         self._process = subprocess.Popen(
             [*server.client_wrapper, *command],

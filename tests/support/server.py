@@ -12,7 +12,7 @@ from typing import Any
 
 from .commands import run_command
 from .ports import reserve_ports
-from .reader import Reader
+from .reader import READBACK, Reader
 from .result import Result, run_name
 from .waiting import until
 
@@ -116,6 +116,9 @@ class Server:
         return self.log()[-5000:]
 
     # -- reading back ------------------------------------------------------------------------------------------------
+
+    def readback_command(self) -> list[str]:
+        return [sys.executable, str(READBACK), str(self.data / "flyte.yaml")]
 
     @property
     def reader(self) -> Reader:

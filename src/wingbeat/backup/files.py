@@ -10,7 +10,7 @@ STAGING = ".restoring"
 _EXCLUDED = (
     *("caches", "reserve"),
     # These name processes or the server itself. With them, a restored server would adopt the original's tasks.
-    *("id", "lock", "server.json", "stop.json", "flyte.yaml", "locations.json*", "attempts"),
+    *("id", "lock", "server.json", "stop.json", "flyte.yaml", "locations.json*", "attempts", "slurm"),
     *("apps/replicas/*/app.json*", "apps/data-plane/*", "auth/owner.token", "auth/server.*"),
     # Environments hold absolute paths, and are rebuilt from their recipes.
     *("images/envs", "images/leases", "images/locks"),

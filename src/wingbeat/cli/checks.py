@@ -186,7 +186,7 @@ def _environments(settings: Settings) -> Iterator[Finding]:
     def check(environment: tuple[str, str]) -> list[Finding]:
         return list(_sdk_features(*environment, Level.WARN))
 
-    if not (built := built_environments(settings.data_dir)):
+    if not (built := built_environments(settings.images_folder.parent)):
         return
     from wingbeat.server.local.confinement import sandbox_problem
     from wingbeat.server.local.isolation import wants_sandbox

@@ -14,6 +14,7 @@ from wingbeat.cli.apps import Server
 from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.errors import EXIT_FAILED, CliError
 from wingbeat.cli.options import output_option, setting_options, settings_of
+from wingbeat.cli.served_settings import as_served
 
 _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 
@@ -30,13 +31,14 @@ _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
     type=click.FloatRange(min=1),
     default=300,
     show_default=True,
-    help="Seconds that the test task and the test app may take on a cluster.",
+    help="Seconds that the test task and the test app may take on a cluster, and a probe job on Slurm.",
 )
 @output_option
 def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> None:
     """Check this machine, or an installation on a cluster, for problems. Exits with code 1 if it finds any.
 
-    On a cluster it checks the bucket, permissions, Knative and the app gateway, with a small task and app."""
+    On a cluster it checks the bucket, permissions, Knative and the app gateway, with a small task and app. With
+    Slurm, it submits a probe job."""
     findings: list[Finding] = []
     about_here = any(value is not None for value in values.values())
     if url := endpoint or (not about_here and os.environ.get("WINGBEAT_ENDPOINT")):
@@ -52,7 +54,12 @@ def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> 
             from wingbeat.cli.cluster_checks import ClusterChecks
 
             return report(list(ClusterChecks(server, found, timeout).run()), output)
-    return report([*run_checks(settings_of(values)), *findings], output)
+    settings = settings_of(values)
+    if (served := as_served(settings)[0]).slurm_folder:
+        from wingbeat.server.local.slurm_doctor import check_slurm
+
+        findings += [Finding(x.check, Level(x.level), x.detail, x.todo) for x in check_slurm(served, timeout)]
+    return report([*run_checks(settings), *findings], output)
 
 
 def report(findings: list[Finding], output: str) -> None:

@@ -54,7 +54,7 @@ def list_images(output: str, **values: Any) -> None:
         for info in found
     ]
     _table(("DIGEST", "NAME", "PYTHON", "FLYTE", "SIZE", "EXCLUSIVE", "USED", ""), rows)
-    total = EnvironmentStore(settings.data_dir / "images").measure()[1].total
+    total = EnvironmentStore(settings.images_folder).measure()[1].total
     click.echo(f"Total: {size_text(total)}. Environments share files; removing one frees its exclusive size.", err=True)
 
 
@@ -147,7 +147,7 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
 
 
 def _store(settings: Settings) -> EnvironmentStore | None:
-    root = settings.data_dir / "images"
+    root = settings.images_folder
     return EnvironmentStore(root) if root.is_dir() else None
 
 

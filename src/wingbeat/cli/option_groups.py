@@ -17,6 +17,7 @@ _SECTIONS = {
     "Single sign-on": "oidc_*",
     "Projects and scheduling": "project* domains queues run_limits quotas kueue catch_up trigger_* cpus memory gpus",
     "Tasks": "connector* plugin_* max_system_failures",
+    "Slurm": "slurm_*",
     "Isolation": "isolation share*",
     "Preloading": "mode *preload* zygote_*",
     "Images": "*image* registry* build_*",

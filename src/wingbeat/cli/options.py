@@ -15,6 +15,7 @@ from wingbeat.server.config.settings import Settings, default_data_dir, find_dat
 from wingbeat.server.local.folder import DataFolder
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+_REPEATABLE = ("allow_host", "share", "share_port", "quotas", "report_hosts", "slurm_queues", "slurm_gpus")
 
 
 def setting_options(*names: str, command: str = "up") -> Decorator:
@@ -27,7 +28,7 @@ def setting_options(*names: str, command: str = "up") -> Decorator:
             how: Any = {
                 "metavar": placeholder(name),
                 "help": help_text(name, command),
-                "multiple": name in ("allow_host", "share", "share_port", "quotas", "report_hosts"),
+                "multiple": name in _REPEATABLE,
             }
             function = click.option(flags, name, default=None, **how)(function)
         return click.option(

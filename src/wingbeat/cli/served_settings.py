@@ -7,11 +7,13 @@ from pathlib import Path
 from typing import Any
 
 from wingbeat.server.config.settings import Settings, flag, validated
+from wingbeat.server.config.slurm import SlurmFields
 from wingbeat.server.local.folder import DataFolder
 
 CHECKED = (
     *("auth", "tls", "apps_certificate", "isolation", "images", "containers", "python", "database", "storage"),
     *("cpus", "memory", "gpus", "quotas", "share", "share_port", "oidc_roles"),
+    *SlurmFields.__annotations__,
 )
 
 
@@ -49,6 +51,6 @@ def as_served(settings: Settings) -> tuple[Settings, list[str]]:
     unused = [
         f"{name} is {own[name]} in {origins[name]}, but the running server has {'none' if value == '' else value}"
         for name, value in changes.items()
-        if origins[name] != "default"
+        if not origins[name].startswith("default")
     ]
     return settings.model_copy(update={name: _parsed(name, value) for name, value in changes.items()}), unused

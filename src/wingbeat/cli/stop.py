@@ -47,6 +47,8 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
             f"the server (pid {info.pid}) is still running after {timeout:g} s", command("kill", "-9", str(info.pid))
         )
     kept = " Its tasks keep running; `wingbeat up` adopts them." if keep_tasks else ""
+    if jobs := len(list(folder.path.glob("slurm/launches/*.json"))):
+        kept += f" Slurm jobs keep running ({jobs}); to cancel them, start it again and abort their runs."
     click.echo(f"Stopped the server (pid {info.pid}).{kept}")
 
 

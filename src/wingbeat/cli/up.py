@@ -144,6 +144,7 @@ def _warn_of_unknown_projects(settings: Settings, info: ServerInfo) -> None:
 def _check_host(settings: Settings) -> None:
     from wingbeat.server.web.gate import Gate
 
+    settings.check_slurm()
     settings.check_auth()
     Gate(allow_remote=settings.allow_remote or settings.auth).check_host(settings.host)
 

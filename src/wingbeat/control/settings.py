@@ -46,6 +46,9 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The longest life of a signed URL."""
     keep_trigger_state: bool = False
     """A deployment activates or deactivates a trigger only if it changes the declared state."""
+    slurm: bool = False
+    resource_queue: str = ""
+    """For tasks that request resources and name no queue."""
 
     @property
     def runs_pods(self) -> bool:
@@ -53,4 +56,4 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def mode(self) -> Mode:
-        return Mode.PODS if self.runs_pods else Mode.MACHINE
+        return Mode.PODS if self.runs_pods else Mode.MACHINE | Mode.SLURM if self.slurm else Mode.MACHINE

@@ -417,7 +417,7 @@ class Controller:
             if (ahead := ((written_at(action) or now) - now).total_seconds()) >= JUMP:
                 self._tracker.tracked[action.id].ahead = action.status.state_json, ahead
                 behind = max(behind, ahead)
-            if not action.is_condition and (plugin := self._workloads.registry.resolve(action.spec.task_type)):
+            if plugin := self._workloads.plugin_of(action, read_state(action)):
                 self._admission.adopt(action, plugin)
             self._workloads.resume(action, now)
         if behind:

@@ -21,6 +21,7 @@ from wingbeat.engine.state import EngineState, read_state
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
 from wingbeat.plugins.attempt.memory import memory_retry
+from wingbeat.plugins.state import Current
 from wingbeat.plugins.validation import validated
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, TaskAction
 from wingbeat.storage import Storage, StorageUnavailable
@@ -63,9 +64,12 @@ class Workloads:
         self.registry, self._context = registry, context
         self._timeout, self._kill_timeout = Patience(timeout), kill_timeout
 
+    def plugin_of(self, action: TaskAction, state: EngineState) -> Current | None:
+        return None if action.is_condition else self.registry.for_action(action, state.plugin)
+
     def of(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Workload | None:
         """None if no plugin handles the action. Raises ValueError for an invalid template or output base."""
-        plugin = None if action.is_condition else self.registry.resolve(action.spec.task_type)
+        plugin = self.plugin_of(action, state)
         if plugin is None:
             return None
         template = parse_template(action.spec.task_template)
@@ -75,10 +79,10 @@ class Workloads:
         return Workload(plugin, resuming_from(context, state.checkpoint))
 
     def resume(self, action: TaskAction, now: dt.datetime) -> None:
-        plugin = self.registry.resolve(action.spec.task_type)
-        if plugin is not None and plugin.resume is not None and read_state(action).suspended is None:
+        plugin = self.plugin_of(action, state := read_state(action))
+        if plugin is not None and plugin.resume is not None and state.suspended is None:
             with contextlib.suppress(ValueError):  # The action's first reconcile reports it.
-                if workload := self.of(action, read_state(action), now):
+                if workload := self.of(action, state, now):
                     plugin.resume(workload.context)
 
     async def handle(self, workload: Workload) -> Transition:

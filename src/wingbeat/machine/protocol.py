@@ -13,7 +13,7 @@ from typing import Protocol
 
 import msgspec
 
-from wingbeat.resources import ActionId
+from wingbeat.resources import ActionId, ErrorInfo
 from wingbeat.scheduling.budget import LaunchError as LaunchError
 from wingbeat.scheduling.slots import ConcurrencySlots
 
@@ -56,6 +56,21 @@ class Scope(msgspec.Struct, frozen=True):
     project: str
     command_folders: tuple[str, ...] = ()
     mounts: tuple[Mount, ...] = ()
+
+
+class BatchJob(msgspec.Struct, frozen=True, kw_only=True):
+    """What a launch asks of a batch scheduler. Launches with equal ones can be submitted together."""
+
+    name: str
+    """For people who look at the scheduler's queue."""
+    options: tuple[str, ...]
+    """Words for the scheduler's command line."""
+    setup: str = ""
+    """Shell commands that run on the node first."""
+    step_options: tuple[str, ...] | None = ()
+    """For the job step that runs the launch. None if the launch starts steps of its own, on any of the job's nodes."""
+    minutes: int = 0
+    """Its time limit; 0 if that is unknown."""
 
 
 class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,6 +145,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """For a `shared` launch: the logs of its actions are below this folder."""
     urgent: bool = False
     """It is admitted ahead of every queue."""
+    job: BatchJob | None = None
 
     @property
     def owner(self) -> tuple[str, str, str]:
@@ -163,6 +179,14 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     sandboxed: bool = False
     warnings: tuple[str, ...] = ()
     """For its events, oldest first."""
+    host: str = ""
+    """Where it runs, if that is not this computer."""
+    deadline: dt.datetime | None = None
+    """When its host will terminate it."""
+    error: ErrorInfo | None = None
+    """A failure that the machine has identified, such as a preemption."""
+    refused: bool = False
+    """It never started, and another launch would get the same `error`."""
 
 
 class Machine(Protocol):

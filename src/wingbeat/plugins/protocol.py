@@ -21,7 +21,7 @@ SERVER_STOPPED = "ServerStopped"
 TAKEN_ALONG = "TakenAlong"
 """Code of an attempt that ended because of another action with which it shared a process."""
 PREEMPTED = "Preempted"
-"""Code of an attempt that Kueue evicted to give its quota to other work."""
+"""Code of an attempt that Kueue or Slurm evicted to give its resources to other work."""
 UNCHARGED = frozenset({SERVER_STOPPED, TAKEN_ALONG, PREEMPTED})
 """System failures with these codes say nothing of the action: it starts again and no budget is charged."""
 
@@ -85,6 +85,9 @@ class Plugin(Protocol):
     #
     # And `uses_machine = True`, if each attempt is one `Machine.launch` and nothing else. That launch then waits for
     # the action's concurrency slot and its resources together, and the engine does not wait for the slot first.
+    #
+    # And `alternative_to`, the id of another plugin, with `accepts(action, state)`: it takes over the actions of that
+    # plugin which it accepts. For an attempt with a state, the answer must not change.
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         """Look, do at most one idempotent thing, say how it stands. An exception is a system failure, except

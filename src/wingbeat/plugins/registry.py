@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from wingbeat.plugins.protocol import Plugin
 from wingbeat.plugins.state import Current
+from wingbeat.resources import TaskAction
 
 
 class UnknownPlugin(Exception):
@@ -23,6 +25,11 @@ class PluginRegistry:
         self._plugins = tuple(Current(plugin) for plugin in plugins)
         self._fallbacks = {
             name: each for each in reversed(self._plugins) for name in getattr(each.plugin, "fallback_types", ())
+        }
+        self._alternatives = {
+            id: (each, each.plugin.accepts)  # type: ignore[attr-defined]
+            for each in self._plugins
+            if (id := getattr(each.plugin, "alternative_to", ""))
         }
         by_id = {plugin.id: plugin for plugin in self._plugins}
         for task_type, id in (defaults or {}).items():
@@ -44,6 +51,14 @@ class PluginRegistry:
             if wildcard is None and "*" in served:
                 wildcard = plugin
         return wildcard or self._fallbacks.get(task_type) or self._fallbacks.get("*")
+
+    def for_action(self, action: TaskAction, state: dict[str, Any] | None) -> Current | None:
+        """The plugin of its task type, or that one's alternative. `state` is the plugin state of its attempt."""
+        plugin = self.resolve(action.spec.task_type)
+        if plugin is not None and plugin.id in self._alternatives:
+            alternative, accepts = self._alternatives[plugin.id]
+            return alternative if accepts(action, state) else plugin
+        return plugin
 
     @property
     def task_types(self) -> list[str]:

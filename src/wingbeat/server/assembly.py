@@ -306,6 +306,8 @@ class Assembly(ABC):
             mail_server=settings.mail_server,
             mail_from=settings.mail_from,
             start_command=f"wingbeat {self.command}",
+            slurm=settings.slurm_folder is not None,
+            resource_queue=settings.slurm_default_queue,
         )
         options: dict[str, Any] = {
             "secret_key_file": settings.data_dir / "secrets.key",

@@ -11,6 +11,8 @@ from flyteidl2.task.run_pb2 import CacheLookupScope
 
 from wingbeat.control.data.blobs import inputs_path
 from wingbeat.control.settings import ControlSettings
+from wingbeat.images.resolve import BUILDER
+from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS, task_defaults
 from wingbeat.resources import (
     ActionId,
@@ -34,6 +36,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_QUEUE,
     ANNOTATION_RAW_DATA_PREFIX,
     ANNOTATION_RECOVER_FROM,
+    ANNOTATION_RESOURCE_QUEUE,
     ANNOTATION_RUN_LIMIT,
     ANNOTATION_RUN_START_TIME,
     ANNOTATION_SERIAL_TRIGGER,
@@ -90,6 +93,7 @@ def run_annotations(
         ANNOTATION_SERIAL_TRIGGER,
         ANNOTATION_SHARD_KEY,
         ANNOTATION_AWAITS,
+        ANNOTATION_RESOURCE_QUEUE,
     ):
         annotations.pop(name, None)  # set only by the server
     if user:
@@ -97,6 +101,8 @@ def run_annotations(
     annotations[ANNOTATION_DEPTH] = "0"
     if run_spec.queue:
         annotations[ANNOTATION_QUEUE] = run_spec.queue
+    elif settings.resource_queue:
+        annotations[ANNOTATION_RESOURCE_QUEUE] = settings.resource_queue
     if run_spec.max_action_concurrency > 0:
         annotations[ANNOTATION_RUN_LIMIT] = str(run_spec.max_action_concurrency)
     if account := run_spec.security_context.run_as.k8s_service_account:
@@ -127,6 +133,18 @@ def _as_the_run_wants(template: Any, annotations: Mapping[str, str]) -> bytes:
     return bytes(template.SerializeToString(deterministic=True))
 
 
+def _with_queue(annotations: dict[str, str], template: Any, named: str = "") -> dict[str, str]:
+    """A queue that was named is inherited. The resource queue is not: each task gets it by its own request."""
+    if named:
+        return {k: v for k, v in annotations.items() if k != ANNOTATION_RESOURCE_QUEUE} | {ANNOTATION_QUEUE: named}
+    if not (queue := annotations.get(ANNOTATION_RESOURCE_QUEUE)):
+        return annotations
+    container = pod_of(template).container
+    if container.image != BUILDER and (container.resources.requests or container.resources.limits):
+        return annotations | {ANNOTATION_QUEUE: queue}
+    return {k: v for k, v in annotations.items() if k != ANNOTATION_QUEUE}
+
+
 def root_action(
     id: ActionId,
     *,
@@ -139,6 +157,7 @@ def root_action(
     cache_key: str,
 ) -> TaskAction:
     labels = dict(run_spec.labels.values) | identity_labels(id, ACTION_TYPE_TASK, root=True)
+    annotations = _with_queue(annotations, template)
     if run_output_base.startswith("/"):
         # Shards spread the load on a bucket. In a folder, each further one only repeats the run's parent folders.
         annotations = {**annotations, ANNOTATION_SHARD_KEY: id.object_name}
@@ -193,8 +212,7 @@ def child_action(id: ActionId, parent: TaskAction, request: Any, *, recover_from
         spec.short_name = request.condition.name
     else:
         task_spec = request.task.spec
-        if request.task.queue:
-            annotations[ANNOTATION_QUEUE] = request.task.queue
+        annotations = _with_queue(annotations, task_spec.task_template, request.task.queue)
         spec.cache_key = request.task.cache_key.value
         spec.task_type = task_spec.task_template.type
         spec.short_name = task_spec.short_name or task_spec.task_template.id.name.rpartition(".")[2]

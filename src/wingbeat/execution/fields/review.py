@@ -101,7 +101,7 @@ def _fields(message: Message, mode: Mode) -> Iterator[Finding]:
 
 def _judge(rules: list[Rule], mode: Mode, value: Any, shown: Any) -> Iterator[Finding]:
     for rule in rules:
-        if rule.what and mode in rule.modes and _matters(rule, value):
+        if rule.what and mode & rule.modes and not (rule.unless and mode & rule.unless) and _matters(rule, value):
             what = rule.what.format(repr(shown)[:_MAX_TEXT]) if "{}" in rule.what else rule.what
             yield Finding(what, rule.why, rule.refuse)
 

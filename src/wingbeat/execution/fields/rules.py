@@ -23,6 +23,8 @@ class Mode(enum.Flag):
     MACHINE = enum.auto()
     PODS = enum.auto()
     KNATIVE = enum.auto()
+    SLURM = enum.auto()
+    """Together with MACHINE."""
 
 
 _KUBERNETES = Mode.PODS | Mode.KNATIVE
@@ -40,6 +42,7 @@ class Rule(msgspec.Struct, frozen=True):
     modes: Mode = Mode.MACHINE | _KUBERNETES
     when: Callable[[Any], bool] = bool
     """Whether a value matters. It is parsed, or raw (bytes or a number), or from JSON."""
+    unless: Mode | None = None
 
 
 def _other_than(*harmless: object) -> Callable[[Any], bool]:
@@ -114,7 +117,7 @@ RULES = (
         when=lambda envs: bool(debug_variable({pair.key: pair.value for pair in envs.values}, [SSH_VARIABLE])),
     ),
     # Devices
-    Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=Mode.MACHINE),
+    Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=Mode.MACHINE, unless=Mode.SLURM),
     Rule("core.GPUAccelerator.partition_size", 3, "accelerator partition {}", _ANY_GPU, modes=Mode.MACHINE),
     Rule("core.GPUAccelerator.device_class", 4, "device class {}", _ANY_GPU, modes=Mode.MACHINE),
     Rule(

@@ -19,13 +19,13 @@ class Log:
     The first half of the limit is kept for good in the file itself. After that come numbered pieces (`<path>.1`, ...)
     of a quarter each, of which the newest two are kept: head and tail stay, and a reader sees where it was cut."""
 
-    def __init__(self, path: str, limit: int, masker: Masker | None = None) -> None:
+    def __init__(self, path: str, limit: int, masker: Masker | None = None, piece: int = 0) -> None:
         self.path = path
         self.masker = masker or Masker()
         self.held = b""
         """The end of the output so far, if it may be the beginning of a secret."""
         self.limit = max(limit, 4096)
-        self.piece = 0
+        self.piece = piece
         self.partial = b""
         self.partial_since = 0.0
         self.broken = False
@@ -44,7 +44,10 @@ class Log:
         if not lines or self.broken:
             return
         stamp = b"%d " % (time.time_ns() // 1000)
-        data = b"".join(stamp + kind.encode() + b" " + text + b"\n" for kind, text in lines)
+        self.append(b"".join(stamp + kind.encode() + b" " + text + b"\n" for kind, text in lines))
+
+    def append(self, data: bytes) -> None:
+        """Store whole lines in the log's format."""
         try:
             os.write(self.fd, data)
         except OSError:
@@ -142,7 +145,7 @@ class SharedLog(Log):
             name = os.path.normpath(os.fsdecode(path))
             allowed = name.startswith(self.folder) and "\0" not in name and number not in self.logs
             if allowed and limit.isdigit() and len(limit) < 20:
-                self.logs[number] = Log(name, int(limit), self.masker)
+                self.logs[number] = self.action_log(name, int(limit))
         elif verb == b"close":
             log = self.logs.pop(number, None)
             if log is not None:
@@ -155,6 +158,9 @@ class SharedLog(Log):
                 log.note(self.masker.mask(said).decode(errors="replace"))
             else:
                 log.feed(said if verb == b"part" else said + b"\n")
+
+    def action_log(self, path: str, limit: int) -> Log:
+        return Log(path, limit, self.masker)
 
     def unfinished(self) -> bool:
         return bool(self.rest or self.partial) or any(log.partial for log in self.logs.values())

@@ -136,6 +136,12 @@ class Supervisor(ChildMonitor):
         """What the fork runs, and what this process does once it has forked."""
         raise NotImplementedError
 
+    def open_log(self, request: dict[str, Any], plain: type[Log] = Log, shared: type[SharedLog] = SharedLog) -> Log:
+        path, limit, masker = request["log_path"], request["log_limit"], masker_of(request)
+        if request["argv"][0] == SCRIPT:
+            return shared(path, limit, request["token"], masker, request.get("log_folder", "/"))
+        return plain(path, limit, masker)
+
     def do_hello(self, _: dict[str, Any]) -> dict[str, Any]:
         return self.hello()
 
@@ -181,11 +187,7 @@ class Supervisor(ChildMonitor):
             return {"state": "known", "pid": known.pid, "start": known.start, "ready": known.ready, "exit": known.exit}
         if os.path.exists(os.path.join(request["folder"], "start.json")):
             return {"state": "claimed"}
-        path, limit, masker = request["log_path"], request["log_limit"], masker_of(request)
-        if request["argv"][0] == SCRIPT:
-            child = Child(request, SharedLog(path, limit, token, masker, request.get("log_folder", "/")))
-        else:
-            child = Child(request, Log(path, limit, masker))
+        child = Child(request, self.open_log(request))
         main, started = self.prepare(child, request)
         output_read, output_write = os.pipe()
         ready_read, ready_write = os.pipe()

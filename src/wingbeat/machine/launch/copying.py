@@ -45,6 +45,14 @@ def copy_tree(source: Path, destination: Path, *, linked: Path | None = None) ->
         _copy_status(real.stat(), target.descriptor)
 
 
+def lay_files(work: Path, files: tuple[tuple[str, str], ...]) -> None:
+    """Copy an image's files into the working folder. Large files in its cache folder, such as models, are linked.
+    Safe to repeat after a crash."""
+    work.mkdir(mode=0o700, exist_ok=True)
+    for source, below in files:
+        copy_tree(Path(source), work / below, linked=Path(source, ".cache"))
+
+
 def copy_file(source: Path, destination: Path) -> None:
     _copy(None, str(source), source.lstat(), None, str(destination))
 

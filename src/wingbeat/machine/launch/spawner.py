@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-import sys
-import tempfile
 import zlib
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -19,7 +17,7 @@ from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
 from wingbeat.machine.launch import variables
 from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE, Confinement
-from wingbeat.machine.launch.copying import copy_tree
+from wingbeat.machine.launch.copying import lay_files as lay_files
 from wingbeat.machine.launch.facts import Exit
 from wingbeat.machine.launch.handle import Handle
 from wingbeat.machine.launch.lifecycle import Event, On
@@ -35,8 +33,7 @@ from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget
 
 SEEN = Path(seen.__file__)
-AT_THE_TOP = "/wingbeat-trial"
-"""A path that does not exist: if a folder can be mounted there, it can be mounted anywhere."""
+AT_THE_TOP = seen.AT_THE_TOP
 SDK_PROGRAMS = ("a0", "fserve", SCRIPT)
 APART_AFTER = 2
 """An action that loses its zygote this many times in a row may be the cause, and gets a zygote of its own."""
@@ -81,12 +78,7 @@ class Spawner:
                 f"Install it: {extra_command('tasks', spec.interpreter)}",
             )
         if spec.secret_files and (problem := await self._mount_problem(SECRETS_FOLDER)):
-            raise LaunchError(
-                "SecretFilesUnsupported",
-                f"It requests file secrets in {SECRETS_FOLDER}, but mount namespaces are not available on this "
-                f"machine ({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it "
-                "again: flyte run ...",
-            )
+            raise secret_files_unsupported("this machine", problem)
         private = [target for source, target in spec.view if not source]
         if private and (problem := await self._mount_problem(AT_THE_TOP)):
             raise LaunchError(
@@ -158,10 +150,8 @@ class Spawner:
             defaults = self.sandboxes.variables(spec.owner[1], defaults, {**spec.env, **spec.secret_env})
         elif spec.private_tmp:
             defaults["TMPDIR"] = str(self.scratch.create(spec.token))
-        defaults |= {name: folder for name, folder in spec.caches.items() if name in defaults}
-        if spec.threads:
-            defaults |= dict.fromkeys(variables.THREADS, str(min(spec.threads, math.ceil(self.budget.settings.cpus))))
-        return process_environment(spec, folder, self.marker, defaults)
+        threads = min(spec.threads, math.ceil(self.budget.settings.cpus))
+        return process_environment(spec, folder, self.marker, launch_defaults(spec, defaults, threads))
 
     async def _mount_problem(self, folder: str) -> str:
         """Why `folder` cannot be mounted in a private namespace; empty if it can. Probed once."""
@@ -170,13 +160,23 @@ class Spawner:
         if self.sandboxes is not None:
             return ""
         if folder not in self._mount_problems:
-            with tempfile.TemporaryDirectory(dir=self.sockets.path) as scratch:
-                probe = await asyncio.create_subprocess_exec(
-                    sys.executable, "-I", SEEN, folder, f"{scratch}/view", stdout=asyncio.subprocess.PIPE
-                )
-                output = (await probe.communicate())[0].decode().strip()
-            self._mount_problems[folder] = output or ("the check could not be run" if probe.returncode else "")
+            self._mount_problems[folder] = await asyncio.to_thread(seen.mount_problem, folder, str(self.sockets.path))
         return self._mount_problems[folder]
+
+
+def secret_files_unsupported(where: str, problem: str) -> LaunchError:
+    return LaunchError(
+        "SecretFilesUnsupported",
+        f"It requests file secrets in {SECRETS_FOLDER}, but mount namespaces are not available on {where} "
+        f"({problem}). Use environment variables: flyte.Secret(key=..., as_env_var=...), and run it again: "
+        "flyte run ...",
+    )
+
+
+def launch_defaults(spec: LaunchSpec, of_host: Mapping[str, str], threads: int) -> dict[str, str]:
+    """The host's variables, with the caches of the launch's image and the size of its thread pools."""
+    caches = {name: folder for name, folder in spec.caches.items() if name in of_host}
+    return {**of_host, **caches, **dict.fromkeys(variables.THREADS if threads else (), str(threads))}
 
 
 def process_environment(spec: LaunchSpec, folder: Path, marker: str, defaults: Mapping[str, str]) -> dict[str, str]:
@@ -188,11 +188,3 @@ def process_environment(spec: LaunchSpec, folder: Path, marker: str, defaults: M
     env["HOME"] = env.get("HOME") or variables.user_home() or str(folder / "work")
     env.setdefault("PYTHONUNBUFFERED", "1")
     return env | {TOKEN_VARIABLE: spec.token, DATA_VARIABLE: marker}
-
-
-def lay_files(work: Path, files: tuple[tuple[str, str], ...]) -> None:
-    """Copy an image's files into the working folder. Large files in its cache folder, such as models, are linked.
-    Safe to repeat after a crash."""
-    work.mkdir(mode=0o700, exist_ok=True)
-    for source, below in files:
-        copy_tree(Path(source), work / below, linked=Path(source, ".cache"))

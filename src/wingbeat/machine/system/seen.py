@@ -24,6 +24,8 @@ else:  # Run by its path.
     sys.path.append(os.path.dirname(__file__))
     import kernel
 
+AT_THE_TOP = "/wingbeat-trial"
+"""A path that does not exist: if a folder can be mounted there, it can be mounted anywhere."""
 _RESTRICTIONS = (
     # A sysctl, the value that blocks user namespaces, and one that allows them.
     ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),
@@ -42,6 +44,16 @@ def explain(problem: str) -> str:
                     f"`sudo sysctl -w {name}={allowing}` and restart the server (see docs/operations/hosts.md)"
                 )
     return problem
+
+
+def mount_problem(folder: str, scratch: str) -> str:
+    """Why `folder` cannot be mounted in a private namespace; empty if it can. It tries, in a folder below `scratch`."""
+    import subprocess
+    import tempfile
+
+    with tempfile.TemporaryDirectory(dir=scratch) as own:
+        trial = subprocess.run([sys.executable, "-I", __file__, folder, f"{own}/view"], stdout=subprocess.PIPE)
+    return trial.stdout.decode().strip() or ("the check could not be run" if trial.returncode else "")
 
 
 def enter(

@@ -14,12 +14,15 @@ from flyteidl2.core import execution_pb2
 from google.protobuf.message import DecodeError
 
 from wingbeat.plugins.common.traceback import last_traceback
-from wingbeat.plugins.protocol import SERVER_STOPPED, TAKEN_ALONG
+from wingbeat.plugins.protocol import PREEMPTED, SERVER_STOPPED, TAKEN_ALONG
 from wingbeat.resources import LOG_TAIL, ErrorInfo, ErrorKind
 from wingbeat.sdk.task import REFUSAL, REFUSED
 
 OOM_KILLED = "OOMKilled"
 DISK_LIMIT = "DiskLimitExceeded"
+TIME_LIMIT = "TimeLimitExceeded"
+JOB_TERMINATED = "JobTerminated"
+_TERMINATIONS = (SERVER_STOPPED, DISK_LIMIT, PREEMPTED, TIME_LIMIT, JOB_TERMINATED)
 TAIL_LINES = 20
 CRASHES = frozenset(
     {signals.SIGSEGV, signals.SIGABRT, signals.SIGBUS, signals.SIGFPE, signals.SIGILL, signals.SIGSYS, signals.SIGTRAP}
@@ -57,6 +60,8 @@ class Exit(msgspec.Struct, frozen=True, kw_only=True):
     at: dt.datetime | None = None
     shared: bool = False
     """It crashed while other actions ran in it, so this one may not be the cause."""
+    remote: bool = False
+    """It ran on another host, whose writes to a storage folder this host may see late."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -81,7 +86,7 @@ def decide(exit: Exit, *, outputs: bool, reported: Outcome | None, log: Sequence
         head, separator, tail = ending.error.message.partition(LOG_TAIL)
         cause = f". It then failed with {own.code}: {own.message}" if own else ""
         return _user(code, f"{head}{cause}{separator}{tail}")
-    if code in (SERVER_STOPPED, DISK_LIMIT) and (not outputs or exit.always_uploads):
+    if code in _TERMINATIONS and (not outputs or exit.always_uploads):
         return ending  # The task reports the termination as an error of its own.
     if reported and own:
         if exit.disk_full and NO_SPACE in own.message:

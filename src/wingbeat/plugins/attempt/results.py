@@ -15,8 +15,11 @@ from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.storage import Storage
 from wingbeat.storage.error_file import read_error_file
 from wingbeat.storage.readonly import set_raw_data_writable
+from wingbeat.storage.stale import first_stale
 
 LARGEST_ERROR_FILE = 16 * 2**20
+LONGEST_DELAY = dt.timedelta(minutes=5)
+"""NFS caches a missing name for up to a minute by default."""
 
 
 async def conclude(
@@ -24,6 +27,9 @@ async def conclude(
 ) -> Transition:
     """The last transition of a launch that has ended. `log` returns its last lines, and is called only if needed."""
     paths = context.paths
+    if exit.remote and (late := await _late_file(context, exit)):
+        reason = f"it has ended; waiting for the shared file system to show {late}"
+        return Transition(phase=PluginPhase.RUNNING, reason=reason, check_after=1.0, logs_available=True)
     stored = await storage.existing(paths.error, paths.outputs, paths.report)
     outputs = paths.outputs in stored
     reported = await _read_error(storage, paths.error) if paths.error in stored else None
@@ -34,6 +40,14 @@ async def conclude(
     if outcome.error is not None and outcome.error is not exit.error:  # After an eviction, the log may be unreachable.
         outcome = decide(exit, outputs=outputs, reported=reported, log=await log())
     return as_transition(context, outcome, exit.at, paths.report if paths.report in stored else "")
+
+
+async def _late_file(context: TaskExecutionContext, exit: Exit) -> str:
+    paths = context.paths
+    if exit.at is not None and context.now - exit.at > LONGEST_DELAY:
+        return ""
+    uris = paths.outputs, paths.error, paths.report, paths.checkpoint, status_uri(paths.prefix), paths.raw_data
+    return await asyncio.to_thread(first_stale, uris)
 
 
 async def _read_error(storage: Storage, uri: str) -> Outcome:

@@ -27,12 +27,13 @@ def exit_of(status: ProcessStatus, memory_limit: int = 0, error: ErrorInfo | Non
         code=status.exit_code,
         signal=status.signal,
         out_of_memory=status.out_of_memory,
-        memory_limit=memory_limit,
+        memory_limit=None if status.host and not memory_limit else memory_limit,  # A scheduler has default limits.
         lost=(status.reason or "its exit status is unknown") if status.state is ProcessState.LOST else "",
         stopped=status.killed == SHUTDOWN,
         disk_full=status.disk_full,
-        error=error,
+        error=error or status.error,
         at=status.ended_at,
+        remote=bool(status.host),
     )
 
 
@@ -51,6 +52,8 @@ class Results:
         self, context: TaskExecutionContext, status: ProcessStatus, error: ErrorInfo | None = None, shared: bool = False
     ) -> Transition:
         """The attempt's end, for the engine. `error` and `shared` are as in `Exit`."""
+        if status.refused:
+            return Transition(phase=PluginPhase.PERMANENT_FAILURE, error=status.error)
         exit = exit_of(status, enforced_memory_limit(context) if status.out_of_memory else 0, error)
         log = partial(self._log_tail, self._log_path(context.id, context.attempt), SEARCHED_LINES)
         transition = await conclude(self._storage, context, msgspec.structs.replace(exit, shared=shared), log)

@@ -46,6 +46,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     free_port: Callable[[], int] | None = None
     editor_key: Callable[[], bytes] | None = None
     """For the port and the password of a debug session's editor."""
+    adapt: Callable[[TaskExecutionContext, LaunchSpec], Awaitable[LaunchSpec]] | None = None
+    """Adds what another `Machine` needs to know of a launch. Raises PermanentPluginError."""
 
 
 class Specs:
@@ -102,7 +104,8 @@ class Specs:
             spec = with_editor(spec, key(), editor_port, in_container=bool(place.within))
         if self._frameworks and (job := local_job(context.template)):
             spec = job.launch(spec, "python" if place.within else place.interpreter)
-        return place.within(spec) if place.within else spec
+        spec = place.within(spec) if place.within else spec
+        return await self._settings.adapt(context, spec) if self._settings.adapt else spec
 
     def _describe(self, context: TaskExecutionContext, image_variables: Mapping[str, str] | None = None) -> Attempt:
         settings = self._settings

@@ -24,7 +24,7 @@ from wingbeat.plugins.process.specs import Specs, check_command
 from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
-from wingbeat.plugins.reusable.replicas import End, Replicas
+from wingbeat.plugins.reusable.replicas import End, Remote, Replicas
 from wingbeat.plugins.reusable.warm import PlaceTaken, run_request, taken_along
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.sdk.reusable.server import CONTROLLER_LOST, UNABLE
@@ -40,13 +40,19 @@ class ReusablePlugin:
     lookahead = 256
 
     def __init__(
-        self, machine: Machine, storage: Storage, secrets: Secrets, settings: ProcessSettings, runtime_dir: Path
+        self,
+        machine: Machine,
+        storage: Storage,
+        secrets: Secrets,
+        settings: ProcessSettings,
+        runtime_dir: Path,
+        remote: Remote | None = None,
     ) -> None:
         """`runtime_dir` holds the sockets of the processes, so its path must be short."""
-        self._settings = settings
+        self._settings, self._remote = settings, remote
         self._specs = Specs(settings, secrets)
         self._results = Results(storage, settings.log_path, settings.log_tail)
-        self.replicas = Replicas(machine, self._specs, settings, runtime_dir)
+        self.replicas = Replicas(machine, self._specs, settings, runtime_dir, remote)
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         state = context.state or {}
@@ -64,12 +70,15 @@ class ReusablePlugin:
             if (end := self.replicas.ends.get(token)) is not None:
                 return await self._process_ended(context, end)
             if replica not in self.replicas.connections:
-                return await self._results.transition(context, ProcessStatus(state=ProcessState.LOST))
+                lost = ProcessStatus(state=ProcessState.LOST, host="unknown" if self._remote else "")
+                return await self._results.transition(context, lost)
             return self._with_warnings(context, token, await self._run(context, pool, token, replica))
         if failure := self.replicas.failed_starts.pop(token, None):
             return _not_started(pool, *failure)
         replica, no_cpus = self.replicas.admit(context, pool, token)
         if replica:
+            if pool.needs_successor():
+                await self.replicas.grow(context, pool)
             return msgspec.structs.replace(self._intent(token, replica), reasons=differences(context))
         problem = await self.replicas.grow(context, pool)
         return Transition(
@@ -125,10 +134,11 @@ class ReusablePlugin:
         status = ProcessStatus(state=ProcessState.EXITED, started_at=run.start, ended_at=run.end, exit_code=run.code)
         self.replicas.suspects.discard(context.id)
         what, _, report = run.wrote.partition("+")
-        if what == "outputs":
+        if what == "outputs" and not self._remote:
             return ended(context, Outcome(), status, context.paths.report if report else "")
-        sandboxed = await self.replicas.is_sandboxed(str((context.state or {}).get("replica")))
-        return await self._results.transition(context, msgspec.structs.replace(status, sandboxed=sandboxed))
+        worker = await self.replicas.status(str((context.state or {}).get("replica")))
+        status = msgspec.structs.replace(status, sandboxed=worker.sandboxed, host=worker.host)
+        return await self._results.transition(context, status)
 
     async def _process_ended(self, context: TaskExecutionContext, end: End) -> Transition:
         """Its process is gone. If other actions were in it, this one may not be the cause."""
@@ -137,7 +147,7 @@ class ReusablePlugin:
             error = taken_along("its shared process was killed to terminate another action")
         elif status.exit_code == CONTROLLER_LOST:
             error = taken_along("its process lost the connection to the server")
-        elif not status.killed and end.company > 1:
+        elif not (status.killed or status.error) and end.company > 1:
             self.replicas.suspects.add(context.id)
             shared = True
         transition = await self._results.transition(context, status, error, shared)
@@ -160,8 +170,10 @@ class ReusablePlugin:
 
 
 def _not_started(pool: Pool, status: ProcessStatus, tail: list[str]) -> Transition:
-    if error := refusal(status.exit_code, tail):
+    if error := status.error if status.refused else refusal(status.exit_code, tail):
         return Transition(phase=PluginPhase.PERMANENT_FAILURE, error=error)
+    if status.error is not None:
+        return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=status.error)
     how = status.reason or (f"signal {status.signal}" if status.signal else f"exit code {status.exit_code}")
     summary = f"the process of the reusable environment {pool.policy.name} ended while starting ({how})"
     unable = status.exit_code == UNABLE

@@ -27,6 +27,9 @@ from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
 from wingbeat.scheduling.fair_queue import FairQueue as Line
 from wingbeat.scheduling.fair_queue import Position as Place
 
+EXPIRING_AFTER, DRAINING_AFTER = 0.7, 0.9
+"""Shares of a limited lifetime."""
+
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True):
     name: str
@@ -97,6 +100,14 @@ class Replica(msgspec.Struct, kw_only=True):
     idle_since: float = 0.0
     reserved: bool = False
     """For the one action that is in it."""
+    queued: bool = False
+    """It waits in another scheduler's queue, which may take hours."""
+    lifetime: tuple[float, float] | None = None
+    """When it started and when its host will terminate it."""
+    expiring: bool = False
+    """It is due for a successor, and no longer counts toward the policy's replicas."""
+    draining: bool = False
+    """It takes no more actions, and ends after its last."""
 
 
 class Pool:
@@ -171,7 +182,9 @@ class Pool:
         return [
             replica
             for replica in self.replicas.values()
-            if replica.ready and not replica.reserved and len(replica.runs) < self.policy.concurrency
+            if replica.ready
+            and not (replica.reserved or replica.draining)
+            and len(replica.runs) < self.policy.concurrency
         ]
 
     def next(self) -> list[str]:
@@ -180,9 +193,25 @@ class Pool:
 
     # - processes -
 
+    def age(self, now: float) -> None:
+        """Mark the processes that are close to the end of their lifetime."""
+        for replica in self.replicas.values():
+            if replica.lifetime is not None:
+                start, end = replica.lifetime
+                replica.expiring |= now >= start + EXPIRING_AFTER * (end - start)
+                replica.draining |= now >= start + DRAINING_AFTER * (end - start)
+
+    def hand_over(self) -> None:
+        """A new process is ready, and succeeds the oldest that is expiring."""
+        if old := next((each for each in self.replicas.values() if each.expiring and not each.draining), None):
+            old.draining = True
+
+    def needs_successor(self) -> bool:
+        return any(replica.expiring for replica in self.replicas.values()) and self.lacking() > 0
+
     def lacking(self) -> int:
         """How many processes to start now."""
-        there = len(self.replicas)
+        there = sum(not replica.expiring for replica in self.replicas.values())
         running = sum(len(replica.runs) for replica in self.replicas.values())
         demand = math.ceil((running + len(self.waiting)) / self.policy.concurrency)
         wanted = min(max(demand, self.policy.min_replicas), self.policy.max_replicas)
@@ -197,14 +226,19 @@ class Pool:
 
     def surplus(self, now: float) -> list[str]:
         """The processes that have been idle for too long."""
-        if self.waiting:
-            return []
         idle = sorted((r for r in self.replicas.values() if r.ready and not r.runs), key=lambda r: r.idle_since)
-        if len(idle) == len(self.replicas) and idle and now - idle[-1].idle_since >= self.policy.idle_ttl:
-            return [replica.token for replica in idle]
+        if (drained := [replica.token for replica in idle if replica.draining]) or self.waiting:
+            return drained
+        unused = [*idle, *(replica for replica in self.replicas.values() if replica.queued and not replica.ready)]
+        if (
+            unused
+            and len(unused) == len(self.replicas)
+            and now - (idle or unused)[-1].idle_since >= self.policy.idle_ttl
+        ):
+            return [replica.token for replica in unused]
         ended: list[str] = []
-        for replica in idle:
-            there = len(self.replicas) - len(ended)
+        for replica in (each for each in idle if not each.expiring):
+            there = sum(not each.expiring for each in self.replicas.values()) - len(ended)
             old = now - replica.idle_since >= self.policy.scaledown_ttl
             if there > self.policy.max_replicas or (old and there > max(self.policy.min_replicas, 0)):
                 ended.append(replica.token)

@@ -6,7 +6,9 @@ import asyncio
 import os
 import re
 import secrets
-from collections.abc import Callable, Collection, Iterator
+import time
+import zlib
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -21,7 +23,7 @@ from wingbeat.plugins.process import Pending, ProcessSettings
 from wingbeat.plugins.process.specs import Specs
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.plugins.reusable.connection import Connection, Run
-from wingbeat.plugins.reusable.pool import Policy, Pool, environment_of
+from wingbeat.plugins.reusable.pool import Policy, Pool
 from wingbeat.plugins.reusable.warm import WarmProcesses
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.eviction import Holder, evictor_of
@@ -56,11 +58,23 @@ class End(msgspec.Struct, frozen=True):
     log: str
 
 
+class Remote(msgspec.Struct, frozen=True):
+    """For a machine whose processes run on other hosts, which differ by queue."""
+
+    prefix: str
+    """Begins their tokens, in place of `PREFIX`."""
+    connect: Callable[[str], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
+    """Opens the `LaunchSpec.socket` of a token. Raises OSError."""
+
+
 class Replicas(WarmProcesses[End]):
     """Their names are the tokens of their launches."""
 
-    def __init__(self, machine: Machine, specs: Specs, settings: ProcessSettings, runtime_dir: Path) -> None:
+    def __init__(
+        self, machine: Machine, specs: Specs, settings: ProcessSettings, runtime_dir: Path, remote: Remote | None = None
+    ) -> None:
         super().__init__()
+        self._remote, self._prefix = remote, remote.prefix if remote else PREFIX
         self._machine = machine
         self._reservations = machine.turns.reservations
         self._specs = specs
@@ -80,7 +94,7 @@ class Replicas(WarmProcesses[End]):
         self._machine.on_change(self._changed)
         evictor_of(self._machine).sources.append(self)
         for token in {*await self._machine.tokens(), *await self._settings.places.held()}:
-            if not token.startswith(PREFIX):
+            if not token.startswith(self._prefix):
                 continue
             status = await self._machine.observe(token)
             if status.state in _OVER or status.state is ProcessState.UNKNOWN:
@@ -88,7 +102,15 @@ class Replicas(WarmProcesses[End]):
                 continue
             _, key, _, name = token.split("-", 3)
             self._know(self._pool(key, Policy(name=name)), token)
+            self._note_status(token, status)
         self._tasks.add(supervise("reusable workers", self._look))
+
+    def _key(self, context: TaskExecutionContext) -> str:
+        key = super()._key(context)
+        if self._remote is None:
+            return key
+        placement = context.queue, context.action.spec.interruptible
+        return f"{key}{zlib.crc32(repr(placement).encode()):08x}"
 
     def admit(self, context: TaskExecutionContext, pool: Pool, token: str) -> tuple[str, str]:
         """Place an action within the CPU budget. Returns its process, or else the reason if it waits for CPUs."""
@@ -130,13 +152,16 @@ class Replicas(WarmProcesses[End]):
     def _looked(self) -> None:
         # The run that a busy process was draining for may have got its CPUs elsewhere.
         for pool in self.pools.values():
+            pool.age(time.monotonic())
             self._offer(pool)
+            if pool.waiting and pool.needs_successor():
+                self._tell(next(iter(pool.waiting)))
 
     async def grow(self, context: TaskExecutionContext, pool: Pool) -> str:
         """Start what the policy wants for those that wait. Returns why not, if so. Raises PermanentPluginError."""
         while pool.lacking():  # others come and go meanwhile
             name = re.sub("[^A-Za-z0-9_.]", "_", pool.policy.name)[:40]
-            token = f"{PREFIX}{environment_of(context).key}-{secrets.token_hex(4)}-{name}"
+            token = f"{self._prefix}{self._key(context)}-{secrets.token_hex(4)}-{name}"
             self._know(pool, token)
             id, sized = identity(token), bool(pool.capacity)
             try:
@@ -181,21 +206,41 @@ class Replicas(WarmProcesses[End]):
     async def reason(self, pool: Pool) -> str:
         """Why nothing of a pool can take an action yet."""
         for token, replica in pool.replicas.items():
-            if not replica.ready:
+            if not replica.ready and not replica.draining:
                 status = await self._machine.observe(token)
-                if status.state is ProcessState.WAITING:
+                if status.state is ProcessState.WAITING or (self._remote and status.reason):
                     return f"a process of the reusable environment {pool.policy.name}: {status.reason}"
                 return f"a process of the reusable environment {pool.policy.name} is starting"
         return pool.reason()
 
     def _connect(self, pool: Pool, name: str) -> Connection:
-        path = str(self._socket(name))
+        path, remote = str(self._socket(name)), self._remote
         return Connection(
             path,
-            partial(asyncio.open_unix_connection, path, limit=1 << 26),
+            partial(remote.connect, name) if remote else partial(asyncio.open_unix_connection, path, limit=1 << 26),
             lambda run: self._heard(pool, name, run),
             lambda: self._ready(pool, name),
+            again=remote is not None,
         )
+
+    def _ready(self, pool: Pool, name: str) -> None:
+        if not (pool.replicas[name].ready or pool.replicas[name].expiring):
+            pool.hand_over()
+        super()._ready(pool, name)
+
+    def _note_status(self, token: str, status: ProcessStatus) -> None:
+        """What a pool needs to know of a worker on another host."""
+        pool = next((pool for pool in self.pools.values() if token in pool.replicas), None)
+        if self._remote is None or pool is None:
+            return
+        replica = pool.replicas[token]
+        replica.queued = status.state is ProcessState.WAITING
+        if status.started_at and status.deadline:
+            offset = time.monotonic() - time.time()
+            replica.lifetime = status.started_at.timestamp() + offset, status.deadline.timestamp() + offset
+        if not any(each.ready for each in pool.replicas.values()):  # Their wait reason has changed.
+            for waiting in pool.waiting:
+                self._tell(waiting)
 
     def _heard(self, pool: Pool, name: str, run: Run) -> None:
         if run.state == "ended" and self._machine.had_memory_kill(name):
@@ -208,7 +253,10 @@ class Replicas(WarmProcesses[End]):
         return os.path.commonpath([self._settings.log_path(each, 1) for each in (id, other)])
 
     async def is_sandboxed(self, name: str) -> bool:
-        return (await self._machine.observe(name)).sandboxed
+        return (await self.status(name)).sandboxed
+
+    async def status(self, name: str) -> ProcessStatus:
+        return await self._machine.observe(name)
 
     def _socket(self, token: str) -> Path:
         return self._dir / f"r-{token.split('-')[2]}.sock"
@@ -294,10 +342,12 @@ class Replicas(WarmProcesses[End]):
     async def _observe(self, token: str) -> None:
         status = await self._machine.observe(token)
         self._pass_on_warnings(token, status.warnings)
+        self._note_status(token, status)
         if status.state not in _OVER or token not in self.connections:
             return
         path = self._settings.log_path(identity(token), 1)
         failed_to_start = not self.connections[token].greeted and status.state is ProcessState.EXITED
+        failed_to_start &= token not in self._retiring
         tail = await self._settings.log_tail(path, TAIL_LINES) if failed_to_start else []
         if token not in self.connections:
             return

@@ -8,91 +8,42 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, field_validator
-from pydantic_settings import NoDecode
+from pydantic import AfterValidator, Field, ValidationInfo, field_validator
 
 from wingbeat.auth.groups import GroupRoles
 from wingbeat.installation import extra_command
 from wingbeat.server.config import quantities
+from wingbeat.server.config.field_types import REGISTRY as REGISTRY
+from wingbeat.server.config.field_types import (
+    Domain,
+    Hosts,
+    Items,
+    Label,
+    Level,
+    Links,
+    Names,
+    Pairs,
+    Port,
+    Project,
+    Repository,
+    Resolved,
+    Seconds,
+    Size,
+    Url,
+    check_report_hosts,
+    checked,
+)
+from wingbeat.server.config.field_types import Pair as Pair
 from wingbeat.server.config.limits import parse_kueue, parse_quotas, parse_run_limits
 from wingbeat.server.config.shares import parse_paths, parse_ports
+from wingbeat.server.config.slurm import SlurmFields
 
 DEFAULT_PORT = 7878
 DEFAULT_APPS_PORT = 30081
 """That of Flyte's own local installation."""
-
-
-def _split(value: Any) -> Any:
-    return tuple(part.strip() for part in value.split(",") if part.strip()) if isinstance(value, str) else value
-
-
-def _checked(parse: Callable[[Any], object]) -> AfterValidator:
-    """Accept a value as it is unless `parse` raises ValueError."""
-    return AfterValidator(lambda value: (parse(value), value)[1])
-
-
-def _matching(pattern: str, advice: str) -> AfterValidator:
-    def check(value: str) -> None:
-        if not re.fullmatch(pattern, value):
-            raise ValueError(advice)
-
-    return _checked(check)
-
-
-def _check_report_hosts(hosts: tuple[str, ...]) -> None:
-    """They become part of a content security policy."""
-    for host in hosts:
-        if not re.fullmatch(r"(\*\.)?[-a-zA-Z0-9]+(\.[-a-zA-Z0-9]+)*(:[0-9]{1,5})?", host):
-            raise ValueError("expected host names such as `cdn.plot.ly` or `*.example.com`, without scheme and path")
-
-
-Size = Annotated[int, BeforeValidator(quantities.parse_size), Field(ge=0)]
-Seconds = Annotated[float, BeforeValidator(quantities.parse_seconds), Field(ge=0)]
-Names = Annotated[tuple[str, ...], NoDecode, BeforeValidator(_split)]
-Links = Annotated[tuple[str, ...], NoDecode, BeforeValidator(quantities.split_links)]
-Hosts = Annotated[Names, AfterValidator(lambda names: tuple(" ".join(names).replace(",", " ").split()))]
-Items = Annotated[Names, AfterValidator(lambda items: _split(",".join(items)))]
-"""For a repeatable option, each use of which may be a list."""
-Pair = Annotated[str, _matching(r"[^=]+=[^=]+", "expected comma-separated pairs such as `spark=my-spark`")]
-Pairs = Annotated[tuple[Pair, ...], NoDecode, BeforeValidator(_split)]
-Port = Annotated[int, Field(ge=0, le=65535)]
-Resolved = Annotated[Path, AfterValidator(lambda path: path.expanduser().resolve())]
-Level = Annotated[
-    Literal["debug", "info", "warning", "error", "critical"],
-    BeforeValidator(lambda level: "warning" if str(level).lower() == "warn" else level),
-]
-REGISTRY = r"^((https?://)?[-a-z0-9]+((\.[-a-z0-9]+)+(:[0-9]+)?|:[0-9]+)(/[a-z0-9]+([-._]+[a-z0-9]+)*)*/?)?$"
-_LABEL = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
-Label = Annotated[str, _matching(_LABEL, "use at most 63 lowercase letters, digits and `-`")]
-Domain = Annotated[
-    str,
-    AfterValidator(lambda domain: domain.strip(".").lower()),
-    _matching(
-        rf"|({_LABEL}\.)*{_LABEL}",
-        "expected a host name such as `localhost` or `apps.example.com`, without scheme and port",
-    ),
-]
-Project = Annotated[
-    str,
-    _matching(
-        r"[A-Za-z0-9][-_.A-Za-z0-9]{0,62}",
-        "use at most 63 letters, digits, `-`, `_` and `.`, starting with a letter or digit",
-    ),
-]
-Repository = Annotated[
-    str,
-    AfterValidator(lambda address: address.rstrip("/")),
-    _matching(REGISTRY, "expected a host and a lowercase path without a tag, such as registry.example.com/wingbeat"),
-]
-Url = Annotated[
-    str,
-    _matching(r"|https?://[^\s/?#]+(/[^\s?#]*)?", "expected a URL such as https://wingbeat.example.com"),
-    AfterValidator(lambda url: url.rstrip("/")),
-]
 
 
 def default_data_dir() -> Path:
@@ -105,12 +56,12 @@ class CommonFields:
     host: str = Field("127.0.0.1", description="Address to listen on.")
     port: Port | None = Field(None, description=f"Port to listen on. `up` tries the previous one, then {DEFAULT_PORT}.")
     storage: str = Field("", description="Task data: s3://bucket/prefix or a folder. `up` defaults to its data folder.")
-    queues: Annotated[Names, _checked(quantities.parse_queues)] = Field(
+    queues: Annotated[Names, checked(quantities.parse_queues)] = Field(
         (),
         description="Named queues, each with a concurrency limit (0: unlimited) and an optional priority: "
         "NAME=LIMIT[:PRIORITY],... Higher priorities run first; actions without a queue have priority 0.",
     )
-    run_limits: Annotated[Names, _checked(parse_run_limits)] = Field(
+    run_limits: Annotated[Names, checked(parse_run_limits)] = Field(
         (),
         description="Concurrent runs per queue: NAME=RUNS[:POLICY],... Further runs wait. POLICY is the default "
         "overlap policy of the queue's triggers: allow, skip, queue or replace.",
@@ -132,7 +83,7 @@ class CommonFields:
     log_format: Literal["auto", "text", "json"] = Field(
         "auto", description="Server log format. auto: text on a terminal, else JSON."
     )
-    log_links: Annotated[Links, _checked(quantities.parse_links)] = Field(
+    log_links: Annotated[Links, checked(quantities.parse_links)] = Field(
         (),
         description="Log links shown for every task attempt: NAME=URL,..., e.g. `Loki=https://loki.example/{{ "
         ".runName }}`. The monitoring guide lists the variables.",
@@ -180,7 +131,7 @@ class ControlPlaneFields:
     oidc_issuer: Url = Field("", description="Issuer URL of an OpenID Connect provider, for single sign-on.")
     oidc_client_id: str = Field("", description="Wingbeat's client ID at the provider.")
     oidc_secret_file: Resolved | None = Field(None, description="File with that client's secret, if it has one.")
-    oidc_roles: Annotated[Names, _checked(GroupRoles)] = Field(
+    oidc_roles: Annotated[Names, checked(GroupRoles)] = Field(
         (), description="Roles: GROUP=[PROJECT:]ROLE,... The group `sso:EMAIL` is one user."
     )
     oidc_scopes: Names = Field(("openid", "profile", "email"), description="Scopes to request.")
@@ -198,7 +149,7 @@ class ControlPlaneFields:
     data_port: Port = Field(0, description="Port for uploads and downloads by clients. 0: the previous or a free one.")
     data_endpoint: str = Field("", description="URL of the data port for clients. Default: on the endpoint's host.")
     allow_host: Hosts = Field((), description="Additional host names to accept in the Host header. Repeatable.")
-    report_hosts: Annotated[Hosts, _checked(_check_report_hosts)] = Field(
+    report_hosts: Annotated[Hosts, checked(check_report_hosts)] = Field(
         (), description="Hosts from which a task's report may load scripts and styles, e.g. cdn.plot.ly. Repeatable."
     )
     public_url: Url = Field(
@@ -216,7 +167,7 @@ class ControlPlaneFields:
         "unless it changes `auto_activate`. overwrite: it restores `auto_activate`, as Flyte does. auto: keep, but "
         "overwrite in an installation from release 0.2 or earlier.",
     )
-    deliveries: Annotated[Links, _checked(quantities.parse_deliveries)] = Field(
+    deliveries: Annotated[Links, checked(quantities.parse_deliveries)] = Field(
         (),
         description="Named notification targets: NAME=URL,... A URL is a Slack-compatible webhook, a Teams Workflows "
         "webhook or `mailto:ADDRESS`.",
@@ -264,7 +215,7 @@ class MachineFields:
     cpus: float | None = Field(None, gt=0, description="CPUs that running tasks may use. Default: all.")
     memory: Size | None = Field(None, description="Memory that running tasks may use, e.g. 8GiB. Default: all of it.")
     gpus: int | None = Field(None, ge=0, description="GPUs that running tasks may use. Default: all.")
-    quotas: Annotated[Items, _checked(parse_quotas)] = Field(
+    quotas: Annotated[Items, checked(parse_quotas)] = Field(
         (),
         description="What one project's tasks and apps may use: `PROJECT=cpus:4 memory:8GiB gpus:1`, with any of the "
         "three. The project `*` sets the default. Repeatable.",
@@ -278,11 +229,11 @@ class MachineFields:
         description="sandbox: each task and app has its own files, processes and ports. host: they use this machine's. "
         "auto: sandbox for a data folder that was created with --auth.",
     )
-    share: Annotated[Items, _checked(parse_paths)] = Field(
+    share: Annotated[Items, checked(parse_paths)] = Field(
         (),
         description="Host path that sandboxes see, read-only unless it ends in `:rw`: [PROJECT=]PATH[:rw]. Repeatable.",
     )
-    share_port: Annotated[Items, _checked(parse_ports)] = Field(
+    share_port: Annotated[Items, checked(parse_ports)] = Field(
         (), description="Loopback port of the host that sandboxes reach: [PROJECT=]PORT. Repeatable."
     )
     client_data: Literal["auto", "server", "paths"] = Field(
@@ -453,7 +404,7 @@ class ServeFields:
     apps_auth_port: Port = Field(
         0, description="Port that keeps answering Kourier until an upgraded installation turns its check off. 0: none."
     )
-    kueue: Annotated[Names, _checked(parse_kueue)] = Field(
+    kueue: Annotated[Names, checked(parse_kueue)] = Field(
         (), description="Queues whose tasks Kueue admits: QUEUE=LOCAL_QUEUE[:WORKLOAD_PRIORITY_CLASS],..."
     )
     registry: Repository = Field(
@@ -476,7 +427,7 @@ def _names(*groups: type) -> tuple[str, ...]:
 
 
 NAMES = {
-    "up": _names(CommonFields, ControlPlaneFields, MachineFields),
+    "up": _names(CommonFields, ControlPlaneFields, MachineFields, SlurmFields),
     "serve": (
         *_names(CommonFields, ControlPlaneFields, KubernetesFields, ServeFields),
         "apps_auth",
@@ -493,5 +444,7 @@ DEFAULTS: dict[str, dict[str, Any]] = {
 REQUIRED = {"serve": ("storage", "endpoint", "data_dir"), "controller": ("storage", "endpoint")}
 
 
-class AllFields(ControllerFields, ServeFields, KubernetesFields, MachineFields, ControlPlaneFields, CommonFields):
+class AllFields(
+    ControllerFields, ServeFields, KubernetesFields, SlurmFields, MachineFields, ControlPlaneFields, CommonFields
+):
     """The groups are plain classes, so that pydantic builds only one schema at start-up."""

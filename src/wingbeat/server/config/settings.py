@@ -28,6 +28,7 @@ from wingbeat.server.config.fields import default_data_dir as default_data_dir
 from wingbeat.server.config.limits import RunLimit, parse_kueue, parse_run_limits
 from wingbeat.server.config.quantities import describe_duration, parse_links, parse_queues
 from wingbeat.server.config.settings_yaml import load_yaml, normalize
+from wingbeat.server.config.slurm import parse_table, slurm_defaults
 from wingbeat.text import read_text
 
 if TYPE_CHECKING:
@@ -145,7 +146,7 @@ class Settings(AllFields, BaseSettings):
     def advertised_hosts(self, endpoint: str) -> tuple[str, ...]:
         """Each `HOST` or `HOST:PORT` at which clients or, with `endpoint`, tasks are told to reach this server."""
         urls = endpoint, self.links_url, self.data_endpoint
-        return *(urlsplit(url).netloc for url in urls if url), *self.allow_host
+        return *(urlsplit(url).netloc for url in urls if url), *self.allow_host, *filter(None, [self.slurm_address])
 
     @property
     def tls_files(self) -> list[Path]:
@@ -155,11 +156,34 @@ class Settings(AllFields, BaseSettings):
 
     def check_auth_not_forgotten(self) -> None:
         """Raises SettingsError if a restart without the flag would silently open a shared server."""
+        if self.slurm_folder is None and any(self.data_dir.glob("slurm/launches/*")):
+            raise SettingsError(f"{self.data_dir} has Slurm jobs; set slurm_folder until their runs have ended")
         if "auth" not in self.model_fields_set and (self.data_dir / "auth").is_dir():
             raise SettingsError(
                 f"{self.data_dir} has been served with authentication; pass --auth or --no-auth, or set `auth` in "
                 f"{CONFIG_NAME}"
             )
+
+    def check_slurm(self) -> None:
+        """Raises SettingsError for settings that cannot work with Slurm, or without it."""
+        if self.slurm_folder is None:
+            if given := sorted(
+                name for name in self.model_fields_set if name.startswith("slurm_") and getattr(self, name)
+            ):
+                raise SettingsError(f"{given[0]} needs slurm_folder, a folder that all nodes share")
+            return
+        queues, default = parse_table(self.slurm_queues), self.slurm_default_queue
+        if default and default not in queues:
+            raise SettingsError(
+                f"slurm_default_queue is {default!r}, but slurm_queues has {', '.join(queues) or 'none'}"
+            )
+        for name, value, reason in (
+            ("auth", True, "other users share the nodes"),
+            ("isolation", "host", "jobs do not run in sandboxes"),
+            ("images", "environments", "the nodes cannot use this machine's container images"),
+        ):
+            if getattr(self, name) not in (value, "auto"):
+                raise SettingsError(f"{name} (from {self.origins[name]}) cannot be changed with Slurm: {reason}")
 
     def check_auth(self) -> None:
         """Raises SettingsError for combinations that would be less secure than they look."""
@@ -202,7 +226,8 @@ class Settings(AllFields, BaseSettings):
     @property
     def limits_by_queue(self) -> dict[str, tuple[int, int]]:
         """Of each queue the limit and the priority."""
-        return dict.fromkeys([*self.run_limits_by_queue, *parse_kueue(self.kueue)], (0, 0)) | parse_queues(self.queues)
+        others = *self.run_limits_by_queue, *parse_kueue(self.kueue), *parse_table(self.slurm_queues)
+        return dict.fromkeys(others, (0, 0)) | parse_queues(self.queues)
 
     @property
     def run_limits_by_queue(self) -> dict[str, RunLimit]:
@@ -224,6 +249,10 @@ class Settings(AllFields, BaseSettings):
     def storage_folder(self) -> Path | None:
         """Absolute; None for a bucket."""
         return folder_of(self.storage_uri)
+
+    @property
+    def images_folder(self) -> Path:
+        return (self.slurm_folder or self.data_dir) / "images"
 
     @property
     def retention(self) -> str:
@@ -294,6 +323,9 @@ def load_settings(
     flyte = next((values["flyte_config"] for _, values in layers if "flyte_config" in values), None)
     if flyte and "flyte_config" in NAMES[command]:
         layers.append((str(flyte), _import(Path(str(flyte)), None).settings))
+    shared = next((values["slurm_folder"] for _, values in layers if "slurm_folder" in values), None)
+    if shared and "slurm_folder" in NAMES[command]:
+        layers.append(("default for Slurm", slurm_defaults(shared)))
     layers.append(("default", DEFAULTS.get(command, {})))
     merged: dict[str, Any] = {}
     origins: dict[str, str] = {}

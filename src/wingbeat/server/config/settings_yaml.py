@@ -9,7 +9,10 @@ from typing import Any, get_args, get_origin
 import yaml  # type: ignore[import-untyped]
 from pydantic.fields import FieldInfo
 
-PAIR_LISTS = ("queues", "kueue", "run_limits", "quotas", "plugin_for", "log_links", "deliveries", "oidc_roles")
+PAIR_LISTS = (
+    *("queues", "kueue", "run_limits", "quotas", "plugin_for", "log_links", "deliveries", "oidc_roles"),
+    *("slurm_queues", "slurm_gpus"),
+)
 """Lists of NAME=VALUE, which may also be written as mappings."""
 PROJECT_LISTS = ("share", "share_port")
 """Lists of [PROJECT=]VALUE, in which a mapping gives each project a value or a list."""
@@ -78,6 +81,8 @@ def normalize(name: str, field: FieldInfo, value: Any) -> Any:
         return tuple(_by_project(value))
     if isinstance(value, dict) and name == "quotas":
         value = {project: _amounts(quota) if isinstance(quota, dict) else quota for project, quota in value.items()}
+    if isinstance(value, dict) and name.startswith("slurm_"):
+        value = {key: "" if options is None else options for key, options in value.items()}
     if isinstance(value, dict) and name in PAIR_LISTS:
         if not all(isinstance(each, str) for each in value.values()):
             raise ValueError("each entry needs one value, as in `NAME: VALUE`")

@@ -9,7 +9,7 @@ import signal
 import socket
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import structlog
@@ -31,7 +31,7 @@ from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.images.compiler import Compiler
 from wingbeat.logs.folder import LogFolder
-from wingbeat.machine import BudgetSettings, LocalMachine
+from wingbeat.machine import BudgetSettings, LocalMachine, Machine
 from wingbeat.machine.launch.variables import host_variables
 from wingbeat.machine.pool.sandboxes import Forward
 from wingbeat.machine.system import delegation, gpus
@@ -69,6 +69,9 @@ from wingbeat.server.wiring import NAMESPACE, TaskSecrets, run_is_active
 from wingbeat.storage import COPYING_SCRIPT
 from wingbeat.stores import SqlStore
 
+if TYPE_CHECKING:
+    from wingbeat.server.local.slurm import SlurmBackend
+
 log = structlog.get_logger("wingbeat.server")
 
 
@@ -77,6 +80,7 @@ class Server(Assembly):
 
     command = "up"
     logs: LogFolder
+    slurm: SlurmBackend | None = None
 
     def __init__(self, settings: Settings, listener: socket.socket) -> None:
         super().__init__(settings, f"http://{seen_from_here(settings.host)}:{settings.port}", listener)
@@ -90,6 +94,7 @@ class Server(Assembly):
 
     async def open_backend(self) -> None:
         settings, data = self.settings, self.settings.data_dir
+        settings.check_slurm()
         try:
             devices = gpus.select(settings.gpus)
         except ValueError as error:
@@ -133,6 +138,13 @@ class Server(Assembly):
         self.budget = self.machine.budget
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
+        if settings.slurm_folder and self.access:
+            from wingbeat.server.local.slurm import SlurmBackend
+
+            self.slurm = SlurmBackend(settings, self.machine, self.access.workloads)
+            self._stack.push_async_callback(self.slurm.machine.stop)
+            await self.slurm.start()
+            self.background("job certificate", self.slurm.keep_certificate)
         if (limit := self.settings.cache_disk) and settings.isolation == "sandbox":
             self.background("cache limit", partial(Caches(data).enforce, limit, self.machine.busy_projects))
         self._places, self._task_places = self._environments(self.folder.server())
@@ -166,15 +178,18 @@ class Server(Assembly):
         plugin = ProcessPlugin(
             self.machine, storage, secrets, msgspec.structs.replace(processes, places=self._task_places)
         )
-        containers = ContainerPlugin(
-            self.machine,
-            storage,
-            secrets,
-            msgspec.structs.replace(processes, places=OnePlace(str(settings.python))),
-            choice=settings.containers,
-            hidden=(str(data), str(self.folder.runtime_dir)),
-            confined=confined_containers(settings, self.folder, self._places),
-        )
+
+        def containers(machine: Machine, common: ProcessSettings) -> ContainerPlugin:
+            return ContainerPlugin(
+                machine,
+                storage,
+                secrets,
+                msgspec.structs.replace(common, places=OnePlace(str(settings.python))),
+                choice=settings.containers,
+                hidden=(str(data), str(self.folder.runtime_dir)),
+                confined=confined_containers(settings, self.folder, self._places),
+            )
+
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
         self.machine.budget.awaits = self._awaits
         attempts = Attempts(
@@ -197,13 +212,19 @@ class Server(Assembly):
         )
         jobs = connector_plugins(settings, services, self.supervisor, logs.keep)
         in_place = SleepPlugin(storage), EchoPlugin(storage)
-        plugins = [*load_plugins(services), self.reusable, containers, *in_place, plugin, *jobs]
+        plugins = [*load_plugins(services), self.reusable, containers(self.machine, processes), *in_place, plugin]
+        if self.slurm:
+            plugins += self.slurm.plugins(storage, secrets, processes, self.folder.runtime_dir, containers)
+        plugins += jobs
         options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
         self.controller = build_engine(settings, self.store, plugins, **options)
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
         self.machine.on_change(self.controller.wake)
         await self.reusable.replicas.start(self.controller.wake)
         self._stack.push_async_callback(self.reusable.replicas.close)
+        if self.slurm:
+            self.usage_probe = await self.slurm.connect(self.controller, self.usage_probe)
+            self._stack.push_async_callback(self.slurm.reusable.replicas.close)
         left = await plugin.tokens()
         self._stack.push_async_callback(services.hooks.stop)
         await services.hooks.start()
@@ -241,7 +262,7 @@ class Server(Assembly):
     def _environments(self, info: Any) -> tuple[Environments, Environments]:
         """Where apps and warm processes run, by their image, and where tasks do; and how images are built."""
         settings, data = self.settings, self.settings.data_dir
-        images = EnvironmentStore(data / "images")
+        images = EnvironmentStore(settings.images_folder)
         # Code of strangers runs in a build: it shall not take the whole computer with it.
         memory = (settings.memory or BudgetSettings.of_this_computer().memory) * 3 // 4
         private, isolation = build_access(settings)
@@ -279,7 +300,7 @@ class Server(Assembly):
             timeout=settings.image_build_timeout + 60,
             memory_limit=str(memory),
         )
-        collect = partial(care_for, images, ttl=settings.image_ttl, most=settings.image_disk, live=self.machine.tokens)
+        collect = partial(care_for, images, ttl=settings.image_ttl, most=settings.image_disk, live=self._launch_tokens)
         self.background("environment collector", partial(collect, warn=log.warning))
         here = Here(
             interpreter=str(settings.python),
@@ -298,6 +319,9 @@ class Server(Assembly):
         containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)
         here = msgspec.structs.replace(here, containers=True)
         return environments, Environments(images, here, builds, of_tasks, private=private, containers=containers)
+
+    async def _launch_tokens(self) -> list[str]:
+        return [*await self.machine.tokens(), *(await self.slurm.machine.tokens() if self.slurm else ())]
 
     def _in_worker(self, token: str) -> list[TaskAction]:
         return list(filter(None, map(self.controller.informer.get, self.reusable.replicas.actions_of(token))))
@@ -325,6 +349,8 @@ class Server(Assembly):
             if count := await plugin.sweep(left, live):
                 log.info("cleaned up after an earlier server", launches=count)
             await self.reusable.sweep(live)
+            if self.slurm:
+                await self.slurm.sweep(live)
         except Exception:
             log.exception("could not clean up after an earlier server")
         collect_garbage(self.settings, self.store, self.controller, self.supervisor)
@@ -347,6 +373,8 @@ class Server(Assembly):
         """An action waits for its children, or no longer does."""
         self.machine.set_waiting(id, waiting)
         self.reusable.replicas.set_waiting(id, waiting)
+        if self.slurm:
+            self.slurm.set_waiting(id, waiting)
 
     def _working(self) -> int:
         """The live actions that a stop waits for. Suspended ones, and their conditions, lose nothing by it."""

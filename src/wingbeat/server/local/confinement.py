@@ -8,9 +8,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from wingbeat.auth.workloads import Workloads
+from wingbeat.auth.workloads import IsRunning, Workloads
 from wingbeat.execution.credentials import Workload
-from wingbeat.machine import LaunchSpec, LocalMachine, ProcessState
+from wingbeat.machine import LaunchSpec, LocalMachine, Machine, ProcessState
 from wingbeat.machine.launch.confinement import Confinement
 from wingbeat.machine.system import seen
 from wingbeat.server.config.settings import Settings
@@ -60,21 +60,26 @@ def private_files(settings: Settings) -> list[Path]:
     return files
 
 
+def credential_check(*machines: Machine) -> IsRunning:
+    async def is_running(workload: Workload) -> bool:
+        states = [(await machine.observe(workload.launch)).state for machine in machines]
+        return ProcessState.STARTING in states or ProcessState.RUNNING in states
+
+    return is_running
+
+
 def confine(machine: LocalMachine, workloads: Workloads, settings: Settings, folder: DataFolder) -> None:
     def credential(spec: LaunchSpec) -> str:
         name = spec.token if spec.shared else spec.action.run
         return Workload("process", *spec.owner, name, launch=spec.token).token(workloads.key)
 
-    async def is_running(workload: Workload) -> bool:
-        return (await machine.observe(workload.launch)).state in (ProcessState.STARTING, ProcessState.RUNNING)
-
-    workloads.checks["process"] = is_running
+    workloads.checks["process"] = credential_check(machine)
     if settings.isolation == "sandbox" or sandbox_problem():
         machine.confinement = Confinement(credential)
         return
-    images = folder.path / "images"
+    images = settings.images_folder
     images.mkdir(mode=0o700, exist_ok=True)
-    needed = (images, settings.storage_folder, settings.python.parent.parent)
+    needed = (images, settings.slurm_folder, settings.storage_folder, settings.python.parent.parent)
     visible = [path for path in needed if path and folder.path in path.parents]
     machine.confinement = Confinement(
         credential,

@@ -47,7 +47,7 @@ def wants_sandbox(settings: Settings, folder: DataFolder) -> bool:
     if settings.isolation != "auto":
         return settings.isolation == "sandbox"
     used = folder.kept_port() is not None or any((folder.path / x).exists() for x in ("wingbeat.db", "secrets.key"))
-    return settings.auth and (folder.defaults_to_sandbox or not used)
+    return settings.auth and not settings.slurm_folder and (folder.defaults_to_sandbox or not used)
 
 
 def sandbox_obstacle(settings: Settings) -> str:

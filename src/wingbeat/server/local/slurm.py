@@ -1,0 +1,206 @@
+"""Connects `wingbeat.slurm` to the server: settings, certificate, plugins, credentials and usage."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import shutil
+import socket
+import ssl
+import tempfile
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import structlog
+
+from wingbeat.apps.local.certificates import Authority
+from wingbeat.auth.workloads import Workloads
+from wingbeat.database.samples import Reading
+from wingbeat.engine import Controller
+from wingbeat.host_names import EVERYWHERE, is_loopback
+from wingbeat.machine import SHARED, LocalMachine, Machine
+from wingbeat.machine.launch.confinement import Confinement
+from wingbeat.machine.launch.variables import host_variables
+from wingbeat.plugins import Plugin
+from wingbeat.plugins.container import ContainerPlugin
+from wingbeat.plugins.process import ProcessPlugin, ProcessSettings, Secrets
+from wingbeat.plugins.reusable import ReusablePlugin
+from wingbeat.plugins.reusable.replicas import Remote
+from wingbeat.resources import ActionId, TaskAction
+from wingbeat.server.config.settings import Settings, SettingsError
+from wingbeat.server.config.slurm import parse_table
+from wingbeat.server.console.samples import UsageProbe
+from wingbeat.server.local.confinement import credential_check
+from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.checks import WrongSetting, check_site
+from wingbeat.slurm.commands import REQUIRED, Unreachable
+from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, FUNCTION
+from wingbeat.slurm.machine import SlurmMachine
+from wingbeat.slurm.node.protocol import SERVER_NAME
+from wingbeat.slurm.plugins import OnSlurm, as_job
+from wingbeat.slurm.site import Site
+from wingbeat.storage import Storage
+
+STATE = "slurm"
+"""In the data folder."""
+PILOT_PREFIX = SHARED + "pilot-"
+RENEW_SECONDS = 30 * 86400
+log = structlog.get_logger("wingbeat.slurm")
+
+
+def site_of(settings: Settings) -> Site:
+    """Also creates the shared folder. Raises SettingsError."""
+    folder = settings.slurm_folder
+    assert folder is not None
+    if missing := [name for name in REQUIRED if not shutil.which(name)]:
+        raise SettingsError(f"slurm_folder is set, but {', '.join(missing)} is not on PATH; load Slurm's module first")
+    if is_loopback(settings.host):
+        raise SettingsError(
+            f"the nodes cannot reach a server on {settings.host}; remove `host`, or name another address"
+        )
+
+    def parse(setting: str, text: str, entry: str = "") -> sbatch.Options:
+        try:
+            options = sbatch.parse(text)
+            sbatch.check_placeholders(options)
+        except ValueError as error:
+            raise SettingsError(f"{setting} (from {settings.origins[setting]}): {entry}{error}") from None
+        return options
+
+    def table(setting: str) -> dict[str, sbatch.Options]:
+        entries = parse_table(getattr(settings, setting))
+        return {name: parse(setting, text, f"{name}: ") for name, text in entries.items()}
+
+    own_address = socket.gethostname() if settings.host in EVERYWHERE else settings.host
+    site = Site(
+        folder=folder,
+        address=settings.slurm_address or own_address,
+        port=settings.slurm_port,
+        queues=table("slurm_queues"),
+        default_queue=settings.slurm_default_queue,
+        options=parse("slurm_options", settings.slurm_options),
+        gpus=table("slurm_gpus"),
+        interruptible=parse("slurm_interruptible", settings.slurm_interruptible),
+        setup=settings.slurm_setup.replace("\r\n", "\n").strip(),
+        poll_interval=settings.slurm_poll_interval,
+        max_jobs=settings.slurm_max_jobs,
+        connect_timeout=settings.slurm_connect_timeout,
+    )
+    try:
+        for each in (folder, settings.images_folder):
+            each.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise SettingsError(f"slurm_folder: cannot create {error.filename}: {error.strerror}") from None
+    return site
+
+
+class SlurmBackend:
+    """Raises SettingsError."""
+
+    def __init__(self, settings: Settings, local: LocalMachine, workloads: Workloads) -> None:
+        assert local.confinement is not None
+        self._settings, self._tls = settings, ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        site, state = site_of(settings), settings.data_dir / STATE
+        state.mkdir(mode=0o700, exist_ok=True)
+        self._authority = Authority(state)
+        self._renew_certificate()
+        self.machine = SlurmMachine(
+            site,
+            state_dir=state,
+            logs=settings.data_dir / "logs",
+            host=settings.host,
+            tls=self._tls,
+            authority=self._authority.path.read_text(),
+            confinement=Confinement(local.confinement.credential),
+            variables=host_variables(settings.pass_env),
+            priorities={name: priority for name, (_, priority) in settings.limits_by_queue.items()},
+        )
+        self.machine.budget.paused = lambda claim: local.budget.paused(claim)
+        workloads.checks["process"] = credential_check(local, self.machine)
+
+    async def start(self) -> None:
+        site = self.machine.site
+        try:
+            self.machine.poller.partitions, warnings = await check_site(site)
+        except WrongSetting as error:
+            raise SettingsError(str(error)) from None
+        except Unreachable as error:
+            warnings = [f"Slurm does not answer, so its settings were not checked: {error}"]
+        for warning in warnings:
+            log.warning(warning)
+        try:
+            await self.machine.start()
+        except OSError as error:
+            raise SettingsError(
+                f"cannot serve jobs (slurm_port {site.port}, slurm_folder {site.folder}): {error}"
+            ) from None
+
+    async def keep_certificate(self) -> None:
+        while True:
+            await asyncio.sleep(RENEW_SECONDS)
+            self._renew_certificate()
+
+    def _renew_certificate(self) -> None:
+        with tempfile.NamedTemporaryFile("w", dir=self._authority.path.parent) as file:
+            file.write("".join(self._authority.certificate([SERVER_NAME], dt.datetime.now(dt.UTC))))
+            file.flush()
+            self._tls.load_cert_chain(file.name)
+
+    def plugins(
+        self,
+        storage: Storage,
+        secrets: Secrets,
+        local: ProcessSettings,
+        runtime_dir: Path,
+        containers: Callable[[Machine, ProcessSettings], ContainerPlugin],
+    ) -> list[Plugin]:
+        """`containers` builds the plugin of container tasks for a machine."""
+        machine, endpoint = self.machine, f"http://{self.machine.site.address}:{self._settings.port}"
+        contract = msgspec.structs.replace(local.contract, endpoint=endpoint, apps_address="")
+        adapt = partial(as_job, machine, storage)
+        settings = msgspec.structs.replace(local, contract=contract, adapt=adapt, free_port=None)
+        self._tasks = ProcessPlugin(machine, storage, secrets, settings)
+        self._tasks.task_types += (FUNCTION, BATCH_SCRIPT)
+        remote = Remote(PILOT_PREFIX, machine.connect_worker)
+        self.reusable = ReusablePlugin(machine, storage, secrets, settings, runtime_dir, remote)
+        return [
+            OnSlurm(self._tasks, machine, (FUNCTION, BATCH_SCRIPT)),
+            OnSlurm(self.reusable, machine),
+            OnSlurm(containers(machine, settings), machine),
+        ]
+
+    async def connect(self, controller: Controller, local: UsageProbe) -> UsageProbe:
+        """Call it before the engine starts. Returns `local` with the usage of jobs."""
+        self.machine.on_change(controller.wake)
+        await self.reusable.replicas.start(controller.wake)
+        self._left = [token for token in await self.machine.tokens() if not token.startswith(SHARED)]
+        return JobMetrics(local, self, controller.informer.get)
+
+    async def sweep(self, live: list[dict[str, Any] | None]) -> None:
+        """Cancel the jobs that an earlier server left for actions that have gone on without them."""
+        await self._tasks.sweep(self._left, live)
+        await self.reusable.sweep(live)
+
+    def set_waiting(self, id: ActionId, waiting: bool) -> None:
+        self.machine.set_waiting(id, waiting)
+        self.reusable.replicas.set_waiting(id, waiting)
+
+
+class JobMetrics:
+    """A `UsageProbe` that adds the measurements of jobs to those of `local`."""
+
+    def __init__(self, local: UsageProbe, slurm: SlurmBackend, find: Callable[[ActionId], TaskAction | None]) -> None:
+        self.interval, self._local, self._slurm, self._find = local.interval, local, slurm, find
+
+    async def read(self) -> list[Reading]:
+        readings = list(await self._local.read())
+        for record, point in self._slurm.machine.usage():
+            if record.shared:
+                actions = map(self._find, self._slurm.reusable.replicas.actions_of(record.token))
+                readings += [Reading(action.id, action.attempt, point) for action in actions if action]
+            else:
+                readings.append(Reading(record.action, record.attempt, point))
+        return readings

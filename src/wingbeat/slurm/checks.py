@@ -1,0 +1,85 @@
+"""Checks the settings against the cluster: without a job when the server starts, and with one for `wingbeat doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+import secrets
+import time
+
+import msgspec
+
+from wingbeat.machine.protocol import BatchJob
+from wingbeat.sdk.removal import remove_tree
+from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.commands import AtLimit, Commands, Refused, SlurmError
+from wingbeat.slurm.files import JobFiles
+from wingbeat.slurm.jobs import ENDED_STATES
+from wingbeat.slurm.node import probe
+from wingbeat.slurm.site import ANY_GPU, Demand, Partition, Site
+
+CHECK_TIMEOUT = 10.0
+_WRONG = re.compile(r"invalid|unrecognized|ambiguous|requires an argument|not permitted|denied", re.IGNORECASE)
+"""Other refusals may pass, as when nodes are down, or concern only a job that requests nothing."""
+
+
+class WrongSetting(Exception):
+    pass
+
+
+async def check_site(site: Site) -> tuple[dict[str, Partition], list[str]]:
+    """The partitions, and warnings. Raises WrongSetting, and Unreachable."""
+    commands, warnings = Commands(CHECK_TIMEOUT), []
+    partitions = await commands.partitions()
+    queue = site.default_queue or next(iter(site.queues), "")
+    demands = {f"slurm_queues: {name}": Demand(queue=name) for name in site.queues} or {"slurm_options": Demand()}
+    for name in site.gpus:
+        demands[f"slurm_gpus: {name}"] = Demand(queue=queue, gpus=1, device="" if name == ANY_GPU else name)
+    if site.interruptible:
+        demands["slurm_interruptible"] = Demand(queue=queue, interruptible=True)
+    for setting, demand in demands.items():
+        options, minutes = site.job_options(demand, partitions)
+        words = sbatch.words(options)
+        longest = partitions.get(options.get("partition") or "", Partition()).max_minutes
+        if 0 < longest < minutes and not options.get("qos"):  # A QOS may override the partition's limit.
+            problem = f"--time={options['time']} is above the partition's limit of {sbatch.format_minutes(longest)}"
+            if setting.startswith(("slurm_queues", "slurm_options")):
+                raise WrongSetting(f"{setting}: {problem}; lower it")
+            warnings.append(f"{setting}: {problem}")
+        try:
+            with contextlib.suppress(AtLimit):
+                await commands.submit(("--test-only", *words), "#!/bin/sh\n")
+        except Refused as error:
+            message = f"{setting}: Slurm refuses {' '.join(words)}: {error}"
+            if _WRONG.search(str(error)):
+                raise WrongSetting(message) from None
+            warnings.append(message)
+    return partitions, warnings
+
+
+async def run_probe(site: Site, request: probe.Request, demand: Demand, timeout: float) -> probe.Report:
+    """Submit a job, and wait for its report. Raises SlurmError with what happened instead, and OSError."""
+    commands, files = Commands(), JobFiles(site.folder, secrets.token_hex(3))
+    options, _ = site.job_options(msgspec.structs.replace(demand, timeout=60.0), await commands.partitions())
+    job = BatchJob(name="doctor", options=sbatch.words(options), setup=site.setup)
+    name, id, deadline = files.new_name(job.name), "", time.monotonic() + timeout
+    try:
+        (files.folder / probe.REQUEST_FILE).write_bytes(msgspec.json.encode(request))
+        id, pause = await commands.submit(*files.submission(job, name, 1, role="probe")), 1.0
+        while True:
+            await asyncio.sleep(pause := min(1.3 * pause, 10.0))
+            row = next((row for row in await commands.jobs() if row.id == id), None)
+            if row is None or row.state in ENDED_STATES:
+                break
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"job {id} is still {row.state} after {timeout:g} s ({row.reason or 'no reason'})")
+        output, id = files.output(name, 0), ""
+        if found := re.search(f"{probe.PREFIX}(.*)", output):
+            return msgspec.json.decode(found[1], type=probe.Report)
+        raise SlurmError(f"the job failed: {output or f'it left no output in {files.folder}; do the nodes share it?'}")
+    finally:
+        if id:
+            with contextlib.suppress(SlurmError):
+                await commands.cancel([id])
+        remove_tree(files.folder)

@@ -1,0 +1,156 @@
+"""The files of the Slurm back end.
+
+In the data folder:
+    slurm/identity.json           this server's mark in job names, its key and its port
+    slurm/launches/TOKEN.json     a `Record`, from just before its submission
+
+In the shared folder, readable only by this user:
+    jobs/MARK/server.json         how a job reaches the server
+    jobs/MARK/NAME.INDEX.out      what the job prints outside its task
+    jobs/MARK/NAME.INDEX.result   the messages of a job that ended while the server was unreachable
+    jobs/MARK/NAME.INDEX.work     the working folder of a job that may use several nodes
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import secrets
+import shlex
+import shutil
+import sys
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import structlog
+
+from wingbeat.machine.protocol import BatchJob
+from wingbeat.sdk.removal import remove_tree
+from wingbeat.slurm.jobs import Record
+from wingbeat.slurm.node import protocol
+
+ENTRY = Path(protocol.__file__).with_name("main.py")
+OUTPUT_BYTES = 4000
+log = structlog.get_logger("wingbeat.slurm")
+
+
+class Identity(msgspec.Struct):
+    mark: str
+    key: str
+    port: int = 0
+
+
+class JobFiles:
+    """The shared folder of one server. Raises OSError."""
+
+    def __init__(self, shared: Path, mark: str) -> None:
+        self.mark = mark
+        self.folder = shared / "jobs" / mark
+        for folder in (self.folder.parent, self.folder):
+            folder.mkdir(mode=0o700, exist_ok=True)
+            folder.chmod(0o700)
+
+    def new_name(self, label: str) -> str:
+        return f"{label}-wb{self.mark}{secrets.token_hex(4)}"
+
+    def is_ours(self, name: str) -> bool:
+        return name[:-8].endswith(f"-wb{self.mark}")
+
+    def submission(self, job: BatchJob, name: str, count: int, role: str = "run") -> tuple[tuple[str, ...], str]:
+        """The options and the script of `count` equal jobs. Other users can read both."""
+        index = "%a" if count > 1 else "0"
+        output = f"{str(self.folder).replace('%', '%%')}/{name}.{index}{protocol.OUTPUT}"
+        options = (*job.options, f"--job-name={name}", f"--output={output}", f"--chdir={Path.home()}")
+        if job.step_options is None:
+            step, role = "", "run-shared"
+        else:
+            # Only a step gets the grace period of a preemption. Since Slurm 22.05 it does not inherit --cpus-per-task.
+            cpus = "${SLURM_CPUS_PER_TASK:+--cpus-per-task=$SLURM_CPUS_PER_TASK}"
+            step = f"srun --export=ALL --nodes=1 --ntasks=1 --mpi=none {cpus} {shlex.join(job.step_options)} "
+        lines = (
+            *(("#!/bin/bash -l", "set -e", job.setup, "set +eu") if job.setup else ("#!/bin/bash",)),
+            f'PATH="$PATH":{shlex.quote(str(Path(shutil.which("srun") or "/usr/bin/srun").parent))}',
+            f'exec {step}{shlex.join([sys.executable, "-I", str(ENTRY), role, str(self.folder), name])} "$SECONDS"',
+        )
+        return (*options, *([f"--array=0-{count - 1}"] if count > 1 else ())), "\n".join(lines) + "\n"
+
+    def announce(self, server: dict[str, Any]) -> None:
+        _write(self.folder / protocol.SERVER_FILE, json.dumps(server).encode(), durable=True)
+
+    def listing(self) -> set[str]:
+        """Readers consult it first, because a network file system would remember a failed lookup."""
+        return {entry.name for entry in self.folder.iterdir()}
+
+    def output(self, name: str, index: int) -> str:
+        with contextlib.suppress(OSError), open(self.folder / f"{name}.{index}{protocol.OUTPUT}", "rb") as file:
+            file.seek(max(0, os.fstat(file.fileno()).st_size - OUTPUT_BYTES))
+            return "\n".join(file.read().decode(errors="replace").strip().splitlines()[-15:])
+        return ""
+
+    def result(self, file: str) -> list[dict[str, Any]]:
+        """Raises OSError, ValueError."""
+        return list(json.loads((self.folder / file).read_bytes()))
+
+    def remove_others(self, listing: Collection[str], keep: Collection[str]) -> None:
+        """Remove the files of all jobs but `keep`, which are given as NAME.INDEX."""
+        for file in listing:
+            job, _, kind = file.rpartition(".")
+            if f".{kind}" in (protocol.OUTPUT, protocol.RESULT, protocol.WORK) and job not in keep:
+                remove_tree(self.folder / file)
+
+
+class Records:
+    """The server's own state. Raises OSError."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._identity = folder / "launches", folder / "identity.json"
+        folder.mkdir(mode=0o700, exist_ok=True)
+        self._folder.mkdir(exist_ok=True)
+        if not self._identity.exists():
+            self.save_identity(Identity(secrets.token_hex(3), secrets.token_hex(32)))
+        self.identity = msgspec.json.decode(self._identity.read_bytes(), type=Identity)
+
+    def save_identity(self, identity: Identity) -> None:
+        _write(self._identity, msgspec.json.encode(identity), durable=True)
+
+    def load(self) -> list[Record]:
+        records = []
+        for path in self._folder.iterdir():
+            try:
+                if path.suffix == ".json":
+                    records.append(msgspec.json.decode(path.read_bytes(), type=Record))
+                    continue
+            except msgspec.MsgspecError as error:  # A power failure has cut off a record that was never claimed.
+                log.warning("ignoring the record of a job", file=str(path), error=str(error))
+            path.unlink()
+        return records
+
+    def save(self, *records: Record) -> None:
+        """Only a claim must survive a power failure. The job of any other lost record is refused when it starts."""
+        for record in records:
+            _write(self._folder / f"{record.token}.json", msgspec.json.encode(record), durable=bool(record.claim))
+
+    def remove(self, token: str) -> None:
+        (self._folder / f"{token}.json").unlink(missing_ok=True)
+
+
+def _write(path: Path, data: bytes, *, durable: bool) -> None:
+    part = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
+    try:
+        with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(data)
+            if durable:
+                file.flush()
+                os.fsync(file.fileno())
+        part.replace(path)
+    finally:
+        part.unlink(missing_ok=True)
+    if durable:
+        folder = os.open(path.parent, os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)

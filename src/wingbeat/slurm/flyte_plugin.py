@@ -1,0 +1,170 @@
+"""The task types of `flyteplugins-slurm`, whose configuration describes the allocation."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from flyteidl2.core.tasks_pb2 import TaskTemplate
+from flyteidl2.task.common_pb2 import Inputs
+from google.protobuf.json_format import MessageToDict
+
+from wingbeat.execution import TaskExecutionContext
+from wingbeat.machine import SCRIPT, LaunchSpec
+from wingbeat.plugins.container.requests import MOST_INPUT_BYTES, data_request
+from wingbeat.plugins.protocol import PermanentPluginError
+from wingbeat.sdk import runner
+from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.options import Options
+from wingbeat.storage import COPYING_SCRIPT, Storage
+
+FUNCTION, BATCH_SCRIPT = "slurm", "slurm_script"
+MAX_SCRIPT_BYTES = 120_000
+"""It is passed in a variable, which Linux limits to 128 KiB."""
+_SCRIPT_VARIABLE = "_WINGBEAT_SCRIPT"
+
+
+class _Container(msgspec.Struct):
+    image: str | None = None
+    args: list[str] = []
+    mounts: list[str] = []
+    workdir: str | None = None
+    srun_args: list[str] = []
+
+
+class Config(msgspec.Struct):
+    """The task's `custom`, without the connection and its secrets: the server is on the cluster."""
+
+    sbatch: dict[str, Any] = {}
+    sbatch_options: dict[str, Any] = {}
+    container: _Container = msgspec.field(default_factory=_Container)
+    env: dict[str, Any] = {}
+    modules: list[str] = []
+    script: str = ""
+    outputs: dict[str, str] = {}
+    output_upload: str = "connector"
+
+    @property
+    def text(self) -> str:
+        return self.script.removeprefix("\ufeff").replace("\r\n", "\n")
+
+    def options(self) -> Options:
+        """The script's leading `#SBATCH` lines, overridden by the configuration. Raises ValueError."""
+        directives: list[Options] = []
+        for line in map(str.strip, self.text.splitlines()):
+            if line.startswith("#SBATCH"):
+                directives.append(sbatch.parse(line.removeprefix("#SBATCH"), dropped=sbatch.OWNED))
+            elif line and not line.startswith("#"):
+                break
+        fields = {name.removesuffix("_limit").replace("_", "-"): value for name, value in self.sbatch.items()}
+        given = {name: _option_value(value) for name, value in (fields | self.sbatch_options).items()}
+        return sbatch.merge(*directives, sbatch.checked(given))
+
+    @property
+    def setup(self) -> list[str]:
+        return [f"module load {shlex.quote(module)}" for module in self.modules]
+
+    @property
+    def step_options(self) -> tuple[str, ...]:
+        return tuple(word for word in self.container.srun_args if "container" not in word.partition("=")[0])
+
+    def ignored(self) -> list[str]:
+        """What only a container would honour. A mount at its own path needs none."""
+        container = self.container
+        moved = [mount for mount in container.mounts if len(set(mount.split(":")[:2])) > 1]
+        return [
+            *(f"container_{name}" for name in ("image", "args", "workdir") if getattr(container, name)),
+            *(f"the mount {mount}" for mount in moved),
+            *(word for word in container.srun_args if word not in self.step_options),
+        ]
+
+
+def config_of(template: Any) -> Config | None:
+    """None for other task types. Raises PermanentPluginError."""
+    if template.type not in (FUNCTION, BATCH_SCRIPT):
+        return None
+    try:
+        config = msgspec.convert(MessageToDict(template.custom), Config)
+        config.options()
+        if template.type == BATCH_SCRIPT and not 0 < len(config.text.strip().encode()) <= MAX_SCRIPT_BYTES:
+            raise ValueError(f"its script must have between 1 and {MAX_SCRIPT_BYTES} bytes")
+    except (msgspec.ValidationError, ValueError) as error:
+        raise _invalid(template, str(error)) from None
+    return config
+
+
+def with_command(context: TaskExecutionContext) -> TaskExecutionContext:
+    """A script task has no container. It gets one with a placeholder, which `script_launch` replaces."""
+    if context.template.type != BATCH_SCRIPT:
+        return context
+    template = TaskTemplate()
+    template.CopyFrom(context.template)
+    template.container.command[:] = [BATCH_SCRIPT]
+    return msgspec.structs.replace(context, template=template)
+
+
+async def script_launch(
+    storage: Storage, context: TaskExecutionContext, config: Config, spec: LaunchSpec
+) -> LaunchSpec:
+    """Runs the script below the runner of container tasks, which stores its files as the outputs. As with Flyte's
+    connector, it starts in the user's home folder. Raises PermanentPluginError."""
+    if config.output_upload == "job" and config.outputs and not context.paths.raw_data.startswith("/"):
+        raise _invalid(context.template, 'output_upload="job" needs a storage folder; remove it: no size limit applies')
+    inputs = Inputs.FromString(await storage.get(context.input_uri, limit=MOST_INPUT_BYTES))
+    variables = {_variable("INPUT", each.name): _input_text(context, each.name, each.value) for each in inputs.literals}
+    exports = (f'export {_variable("OUTPUT", name)}="$1"/{shlex.quote(name)}' for name in config.outputs)
+    run = f'cd; eval "set --; unset {_SCRIPT_VARIABLE}; ${_SCRIPT_VARIABLE}"'
+    request = {
+        **data_request(context, context.template.container.data_config),
+        "output_path": "$FLYTE_OUTPUT_*",
+        "engine": "host",
+        "image_used": True,
+        "command": ["bash", "-c", "; ".join([*exports, run]), context.template.id.name, "\0outputs"],
+        "end": [],
+        "data": False,
+        "withheld": ["PYTHONPATH"],
+        "adapter": str(COPYING_SCRIPT),
+    }
+    return msgspec.structs.replace(
+        spec,
+        argv=(SCRIPT, str(Path(runner.__file__)), json.dumps(request)),
+        env=spec.env | variables | {_SCRIPT_VARIABLE: config.text},
+        private_tmp=False,
+    )
+
+
+def _input_text(context: TaskExecutionContext, name: str, literal: Any) -> str:
+    scalar = literal.scalar
+    if scalar.HasField("union"):
+        return _input_text(context, name, scalar.union.value)
+    if scalar.HasField("blob"):
+        return str(scalar.blob.uri)
+    if scalar.primitive.WhichOneof("value") not in ("integer", "float_value", "boolean", "string_value"):
+        raise _invalid(context.template, f"input {name!r} cannot be a variable; pass a number, text, bool, File or Dir")
+    value = runner.plain(scalar.primitive)
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _variable(kind: str, name: str) -> str:
+    return f"FLYTE_{kind}_{re.sub('[^A-Za-z0-9_]', '_', name).upper()}"
+
+
+def _option_value(value: Any) -> str | None:
+    if value is None or isinstance(value, bool):
+        return "" if value is False else None
+    return text_of(value)
+
+
+def text_of(value: Any) -> str:
+    """Protobuf's Struct turns every number into a float."""
+    return str(int(value) if isinstance(value, float) and value.is_integer() else value)
+
+
+def _invalid(template: Any, problem: str) -> PermanentPluginError:
+    return PermanentPluginError(
+        "BadTaskSpecification", f"the Slurm configuration of task {template.id.name} is invalid: {problem}"
+    )

@@ -1,0 +1,177 @@
+"""A launch as a Slurm job: what is stored about it, its status, and what its end means. Pure."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import re
+import signal
+
+import msgspec
+
+from wingbeat.database.samples import Point
+from wingbeat.machine import LaunchSpec, ProcessState, ProcessStatus
+from wingbeat.plugins.attempt.outcome import JOB_TERMINATED, TIME_LIMIT
+from wingbeat.plugins.protocol import PREEMPTED
+from wingbeat.resources import LOG_TAIL, ActionId, ErrorInfo, ErrorKind
+from wingbeat.slurm.commands import Row
+from wingbeat.slurm.options import format_minutes
+
+ENDED_STATES = frozenset(
+    {"BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "TIMEOUT"}
+)
+NEVER_STARTS = re.compile(
+    r"Partition(Time|Node)Limit|BadConstraints|DependencyNeverSatisfied|(Account|QOS)NotAllowed|"
+    r"(QOS|Assoc(iation)?)(Max\w+Per(Job|Node)(Limit)?|Min\w+)"
+)
+"""Pending reasons that waiting does not cure."""
+
+
+class End(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The fields up to `terminated` come from the supervisor."""
+
+    ended_at: float
+    code: int | None = None
+    signal: int | None = None
+    max_rss: int = 0
+    cpu_seconds: float = 0.0
+    out_of_memory: bool = False
+    terminated: bool = False
+    """The supervisor got SIGTERM."""
+    error: ErrorInfo | None = None
+    refused: bool = False
+    killed: str = ""
+
+    @property
+    def needs_cause(self) -> bool:
+        """Whether Slurm may have ended it, and so can say why."""
+        by_signal = self.terminated or self.signal == signal.SIGTERM
+        return by_signal and not (self.killed or self.out_of_memory or self.error)
+
+
+class Record(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """What the next server needs to adopt a job. It has no secrets."""
+
+    token: str
+    action: ActionId
+    attempt: int
+    shared: bool = False
+    minutes: int = 0
+    name: str = ""
+    """Of its submission, stored before sbatch runs. With `index`, it identifies the job."""
+    index: int = 0
+    id: str = ""
+    claim: str = ""
+    """The random name of the one supervisor that may run it."""
+    host: str = ""
+    started_at: float = 0.0
+    deadline: float = 0.0
+    end: End | None = None
+
+
+class Job(msgspec.Struct, kw_only=True, eq=False):
+    record: Record
+    spec: LaunchSpec | None = None
+    """None after a restart, until its plugin launches it again. It is dropped once the job has started."""
+    has_spec: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    ended: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    reason: str = ""
+    """Why it has not been submitted."""
+    changed_at: float = 0.0
+    """When it was admitted, submitted, claimed or reported, by the monotonic clock. Older rows of squeue are void."""
+    row: Row | None = None
+    adopted: bool = False
+    """An earlier server submitted it, and this one has not seen it in the queue yet."""
+    killed: str = ""
+    connection: asyncio.StreamWriter | None = None
+    received: int = 0
+    """The number of the supervisor's last message."""
+    usage: Point | None = None
+
+    @property
+    def title(self) -> str:
+        return f"Slurm job {self.record.id}" if self.record.id else "its Slurm job"
+
+    @property
+    def pending(self) -> bool:
+        """Submitted, and not started."""
+        return bool(self.record.name) and not self.record.claim and self.record.end is None
+
+    def status(self, notes: str = "", address: str = "") -> ProcessStatus:
+        """`notes` concern every job that waits. `address` is where jobs reach the server."""
+        record, end = self.record, self.record.end
+        facts = ProcessStatus(
+            state=ProcessState.RUNNING,
+            reason=f"running as {self.title} on {record.host}",
+            host=record.host,
+            started_at=_time(record.started_at),
+            deadline=_time(record.deadline),
+        )
+        if end is not None and self.ended.is_set():
+            return msgspec.structs.replace(
+                facts,
+                state=ProcessState.EXITED,
+                reason="",
+                ended_at=_time(end.ended_at),
+                exit_code=end.code,
+                signal=end.signal,
+                out_of_memory=end.out_of_memory,
+                killed=end.killed,
+                max_rss=end.max_rss,
+                cpu_seconds=end.cpu_seconds,
+                error=end.error,
+                refused=end.refused,
+            )
+        if record.claim:
+            suspended = self.row is not None and self.row.state == "SUSPENDED"
+            return msgspec.structs.replace(facts, reason=f"Slurm has suspended job {record.id}") if suspended else facts
+        if self.spec is None:
+            return ProcessStatus(state=ProcessState.UNKNOWN)
+        if self.row is not None and self.row.state == "RUNNING":
+            reason = f"{self.title} has started on {self.row.nodes}, and has yet to connect to {address}"
+        elif record.id:
+            reason = f"{self.title} is pending" + (f": {self.row.reason}" if self.row and self.row.reason else "")
+        else:
+            reason = self.reason or "submitting to Slurm"
+        return ProcessStatus(state=ProcessState.WAITING, reason=". ".join(filter(None, (reason, notes))))
+
+
+def refusal(code: str, message: str, now: float) -> End:
+    return End(ended_at=now, error=ErrorInfo(message, code, ErrorKind.USER), refused=True)
+
+
+def with_cause(job: Job, end: End, state: str, *, output: str = "", folder: str = "") -> End:
+    """`end` with the error that Slurm's `state` of the job means, which is empty if Slurm has forgotten it.
+    `output` is what the job has printed outside the task, to a file in `folder`."""
+    record, title, word = job.record, job.title, state.partition(" ")[0]
+    title += f" on {record.host}" if record.host else ""
+    tail = f"{LOG_TAIL}{output}" if output else ""
+    kind = ErrorKind.SYSTEM
+    if word == "OUT_OF_MEMORY" and record.claim:
+        return msgspec.structs.replace(end, out_of_memory=True)
+    if word == "PREEMPTED":
+        code, message = PREEMPTED, f"{title} was preempted"
+    elif word in ("NODE_FAIL", "BOOT_FAIL"):
+        code, message = "NodeFailure", f"the node of {title} failed"
+    elif word == "CANCELLED":
+        code, message = JOB_TERMINATED, f"{title} was cancelled{state.removeprefix(word)}"
+    elif word in ("TIMEOUT", "DEADLINE") and record.claim:
+        limit = f" of {format_minutes(record.minutes)}" if record.minutes else ""
+        code, message = TIME_LIMIT, f"{title} reached its time limit{limit}"
+        if not record.shared:
+            kind, message = ErrorKind.USER, f"{message}; raise --time of its queue, or the task's timeout"
+    elif not record.claim:
+        code = "JobFailedToStart"
+        hint = "" if output else f". It left no output; check that the nodes can write to {folder}"
+        message = f"{title} ended{f' as {word}' if word else ''} before it started the task{hint}{tail}"
+    elif end.terminated:
+        code, message = JOB_TERMINATED, f"{title} was terminated by SIGTERM"
+    elif end.signal is not None:
+        return end
+    else:
+        code, message = "JobLost", f"{title} ended{f' as {word}' if word else ''} without a result{tail}"
+    return msgspec.structs.replace(end, error=ErrorInfo(message, code, kind))
+
+
+def _time(seconds: float) -> dt.datetime | None:
+    return dt.datetime.fromtimestamp(seconds, dt.UTC) if seconds else None

@@ -1,0 +1,167 @@
+"""A Slurm cluster as a `Machine`. It assembles the table of jobs, the submitter, the poller and the listener."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from wingbeat.database.samples import Point
+from wingbeat.machine import LaunchError, LaunchSpec, ProcessState, ProcessStatus
+from wingbeat.machine.launch.confinement import Confinement
+from wingbeat.machine.protocol import impossible
+from wingbeat.resources import ActionId
+from wingbeat.scheduling.budget import Capacity, Queue
+from wingbeat.slurm.commands import Commands
+from wingbeat.slurm.environment import launch_request
+from wingbeat.slurm.files import JobFiles, Records
+from wingbeat.slurm.jobs import End, Record
+from wingbeat.slurm.listener import Listener
+from wingbeat.slurm.node import protocol
+from wingbeat.slurm.poller import Poller
+from wingbeat.slurm.site import Site
+from wingbeat.slurm.submitter import Submitter
+from wingbeat.slurm.table import JobTable
+from wingbeat.supervisor import cancel, supervise
+
+KILL_SECONDS = 5.0
+"""Beyond the grace period. After that, the job is left to scancel."""
+_DEADLOCK = (
+    "All {} running jobs of this server are waiting for other actions. If they hold what this job needs, that is a "
+    "deadlock: run parents on the server's node (no resources and no queue), or set WINGBEAT_SUSPEND_AFTER for them"
+)
+
+
+class SlurmMachine:
+    """See `Machine` in machine/protocol.py. Each launch needs a `LaunchSpec.job`. Raises OSError."""
+
+    def __init__(
+        self,
+        site: Site,
+        *,
+        state_dir: Path,
+        logs: Path,
+        host: str,
+        tls: ssl.SSLContext,
+        authority: str,
+        confinement: Confinement,
+        variables: Mapping[str, str],
+        priorities: Mapping[str, int],
+    ) -> None:
+        """It listens on `host`, with a certificate for `protocol.SERVER_NAME` that `authority` has signed.
+        `variables` are those that the server passes to every launch."""
+        self.site, self._host, self._tls, self._authority = site, host, tls, authority
+        self._confinement, self._variables = confinement, variables
+        self._records = Records(state_dir)
+        self._files = JobFiles(site.folder, self._records.identity.mark)
+        queues = {name: Queue(priority=priority) for name, priority in priorities.items()}
+        capacity = Capacity(cpus=site.max_jobs, memory=sys.maxsize, gpus=sys.maxsize, queues=queues)
+        self._table, commands = JobTable(self._records, capacity), Commands()
+        self.turns, self.budget = self._table.slots, self._table.budget
+        self._listener = Listener(self._table, self._records.identity.key, logs, self._request)
+        self._submitter = Submitter(self._table, commands, self._files, site.poll_interval)
+        self.poller = Poller(self._table, commands, self._files, site.poll_interval, self._listener.handle)
+        self.connect_worker = self._listener.worker
+        self._loops: list[asyncio.Task[None]] = []
+
+    async def start(self) -> None:
+        await self._table.load()
+        identity, listen = self._records.identity, partial(self._listener.start, self._host, tls=self._tls)
+        try:
+            identity.port = await listen(self.site.port or identity.port)
+        except OSError:
+            if self.site.port:
+                raise
+            identity.port = await listen(0)
+        self._records.save_identity(identity)
+        server = protocol.Server(
+            self.site.address, identity.port, identity.key, self._authority, self.site.connect_timeout
+        )
+        await asyncio.to_thread(self._files.announce, server._asdict())
+        self._loops = [supervise("Slurm submitter", self._submitter.run), supervise("Slurm poller", self.poller.run)]
+
+    async def stop(self, *, keep: bool = True) -> None:
+        """Jobs always outlive the server: they may have waited for days to start."""
+        self._listener.close()
+        await cancel(*self._loops)
+
+    async def tokens(self) -> list[str]:
+        return sorted(self._table.jobs)
+
+    async def launch(self, spec: LaunchSpec) -> None:
+        if why := impossible(spec.argv, {**spec.env, **spec.secret_env}):
+            raise LaunchError("InvalidCommand", f"It cannot be started: {why}.")
+        self._table.add(spec)
+
+    async def observe(self, token: str) -> ProcessStatus:
+        table = self._table
+        if (job := table.jobs.get(token)) is None:
+            return ProcessStatus(state=ProcessState.UNKNOWN)
+        notes = ""
+        if table.outage:
+            notes = f"Slurm does not answer: {table.outage}"
+        elif self.poller.only_parents and (job.reason or (job.row and job.row.reason)):
+            notes = _DEADLOCK.format(self.poller.only_parents)
+        status = job.status(notes, f"{self.site.address}:{self._records.identity.port}")
+        if table.budget.is_queued(token):
+            full = f"waiting to be submitted: the limit of {self.site.max_jobs} jobs (slurm_max_jobs) is reached"
+            return ProcessStatus(state=ProcessState.WAITING, reason=full)
+        return status
+
+    def placement(self, token: str) -> str:
+        """Its job and node, once it has started."""
+        job = self._table.jobs.get(token)
+        return f"{job.title} on {job.record.host}" if job and job.record.claim else ""
+
+    def had_memory_kill(self, token: str) -> bool:
+        return False  # Its supervisor relays nothing after one.
+
+    async def kill(self, token: str, *, why: str, grace: float = 5.0) -> None:
+        if (job := self._table.jobs.get(token)) is None or job.ended.is_set():
+            return
+        job.killed = why
+        if job.record.claim and job.record.end is None:
+            if job.connection is not None:
+                protocol.send(job.connection, op="terminate", why=why, grace=grace)
+            else:
+                self._table.cancel(job)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(job.ended.wait(), grace + KILL_SECONDS)
+        if not job.ended.is_set():
+            self._table.cancel(job)
+            await self._table.finish(job, End(ended_at=time.time(), killed=why))
+
+    async def forget(self, token: str, *, keep_work: bool = False) -> None:
+        await self.kill(token, why="superseded")  # It may be a pending job of an earlier server.
+        self._listener.forget(token)
+        if job := self._table.jobs.get(token):
+            self._table.remove(job)
+
+    async def no_redirects(self, interpreter: str, preload: tuple[str, ...] = ()) -> str:
+        return "jobs have no port redirection"
+
+    async def listening(self, token: str) -> list[int]:
+        return []
+
+    def set_waiting(self, action: ActionId, waiting: bool) -> None:
+        self._table.set_waiting(action, waiting)
+
+    def on_change(self, callback: Callable[[ActionId], None]) -> None:
+        self._table.callbacks.append(callback)
+
+    def usage(self) -> Iterator[tuple[Record, Point]]:
+        """The measurements that have arrived since the last call."""
+        for job in self._table.jobs.values():
+            if (point := job.usage) is not None:
+                job.usage = None
+                yield job.record, point
+
+    def _request(self, spec: LaunchSpec, hello: protocol.Hello) -> dict[str, Any]:
+        credential = self._confinement.variables(spec)
+        return launch_request(spec, hello, of_server=self._variables, credential=credential, marker=self._files.mark)

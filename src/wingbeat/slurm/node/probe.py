@@ -1,0 +1,68 @@
+"""The job of `wingbeat doctor`: prints what a task would find on a node."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import tempfile
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.machine.system import limits, seen
+
+REQUEST_FILE = "probe.json"
+PREFIX = "wingbeat-probe: "
+
+
+class Request(msgspec.Struct):
+    address: str
+    ports: list[int]
+    python: str
+    folders: list[str]
+
+
+class Report(msgspec.Struct):
+    """Each text is a problem, or empty."""
+
+    node: str
+    connection: str
+    python: str
+    folders: str
+    namespaces: str
+    limits_memory: bool
+    gpus: str
+    """Those that the job was given."""
+
+
+def report(folder: str) -> int:
+    request = msgspec.json.decode(Path(folder, REQUEST_FILE).read_bytes(), type=Request)
+    found = Report(
+        node=os.environ.get("SLURMD_NODENAME") or socket.gethostname(),
+        connection=next(filter(None, (_connection(request.address, port) for port in request.ports)), ""),
+        python=_python(request.python),
+        folders=", ".join(each for each in request.folders if not os.access(each, os.W_OK)),
+        namespaces=seen.mount_problem(seen.AT_THE_TOP, tempfile.gettempdir()),
+        limits_memory="/step_" in str(limits.own_events()),
+        gpus=os.environ.get("CUDA_VISIBLE_DEVICES", ""),
+    )
+    print(PREFIX + json.dumps(msgspec.to_builtins(found)), flush=True)
+    return 0
+
+
+def _connection(address: str, port: int) -> str:
+    try:
+        socket.create_connection((address, port), timeout=10).close()
+    except OSError as error:
+        return f"{address}:{port}: {error}"
+    return ""
+
+
+def _python(interpreter: str) -> str:
+    try:
+        done = subprocess.run([interpreter, "-c", "import flyte"], capture_output=True, text=True, errors="replace")
+    except OSError as error:
+        return str(error)
+    return (done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}") if done.returncode else ""

@@ -1,0 +1,71 @@
+"""The protocol between a job's supervisor and the server. Running jobs outlive upgrades, so it must stay compatible.
+
+The supervisor connects with TLS and sends the server's key, then one JSON object per line, first a `Hello`.
+
+    <- launch     request: as for a zygote; only to the supervisor that holds the claim
+    <- exit       why: it must not run, or no longer
+    <- terminate  why, grace
+    <- received   number: messages up to it need not be sent again
+    -> log        number, path, limit, data: lines in the format of a log file, as Latin-1
+    -> exit       number, exit
+    -> no_namespaces  number, problem: it cannot mount the task's file secrets
+    -> usage      cpus, memory
+
+After a `Hello` with `worker`, the connection carries the protocol of sdk/reusable/server.py instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+from typing import Any, NamedTuple
+
+import msgspec
+
+VERSION = 1
+SERVER_NAME = "wingbeat-jobs"
+SERVER_FILE = "server.json"
+OUTPUT, RESULT, WORK = ".out", ".result", ".work"
+TMP = "tmp"
+MAX_MESSAGE = 1 << 26
+_KEEP_ALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 60_000}
+
+
+class Server(NamedTuple):
+    """The content of `SERVER_FILE`."""
+
+    address: str
+    port: int
+    key: str
+    authority: str
+    connect_timeout: float
+
+
+class Hello(msgspec.Struct, kw_only=True):
+    protocol: int = VERSION
+    name: str
+    index: int
+    claim: str
+    id: str
+    host: str
+    folder: str
+    """Private, and removed when the job ends."""
+    elapsed: float = 0.0
+    """Seconds since the job started."""
+    started: bool = False
+    worker: bool = False
+    environ: dict[str, str] = {}
+
+
+def send(writer: asyncio.StreamWriter, **message: Any) -> None:
+    if not writer.is_closing():
+        writer.write(json.dumps(message).encode() + b"\n")
+
+
+def keep_alive(writer: asyncio.StreamWriter) -> None:
+    """Notice within about a minute that the other host is gone."""
+    connection = writer.get_extra_info("socket")
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in _KEEP_ALIVE.items():
+        connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -1,0 +1,255 @@
+"""The process in each job: claims a launch from the server, runs it, and reports its output, usage and end."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import signal
+import socket
+import sys
+import tempfile
+import time
+from collections.abc import Coroutine
+from pathlib import Path
+from typing import Any
+
+from wingbeat.machine.forkserver.child import SECRETS_FOLDER
+from wingbeat.machine.forkserver.monitor import Child
+from wingbeat.machine.system import host, limits, seen
+from wingbeat.machine.system.kill import Killer
+from wingbeat.machine.system.processes import Root
+from wingbeat.sdk.removal import remove_tree
+from wingbeat.slurm.node import protocol
+from wingbeat.slurm.node.link import Link
+from wingbeat.slurm.node.task import Task
+
+TICK_SECONDS = 0.25
+USAGE_SECONDS = 5.0
+DELIVERY_SECONDS = 10.0
+"""How long a finished job keeps its allocation for the server. Then it leaves its result in a file."""
+ORPHAN_SECONDS = 600.0
+"""An idle reusable worker exits after this long without a server."""
+_LONGEST_FOLDER = 80
+"""Bytes. It may hold a Unix socket."""
+
+
+class JobSupervisor:
+    def __init__(self, jobs: Path, name: str, index: int, folder: str, elapsed: float) -> None:
+        array = os.environ.get("SLURM_ARRAY_JOB_ID")
+        self._hello = protocol.Hello(
+            name=name,
+            index=index,
+            claim=os.urandom(16).hex(),
+            id=f"{array}_{index}" if array else os.environ.get("SLURM_JOB_ID", ""),
+            host=os.environ.get("SLURMD_NODENAME") or socket.gethostname(),
+            folder=folder,
+        )
+        self._result = jobs / f"{name}.{index}{protocol.RESULT}"
+        self._began = time.monotonic() - elapsed
+        self._link = Link(jobs, self._greeting, self._handle)
+        self._task = Task(self._link, lambda _: self._done.set())
+        self._request: dict[str, Any] = {}
+        self._child: Child | None = None
+        self._done = asyncio.Event()
+        self._background: set[asyncio.Task[None]] = set()
+        self._terminated = self._dismissed = self._out_of_memory = False
+        # Without a cgroup of the job's own, the counter would include other jobs.
+        events = limits.own_events()
+        self._memory_events = events if events and "/step_" in str(events) else None
+        self._memory_kills = limits.oom_kills(self._memory_events)
+
+    async def run(self) -> int:
+        loop = asyncio.get_running_loop()
+        host.become_subreaper()
+        wake, _ = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        loop.add_signal_handler(signal.SIGCHLD, self._task.woken, wake)
+        loop.add_signal_handler(signal.SIGTERM, self._on_sigterm)
+        for number in (signal.SIGUSR1, signal.SIGUSR2):  # for sbatch's --signal
+            loop.add_signal_handler(number, self._forward, number)
+        self._spawn(self._link.run())
+        self._spawn(self._watch())
+        await self._done.wait()
+        if (child := self._child) is not None and child.exit is not None:
+            if child.exit["strays"]:
+                await self._end_tree(0.0)
+                self._task.pump(child, rounds=1 << 12)
+            child.log.close()
+            facts = {"out_of_memory": self._had_memory_kill(), "terminated": self._terminated}
+            self._link.post(event="exit", exit=child.exit | facts)
+        if self._link.undelivered() and not self._dismissed:
+            await self._deliver()
+        return 1 if child is None or child.exit is None or child.exit["code"] != 0 else 0
+
+    async def _deliver(self) -> None:
+        if self._terminated and self._link.seconds_alone:  # SIGKILL follows soon.
+            return self._link.save(self._result)
+        try:
+            await asyncio.wait_for(self._link.delivered.wait(), DELIVERY_SECONDS)
+        except TimeoutError:
+            self._link.save(self._result)
+        return None
+
+    def _greeting(self) -> protocol.Hello:
+        hello, started = self._hello, bool(self._request)
+        text = {name: value for name, value in os.environ.items() if _is_utf8(name + value)}
+        hello.started, hello.elapsed, hello.environ = started, time.monotonic() - self._began, {} if started else text
+        return hello
+
+    def _handle(self, message: dict[str, Any]) -> None:
+        if message["op"] == "launch" and not self._request and not self._done.is_set():
+            self._request = message["request"]
+            try:
+                self._launch(self._request)
+            except Exception as error:
+                self._give_up(f"the task cannot be started: {error!r}")
+        elif message["op"] == "terminate":
+            self._terminate(f"terminating: {message['why']}", message["grace"])
+        elif message["op"] == "exit":
+            self._dismissed = True
+            self._link.delivered.set()
+            self._give_up(message["why"])
+
+    def _launch(self, request: dict[str, Any]) -> None:
+        root, folder = self._hello.folder, Path(request["folder"])
+        for each in (folder, Path(root, protocol.TMP)):
+            each.mkdir(mode=0o700)
+        if request["secret_files"] and (problem := seen.mount_problem(SECRETS_FOLDER, root)):
+            self._link.post(event="no_namespaces", problem=problem)
+            self._done.set()
+            return
+        if request["view"] and seen.mount_problem(seen.AT_THE_TOP, root):
+            request["view"] = []
+        if request["files"]:
+            from wingbeat.machine.launch.copying import lay_files
+
+            lay_files(folder / "work", request["files"])
+        self._task.do_launch(request)
+        self._child = self._task.children[request["token"]]
+        self._child.log.note(f"in Slurm job {self._hello.id} on {self._hello.host}")
+        self._spawn(self._read_output())
+        if request["socket"]:
+            self._spawn(self._relay_worker(request["socket"]))
+
+    def _give_up(self, why: str) -> None:
+        print(f"wingbeat: {why}", file=sys.stderr, flush=True)
+        if self._child is None:
+            self._done.set()
+        else:
+            self._terminate(f"terminating: {why}", 5.0)
+
+    def _on_sigterm(self) -> None:
+        """Slurm sends SIGKILL after its own grace period, all of which the task may use."""
+        if not self._terminated:
+            self._terminated = True
+            if self._child is None:
+                self._done.set()
+            self._terminate("terminating: the job got SIGTERM", math.inf)
+
+    def _forward(self, number: int) -> None:
+        if self._child is not None and not self._child.exited:
+            os.kill(self._child.pid, number)
+
+    def _terminate(self, note: str, grace: float) -> None:
+        if self._child is not None and not self._child.exited:
+            self._child.log.note(note)
+            self._spawn(self._end_tree(grace))
+
+    async def _end_tree(self, grace: float) -> None:
+        await Killer(self._request["marker"]).end(self._root(), grace=grace)
+
+    def _root(self) -> Root:
+        assert self._child is not None
+        return Root(token=self._child.token, pid=self._child.pid, start=self._child.start)
+
+    def _had_memory_kill(self) -> bool:
+        if not self._out_of_memory and limits.oom_kills(self._memory_events) > self._memory_kills:
+            self._out_of_memory = True
+            self._terminate("killed: out of memory", 0.0)
+        return self._out_of_memory
+
+    async def _read_output(self) -> None:
+        """A task that prints faster than the server stores it blocks on its pipe."""
+        loop, readable, descriptor = asyncio.get_running_loop(), asyncio.Event(), self._task.selector.fileno()
+        while True:
+            loop.add_reader(descriptor, readable.set)
+            await readable.wait()
+            loop.remove_reader(descriptor)
+            readable.clear()
+            self._task.poll()
+            while self._link.busy:  # noqa: ASYNC110 (either an answer or a lost connection ends it)
+                await asyncio.sleep(0.01)
+
+    async def _watch(self) -> None:
+        link, measured, spent = self._link, time.monotonic(), 0.0
+        while not self._done.is_set():
+            await asyncio.sleep(TICK_SECONDS)
+            now, child = time.monotonic(), self._child
+            if child is None:
+                measured = now
+                if link.seconds_alone > link.server.connect_timeout and not self._request:
+                    self._give_up(
+                        f"{self._hello.host} cannot reach the server at {link.server.address}:{link.server.port}: "
+                        f"{link.problem}. Set slurm_address and slurm_port to what the nodes can reach"
+                    )
+                continue
+            child.log.flush(now)
+            self._had_memory_kill()
+            if self._request["socket"] and link.seconds_alone > ORPHAN_SECONDS and not getattr(child.log, "logs", ()):
+                self._terminate("terminated because no server reconnected", 0.0)
+            if now - measured >= USAGE_SECONDS and not link.seconds_alone:
+                from wingbeat.machine.system.usage import measure
+
+                for usage in (await asyncio.to_thread(measure, self._request["marker"], [self._root()])).values():
+                    cpus, spent = max(usage.cpu_seconds - spent, 0) / (now - measured), usage.cpu_seconds
+                    link.tell(event="usage", cpus=cpus, memory=usage.memory)
+                measured = now
+
+    async def _relay_worker(self, path: str) -> None:
+        """Connect the reusable worker's socket to the server, again whenever that breaks."""
+        while True:
+            with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+                if not self._link.seconds_alone:
+                    from_worker, to_worker = await asyncio.open_unix_connection(path)
+                    stack.callback(to_worker.close)
+                    from_server, to_server = await self._link.connect(worker=True)
+                    stack.callback(to_server.close)
+                    await asyncio.gather(self._copy(from_worker, to_server), self._copy(from_server, to_worker))
+            await asyncio.sleep(0.05)
+
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            # An action must not succeed after one of its subprocesses was killed.
+            while (data := await reader.read(1 << 16)) and not self._had_memory_kill():
+                self._task.poll()  # Its log comes before its result.
+                writer.write(data)
+                await writer.drain()
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._background.add(task)
+        task.add_done_callback(self._background.discard)
+
+
+def supervise(jobs: str, name: str, elapsed: float, *, shared_folder: bool) -> int:
+    index = int(os.environ.get("SLURM_ARRAY_TASK_ID", "0"))
+    if shared_folder:
+        work = Path(jobs, f"{name}.{index}{protocol.WORK}")
+        work.mkdir(mode=0o700, exist_ok=True)
+        parent = str(work)
+    else:
+        parent = tempfile.gettempdir() if len(os.fsencode(tempfile.gettempdir())) < _LONGEST_FOLDER else "/tmp"
+    folder = tempfile.mkdtemp(prefix="wb-", dir=parent)
+
+    async def main() -> int:
+        return await JobSupervisor(Path(jobs), name, index, folder, elapsed).run()
+
+    try:
+        return asyncio.run(main())
+    finally:
+        remove_tree(folder)
+
+
+def _is_utf8(text: str) -> bool:
+    return not any("\ud800" <= character <= "\udfff" for character in text)

@@ -1,0 +1,139 @@
+"""Parses, fills in and merges sbatch options. Pure."""
+
+from __future__ import annotations
+
+import math
+import re
+import shlex
+from collections.abc import Iterable, Mapping
+
+Options = dict[str, str | None]
+"""By long name. None is a flag, and an empty value omits the option."""
+
+PLACEHOLDERS = ("cpus", "memory", "memory_per_cpu", "gpus")
+OWNED = ("job-name", "output", "error", "chdir")
+"""Set by the server. A batch script's own are dropped."""
+_UNSUPPORTED = ("array", "clusters", "wrap", "uid", "gid", "input", "parsable", "quiet", "test-only", "wait")
+_SHORT = {
+    "A": "account",
+    "a": "array",
+    "B": "extra-node-info",
+    "b": "begin",
+    "C": "constraint",
+    "c": "cpus-per-task",
+    "D": "chdir",
+    "d": "dependency",
+    "e": "error",
+    "F": "nodefile",
+    "G": "gpus",
+    "H": "hold",
+    "i": "input",
+    "J": "job-name",
+    "k": "no-kill",
+    "L": "licenses",
+    "M": "clusters",
+    "m": "distribution",
+    "N": "nodes",
+    "n": "ntasks",
+    "O": "overcommit",
+    "o": "output",
+    "p": "partition",
+    "Q": "quiet",
+    "q": "qos",
+    "S": "core-spec",
+    "s": "oversubscribe",
+    "t": "time",
+    "v": "verbose",
+    "W": "wait",
+    "w": "nodelist",
+    "x": "exclude",
+}
+_EXCLUSIVE = ({"mem", "mem-per-cpu", "mem-per-gpu"}, {"cpus-per-task", "cpus-per-gpu"}, {"requeue", "no-requeue"})
+_PLACEHOLDER = re.compile(r"\{(\w*)\}")
+_TIME = re.compile(r"(?:([0-9]{1,5})-)?([0-9]{1,8})(?::([0-9]{1,4}))?(?::([0-9]{1,4}))?")
+
+
+def parse(text: str, *, dropped: Iterable[str] = ()) -> Options:
+    """Options as on a command line or in `#SBATCH` lines, without those that are `dropped`. Raises ValueError."""
+    options: Options = {}
+    name = ""
+    for word in shlex.split(text, comments=True):
+        if name and not word.startswith("-"):
+            options[name], name = word, ""
+        elif match := re.fullmatch(r"--([a-z][-a-z0-9_]*)(?:=(.*))?|-([A-Za-z])(.+)?", word, re.DOTALL):
+            if not (name := match[1] or _SHORT.get(match[3], "")):
+                raise ValueError(f"sbatch has no option -{match[3]}")
+            options[name] = match[2] if match[1] else match[4]
+            name = name if options[name] is None else ""
+        else:
+            raise ValueError(f"{word[:100]!r} is not an sbatch option; write it as --NAME=VALUE")
+    return checked({name: value for name, value in options.items() if name not in dropped})
+
+
+def checked(options: Options) -> Options:
+    """Raises ValueError for options that would break the tracking of the job."""
+    for name, value in options.items():
+        if not re.fullmatch(r"[a-z][-a-z0-9_]*", name) or "\0" in (value or ""):
+            raise ValueError(f"{name[:100]!r} is not a valid sbatch option")
+        # sbatch accepts abbreviations.
+        if full := next((each for each in (*OWNED, *_UNSUPPORTED) if each.startswith(name)), ""):
+            advice = "call the task many times, and they are submitted as an array" if full == "array" else "remove it"
+            raise ValueError(f"--{full} cannot be set, because Wingbeat submits and tracks the job; {advice}")
+    if time := options.get("time"):
+        parse_minutes(time)
+    return options
+
+
+def check_placeholders(options: Options) -> None:
+    """Raises ValueError."""
+    for name, value in options.items():
+        if unknown := [each for each in _PLACEHOLDER.findall(value or "") if each not in PLACEHOLDERS]:
+            known = ", ".join(f"{{{each}}}" for each in PLACEHOLDERS)
+            raise ValueError(f"--{name} has the unknown placeholder {{{unknown[0]}}}; use {known}")
+
+
+def fill(options: Options, amounts: Mapping[str, int]) -> Options:
+    """Replace the placeholders. An option is left out if the task does not request what it names."""
+    return {
+        name: value and _PLACEHOLDER.sub(lambda match: str(amounts[match[1]]), value)
+        for name, value in options.items()
+        if all(amounts.get(each) for each in _PLACEHOLDER.findall(value or ""))
+    }
+
+
+def merge(*layers: Options) -> Options:
+    """A later option replaces the same one, and those that Slurm refuses beside it. `--gres` merges by resource."""
+    merged: Options = {}
+    for layer in layers:
+        for name, value in layer.items():
+            earlier = merged.pop(name, None)
+            if value != "":
+                for other in (other for group in _EXCLUSIVE if name in group for other in group):
+                    merged.pop(other, None)
+            if name == "gres" and value and earlier:
+                value = ",".join({each.partition(":")[0]: each for each in f"{earlier},{value}".split(",")}.values())
+            merged[name] = value
+    return merged
+
+
+def words(options: Options) -> tuple[str, ...]:
+    return tuple(
+        f"--{name}" if value is None else f"--{name}={value}" for name, value in options.items() if value != ""
+    )
+
+
+def parse_minutes(text: str) -> int:
+    """A Slurm time limit, rounded up; 0 if it is unlimited. Raises ValueError."""
+    if text.lower() in ("infinite", "unlimited", "-1"):
+        return 0
+    if (match := _TIME.fullmatch(text)) is None:
+        raise ValueError(f"--time={text[:50]} is not a Slurm time limit, such as 30 (minutes), 4:00:00 or 2-00:00:00")
+    days, first, second, third = (int(part or 0) for part in match.groups())
+    if match[1] is None and match[4] is None:
+        return first + math.ceil(second / 60)
+    return (days * 24 + first) * 60 + second + math.ceil(third / 60)
+
+
+def format_minutes(minutes: int) -> str:
+    days, hours = divmod(minutes // 60, 24)
+    return f"{f'{days}-' if days else ''}{hours:02}:{minutes % 60:02}:00"

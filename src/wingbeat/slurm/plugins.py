@@ -1,0 +1,108 @@
+"""The plugins of one machine, run on `SlurmMachine` for the tasks of Slurm queues."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+from flyteidl2.core.tasks_pb2 import TaskTemplate
+
+from wingbeat.engine import task_facts
+from wingbeat.execution import TaskExecutionContext
+from wingbeat.images.resolve import BUILDER
+from wingbeat.machine import LaunchError, LaunchSpec
+from wingbeat.machine.protocol import BatchJob
+from wingbeat.plugins.protocol import PermanentPluginError, Plugin, Transition
+from wingbeat.resources import Reason, TaskAction
+from wingbeat.resources.taskaction import ANNOTATION_QUEUE
+from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, config_of, script_launch, text_of, with_command
+from wingbeat.slurm.machine import SlurmMachine
+from wingbeat.slurm.site import Demand
+from wingbeat.storage import Storage
+
+_PLACEMENT = "slurm"
+"""Marks a plugin state as this back end's. Its value is the job and node that an event has named."""
+
+
+class OnSlurm:
+    """Takes over the actions of Slurm queues from the plugin with the id of `inner`, and serves `task_types`."""
+
+    lookahead = 256
+
+    def __init__(self, inner: Plugin, machine: SlurmMachine, task_types: Iterable[str] = ()) -> None:
+        self.id, self.alternative_to = f"slurm-{inner.id}", inner.id
+        self.state_version = inner.state_version
+        self.task_types = tuple(task_types)
+        self._inner, self._machine = inner, machine
+
+    def accepts(self, action: TaskAction, state: dict[str, Any] | None) -> bool:
+        if state is not None:
+            return _PLACEMENT in state
+        on_slurm = action.metadata.annotations.get(ANNOTATION_QUEUE, "") in self._machine.site.queues
+        return on_slurm and not _is_build(action.spec.task_template)
+
+    async def handle(self, context: TaskExecutionContext) -> Transition:
+        transition = await self._inner.handle(with_command(context))
+        before, reasons = context.state or {}, transition.reasons
+        if context.state is None and (config := config_of(context.template)) and (ignored := config.ignored()):
+            message = f"ignored, because the job runs in the image's environment and not in a container: {ignored}"
+            reasons += (Reason(message, context.now, warning=True),)
+        if not (state := before if transition.state is None else transition.state):
+            return transition
+        placement = self._machine.placement(state.get("replica") or state.get("token", ""))
+        if placement and placement != before.get(_PLACEMENT):
+            reasons = (Reason(f"started in {placement}", transition.occurred_at or context.now), *reasons)
+        # A job does not end when the server's node restarts.
+        state = {name: value for name, value in state.items() if name != "boot"}
+        state[_PLACEMENT] = placement or before.get(_PLACEMENT, "")
+        return msgspec.structs.replace(transition, state=None if state == before else state, reasons=reasons)
+
+    async def abort(self, context: TaskExecutionContext) -> None:
+        await self._inner.abort(context)
+
+    async def finalize(self, context: TaskExecutionContext) -> None:
+        await self._inner.finalize(context)
+
+
+async def as_job(
+    machine: SlurmMachine, storage: Storage, context: TaskExecutionContext, spec: LaunchSpec
+) -> LaunchSpec:
+    """For `ProcessSettings.adapt`."""
+    template, site, config = context.template, machine.site, config_of(context.template)
+    reusable, interruptible = template.type == "actor", context.action.spec.interruptible
+    demand = Demand(
+        queue=context.queue,
+        cpus=spec.threads,
+        memory=spec.memory and max(spec.memory, spec.memory_limit),  # Slurm's one figure is both.
+        gpus=spec.gpus,
+        device=template.extended_resources.gpu_accelerator.device,
+        interruptible=template.metadata.interruptible if interruptible is None else interruptible,
+        timeout=0.0 if reusable else task_facts(context.action.spec.task_template).max_runtime,
+        own=config.options() if config else None,
+    )
+    try:
+        options, minutes = site.job_options(demand, machine.poller.partitions)
+    except LaunchError as error:
+        raise PermanentPluginError(error.code, error.message) from None
+    label = template.id.name.partition(".")[0] if reusable else template.id.name
+    job = BatchJob(
+        name=re.sub(r"[^A-Za-z0-9_.]", "_", label)[-40:] or "task",
+        options=sbatch.words(options),
+        setup="\n".join(filter(None, [site.setup, *(config.setup if config else ())])),
+        step_options=None if template.type == BATCH_SCRIPT else config.step_options if config else (),
+        minutes=minutes,
+    )
+    if config is not None:
+        spec = msgspec.structs.replace(spec, env=spec.env | {name: text_of(x) for name, x in config.env.items()})
+        spec = await script_launch(storage, context, config, spec) if template.type == BATCH_SCRIPT else spec
+    return msgspec.structs.replace(spec, job=job)
+
+
+@lru_cache(maxsize=512)
+def _is_build(template: bytes) -> bool:
+    """Images are built on the server's node, since others may have no internet."""
+    return BUILDER.encode() in template and TaskTemplate.FromString(template).container.image == BUILDER

@@ -1,0 +1,165 @@
+"""The server, the controller and the network fail."""
+
+import contextlib
+import re
+
+import pytest
+from tests.support.waiting import until
+
+from wingbeat.crashpoints import SLURM_POINTS
+
+from .conftest import calls, events, lines, nodes_taken, says, serving, started
+
+
+@pytest.fixture
+def server(cluster):
+    with serving(cluster) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def stopped(cluster):
+    with serving(cluster, start=False) as server:
+        yield server
+
+
+@contextlib.contextmanager
+def controller_hangs(cluster):
+    cluster.shell("kill -STOP $(cat /run/slurmctld.pid)", "root@head")
+    try:
+        yield
+    finally:
+        cluster.shell("kill -CONT $(cat /run/slurmctld.pid)", "root@head")
+
+
+def ran_once(server, run, gate):
+    done = server.finish(run)
+    assert (done["phase"], done["root"]["attempts"]) == ("SUCCEEDED", 1), done["root"]
+    assert len(lines(server, f"{gate}.starts")) == 1 and "system failure" not in events(done)
+    log = server.logs(run)
+    assert (log.count("before the gate"), log.count("after the gate")) == (1, 1), log
+    until(lambda: not server.cluster.jobs(), 60, server.cluster.jobs, interval=0.5)
+    return done
+
+
+@pytest.mark.parametrize("point", SLURM_POINTS)
+def test_a_task_runs_once_whenever_the_server_is_killed(stopped, point):
+    server = stopped
+    (server.home / point).touch()
+    server.up(WINGBEAT_CRASH_AT=point)
+    try:
+        run = server.start("jobs", "waits", "--gate", f"{server.project}/{point}")
+        until(lambda: not server.is_up(), 60, server.log_tail, interval=0.3)
+        server.up()
+        ran_once(server, run, point)
+    finally:
+        server.stop()
+
+
+def test_jobs_outlive_the_server_whether_they_run_end_or_wait_meanwhile(server, cluster):
+    gates = ("ends", "runs")
+    ends, runs = (server.start("jobs", "waits", "--gate", f"{server.project}/{gate}") for gate in gates)
+    ended_job, _ = (started(server, gate) for gate in gates)
+    cluster.shell("scontrol update PartitionName=main State=DOWN", "root@head")
+    try:
+        waits = server.start("jobs", "waits", "--gate", f"{server.project}/waits")
+        (pending,) = until(lambda: cluster.jobs("PD"), 30, server.log_tail)
+        server.close()
+        assert "Slurm jobs keep running (3)" in server.wingbeat("stop").out
+        (server.home / "ends").touch()
+        until(lambda: ended_job not in [job["id"] for job in cluster.jobs()], 60, cluster.jobs, interval=0.5)
+        server.up("--slurm-port", "7999")
+        says(server, waits, f"Slurm job {pending['id']} is pending: PartitionDown")
+    finally:
+        cluster.shell("scontrol update PartitionName=main State=UP", "root@head")
+    assert started(server, "waits") == pending["id"]
+    for gate in ("runs", "waits"):
+        (server.home / gate).touch()
+    for run, gate in ((ends, "ends"), (runs, "runs"), (waits, "waits")):
+        ran_once(server, run, gate)
+    assert len(calls(server, "sbatch")) == 3
+
+
+def test_a_pilot_job_survives_a_killed_server(server):
+    run = server.start("jobs", "steady", "--seconds", "15")
+    until(lambda: len(server.actions(run)) > 3, 60, server.log_tail, interval=0.5)
+    server.kill()
+    server.up()
+    done = server.finish(run)
+    assert done["phase"] == "SUCCEEDED" and len(set(done["outputs"][0])) == 1, done["root"]
+
+
+def test_a_hanging_controller_costs_nothing_and_submits_nothing_twice(server, cluster):
+    running = server.start("jobs", "waits", "--gate", f"{server.project}/running")
+    started(server, "running")
+    with nodes_taken_except_one(cluster):
+        aborted = server.start("jobs", "parent", "--number", "1")
+        says(server, aborted, "is pending")
+        with controller_hangs(cluster):
+            new = server.start("jobs", "waits", "--gate", f"{server.project}/new")
+            assert "timed out" in says(server, new, "Slurm does not answer")
+            server.flyte("abort", "run", aborted)
+            (server.home / "running").touch()
+            assert server.finish(running)["phase"] == "SUCCEEDED"
+        until(lambda: not [job for job in cluster.jobs() if "parent" in job["name"]], 60, cluster.jobs, interval=0.5)
+    (server.home / "new").touch()
+    ran_once(server, new, "new")
+
+
+@contextlib.contextmanager
+def nodes_taken_except_one(cluster):
+    """Beside a running task, no node has all of its CPUs free."""
+    job = cluster.shell("sbatch --parsable -N2 -n2 --wrap 'sleep 600'", "user2@login").strip()
+    try:
+        until(lambda: job in [each["id"] for each in cluster.jobs("R")], 60, cluster.jobs, interval=0.5)
+        yield
+    finally:
+        cluster.shell(f"scancel {job}", "user2@login")
+
+
+def test_a_duplicate_of_a_job_loses_the_claim(server, cluster):
+    twice = (
+        '#!/bin/bash\nscript=$(cat)\n/usr/bin/sbatch "$@" <<<"$script" >/dev/null\n/usr/bin/sbatch "$@" <<<"$script"\n'
+    )
+    cluster.write(f"{server.project}/bin/sbatch", twice, 0o755)
+    run = server.start("jobs", "waits", "--gate", f"{server.project}/twice")
+    job = started(server, "twice")
+    until(lambda: [each["id"] for each in cluster.jobs()] == [job], 30, cluster.jobs, interval=0.5)
+    (server.home / "twice").touch()
+    ran_once(server, run, "twice")
+
+
+def test_waiting_parents_do_not_count_toward_the_cap_on_jobs(cluster):
+    with serving(cluster, slurm_max_jobs=1) as server:
+        with nodes_taken(cluster):
+            run = server.start("jobs", "parent", "--number", "3")
+            says(server, run, "is pending")
+            other = server.start("jobs", "double", "--number", "1")
+            says(server, other, "the limit of 1 jobs (slurm_max_jobs)")
+            assert len(cluster.jobs("PD")) == 1
+        assert (server.finish(run)["outputs"], server.finish(other)["outputs"]) == ([6], [2])
+
+
+def test_an_address_that_nodes_cannot_reach_is_named_by_the_task_and_by_doctor(cluster):
+    with serving(
+        cluster, slurm_address="head", slurm_connect_timeout=1, max_system_failures=0, slurm_gpus={}
+    ) as server:
+        error = server.go("jobs", "double", "--number", "1")["root"]["error"]
+        assert re.search(r"node\d cannot reach the server at head:\d+.*slurm_address", error["message"]), error
+        report = server.wingbeat("doctor", check=False)
+        assert report.code == 1 and re.search(r"FAIL +probe job +node\d cannot reach head:7878", report.out), report
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"slurm_queues": {"cpu": "--partition=nowhere"}}, "slurm_queues: cpu: Slurm refuses .*invalid partition"),
+        ({"slurm_options": "--acount=lab"}, "unrecognized option '--acount=lab'"),
+        ({"slurm_options": "--account=other"}, "Invalid account"),
+        ({"slurm_queues": {"cpu": "--time=2:00:00"}}, "above the partition's limit of 01:00:00"),
+    ],
+)
+def test_a_wrong_setting_is_refused_at_start_up(cluster, settings, message):
+    with serving(cluster, start=False, **settings) as server:
+        refused = server.wingbeat("up", check=False)
+        assert refused.code == 1 and re.search(message, refused.flat) and "Traceback" not in refused.text, refused

@@ -1,0 +1,139 @@
+"""Job options, Slurm's texts and the settings, without a cluster."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from wingbeat.machine import LaunchError
+from wingbeat.server.config.settings import SettingsError, load_settings
+from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.commands import ArrayTooLarge, AtLimit, Refused, Row, Unreachable, classify, parse_rows
+from wingbeat.slurm.site import Demand, Partition, Site
+from wingbeat.storage.stale import first_stale
+
+PARTITIONS = {"": Partition(10, 60), "main": Partition(10, 60), "open": Partition(), "long": Partition(0, 600)}
+ALWAYS = {"no-requeue", "propagate", "export", "nodes", "ntasks"}
+
+
+def options_of(queue="", everywhere="", **demand):
+    gpus = {"A100 80G": sbatch.parse("-p long --gres=gpu:big:{gpus}"), "t4": sbatch.parse("--constraint=t4")}
+    queues, common = {"q": sbatch.parse(queue)}, sbatch.parse(everywhere)
+    site = Site(folder=Path("/shared"), address="login", queues=queues, options=common, gpus=gpus)
+    options, _ = site.job_options(Demand(queue="q", **demand), PARTITIONS)
+    return " ".join(sbatch.words({name: value for name, value in options.items() if name not in ALWAYS}))
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({}, "--time=00:10:00"),
+        ({"cpus": 2, "memory": 2**30 + 1}, "--cpus-per-task=2 --mem=1025M --time=00:10:00"),
+        ({"memory": 2**30, "everywhere": "--mem= --time="}, ""),
+        (
+            {"cpus": 4, "memory": 2**30, "queue": "--mem-per-cpu={memory_per_cpu}M -c 8 -t 5"},
+            "--mem-per-cpu=256M --cpus-per-task=8 --time=00:05:00",
+        ),
+        ({"queue": "--mem-per-cpu={memory_per_cpu}M", "everywhere": "--mem=1G"}, "--mem=1G --time=00:10:00"),
+        ({"queue": "-p open"}, "--partition=open --time=1-00:00:00"),
+        ({"queue": "-p open,long"}, "--partition=open,long --time=10:00:00"),
+        ({"queue": "--time=infinite -p open"}, "--time=infinite --partition=open"),
+        ({"timeout": 61}, "--time=00:04:00"),
+        ({"timeout": 3600}, "--time=01:00:00"),
+        ({"timeout": 3600, "queue": "--time=20"}, "--time=00:20:00"),
+        ({"gpus": 2, "queue": "--gres=tmp:9G,gpu:1"}, "--gres=tmp:9G,gpu:2 --time=00:10:00"),
+        ({"gpus": 2, "device": "nvidia-a100-80gb"}, "--partition=long --gres=gpu:big:2 --time=10:00:00"),
+        ({"gpus": 1, "device": "nvidia-tesla-t4"}, "--constraint=t4 --time=00:10:00"),
+        ({"own": {"comment": "{x}"}, "queue": "--comment 'a b'"}, "--comment={x} --time=00:10:00"),
+    ],
+)
+def test_the_options_of_a_job(given, expected):
+    assert options_of(**given) == expected
+
+
+def test_an_unmapped_gpu_type_is_refused():
+    with pytest.raises(LaunchError, match=r"mapped: A100 80G, t4.*`a100: --gres"):
+        options_of(gpus=1, device="nvidia-tesla-a100")
+
+
+@pytest.mark.parametrize(
+    "text", ["main", "-Z", "--array=1-3", "--arr 1", "-o x", "--wrap=id", "--time=4h", "--a='b", "--Bad", "--qos=a b"]
+)
+def test_options_that_cannot_work_are_refused(text):
+    with pytest.raises(ValueError, match=r"."):
+        sbatch.parse(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "minutes"),
+    [("90", 90), ("1:30", 2), ("2:00:01", 121), ("1-2", 1560), ("1-2:03", 1563), ("1-0:0:1", 1441), ("UNLIMITED", 0)],
+)
+def test_every_form_of_a_time_limit(text, minutes):
+    assert sbatch.parse_minutes(text) == minutes == sbatch.parse_minutes(sbatch.format_minutes(minutes))
+
+
+@pytest.mark.parametrize(
+    ("cause", "failure", "kind"),
+    [
+        ("", "Socket timed out on send/recv operation", Unreachable),
+        ("", "Unable to contact slurm controller (connect failure)", Unreachable),
+        ("AssocMaxSubmitJobLimit", "Job violates accounting/QOS policy (job submit limit, ...)", AtLimit),
+        ("", "Resource temporarily unavailable", AtLimit),
+        ("QOSMaxWallDurationPerJobLimit", "Job violates accounting/QOS policy (job submit limit, ...)", Refused),
+        ("", "Invalid job array specification", ArrayTooLarge),
+        ("If your connection timed out, call us", "Invalid account or account/partition combination", Refused),
+    ],
+)
+def test_what_a_failure_of_sbatch_means(cause, failure, kind):
+    error = classify(f"sbatch: error: {cause}\nsbatch: error: Batch job submission failed: {failure}\n")
+    assert type(error) is kind and failure in str(error)
+
+
+def test_rows_of_squeue_among_a_banner():
+    output = "a|b|c|d|e|f|g|\n7|N/A|RUNNING|2026-01-01T00:00:00|n1|None|x|\n8|3|PENDING|N/A||Nodes are DOWN, or|so|y|\n"
+    assert list(parse_rows(output)) == [
+        Row(id="7", name="x", index=0, state="RUNNING", nodes="n1", preempted=True),
+        Row(id="8_3", name="y", index=3, state="PENDING", reason="Nodes are DOWN, or|so"),
+    ]
+
+
+def settings_of(tmp_path, text, encoding="utf-8"):
+    (file := tmp_path / "wingbeat.yaml").write_bytes(f"slurm_folder: {tmp_path}/shared\r\n{text}".encode(encoding))
+    settings = load_settings({"data_dir": tmp_path / "data"}, file)
+    settings.check_slurm()
+    return settings
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_the_shared_folder_brings_the_defaults_of_a_login_node(tmp_path, encoding):
+    settings = settings_of(tmp_path, "cpus: 3\r\nslurm_queues:\r\n  cpu: -p a,b\r\n  plain:\r\n", encoding)
+    assert (settings.auth, settings.isolation, settings.cpus, settings.auto_preload) == (True, "host", 3, False)
+    assert settings.storage_folder.parent == settings.images_folder.parent == tmp_path / "shared"
+    assert settings.slurm_queues == ("cpu=-p a,b", "plain=") and list(settings.limits_by_queue) == ["cpu", "plain"]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("auth: false", "auth .* cannot be changed with Slurm"),
+        ("isolation: sandbox", "jobs do not run in sandboxes"),
+        ("images: podman", "cannot be changed with Slurm"),
+        ("slurm_default_queue: gpu", "'gpu', but slurm_queues has none"),
+        ("slurm_queues: [--partition=main]", "is not NAME=OPTIONS"),
+        ("slurm_queues: {cpu: {partition: main}}", "slurm_queues .* one value"),
+        ("slurm_address: http://login:1", "without scheme and port"),
+    ],
+)
+def test_settings_that_cannot_work_are_refused(tmp_path, text, message):
+    with pytest.raises(SettingsError, match=message):
+        settings_of(tmp_path, text)
+
+
+def test_a_path_is_stale_only_while_it_is_listed_and_cannot_be_opened(tmp_path, monkeypatch):
+    (tmp_path / "run").mkdir()
+    (tmp_path / "run/outputs.pb").touch()
+    uris = [f"{tmp_path}/run/error.pb", f"{tmp_path}/other/1", "s3://bucket/key", f"{tmp_path}/run/outputs.pb"]
+    assert first_stale(uris) == ""
+    lexists = os.path.lexists
+    monkeypatch.setattr(os.path, "lexists", lambda path: "run" not in Path(path).parts and lexists(path))
+    assert first_stale(uris) == f"{tmp_path}/run"

@@ -1,0 +1,47 @@
+"""A cluster without accounting, whose hosts cache missing names as NFS clients do."""
+
+import pytest
+from tests.support.waiting import until
+
+from .conftest import events, serving, started
+
+
+@pytest.fixture(scope="module")
+def server(stale_cluster):
+    with serving(stale_cluster, slurm_queues={"cpu": "--partition=main"}) as server:
+        yield server
+
+
+def gate(server, name):
+    """Its path past the caches, so that a task sees it at once."""
+    return f"/run/cluster/shared/{server.project.removeprefix('/srv/')}/{name}"
+
+
+def test_late_files_are_awaited_after_a_relaunch_and_after_a_task_that_stored_nothing(server, stale_cluster):
+    data = server.start("jobs", "data")
+    relaunched = server.start("jobs", "waits", "--gate", gate(server, "again"))
+    stale_cluster.shell(f"scancel --signal=KILL {started(server, 'again')}")
+    started(server, "again", 2)
+    (server.home / "again").touch()
+    done = server.finish(relaunched)
+    assert (done["phase"], done["root"]["attempts"]) == ("SUCCEEDED", 1), done["root"]
+    assert events(done).count("system failure") == 1 and "waiting for the shared file system" in events(done)
+    done = server.finish(data)
+    assert done["outputs"] and done["outputs"][0] == ["rows"] * 3, done["root"]
+
+
+def test_jobs_that_slurm_has_forgotten_are_decided_by_their_results(server, stale_cluster):
+    ends, killed = (server.start("jobs", "waits", "--gate", gate(server, name)) for name in ("ends", "killed"))
+    jobs = {name: started(server, name) for name in ("ends", "killed")}
+    server.kill()
+    (server.home / "ends").touch()
+    stale_cluster.shell(f"scancel --signal=KILL {jobs['killed']}")
+    until(lambda: not stale_cluster.jobs("all"), 180, lambda: stale_cluster.jobs("all"), interval=1)
+    (server.home / "killed").touch()
+    server.up()
+    done = server.finish(ends)
+    assert done["phase"] == "SUCCEEDED" and "system failure" not in events(done)
+    assert "after the gate" in server.logs(ends)
+    done = server.finish(killed)
+    assert (done["phase"], done["root"]["attempts"]) == ("SUCCEEDED", 1)
+    assert f"[JobLost] Slurm job {jobs['killed']}" in events(done)
