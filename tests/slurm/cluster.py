@@ -25,7 +25,7 @@ USER_ID = 61001
 _numbers = itertools.count(1)
 
 
-def _with_software(folder, *command):
+def with_software(folder, *command):
     """Runs it with `folder` at /mnt, as the hosts see it."""
     mounted = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /mnt && exec "$@"', folder]
     subprocess.run([*mounted, *command], check=True, cwd=ROOT, umask=0o022)
@@ -42,13 +42,13 @@ def prepare():
         if not (folder / "complete").exists():
             shutil.rmtree(software, ignore_errors=True)
             software.mkdir(mode=0o755)
-            _with_software(software, PYTHON, "-m", "venv", VENV)
+            with_software(software, PYTHON, "-m", "venv", VENV)
             resolve = [find_uv_bin(), "pip", "compile", "-q", "-p", PYTHON, "-c", "requirements.lock", "pyproject.toml"]
             pins = subprocess.run(resolve, cwd=ROOT, check=True, capture_output=True, text=True).stdout
             (software / "pins").write_text(pins)
-            _with_software(software, f"{VENV}/bin/pip", "wheel", "-q", "-w", WHEELS, "-r", "/mnt/pins", *EXTRAS)
+            with_software(software, f"{VENV}/bin/pip", "wheel", "-q", "-w", WHEELS, "-r", "/mnt/pins", *EXTRAS)
             install = [find_uv_bin(), "pip", "install", "-q", "--python", VENV, "--no-index", "-f", WHEELS]
-            _with_software(software, *install, "--compile-bytecode", "--link-mode=copy", "-r", "/mnt/pins", EXTRAS[0])
+            with_software(software, *install, "--compile-bytecode", "--link-mode=copy", "-r", "/mnt/pins", EXTRAS[0])
             (folder / "complete").touch()
     return packages, software
 
@@ -64,15 +64,16 @@ class Cluster:
         self.folder = Path(tempfile.mkdtemp(prefix="wingbeat-slurm-"))
         self._env = os.environ | self._variables | {"CLUSTER_DIR": str(self.folder), "CLUSTER_PACKAGES": str(packages)}
         try:
-            own, uv = self.folder / "software", find_uv_bin()
+            own = self.software = self.folder / "software"
+            uv = find_uv_bin()
             if subprocess.run(["cp", "-al", software, own], capture_output=True).returncode:
                 shutil.copytree(software, own, symlinks=True, dirs_exist_ok=True)
-            _with_software(own, uv, "build", "-q", "--wheel", "--out-dir", WHEELS)
+            with_software(own, uv, "build", "-q", "--wheel", "--out-dir", WHEELS)
             (self.wheel,) = (f"{WHEELS}/{each.name}" for each in own.glob("wheels/wingbeat-*.whl"))
-            _with_software(
+            with_software(
                 own, uv, "pip", "install", "-q", "--python", VENV, "--no-deps", "--link-mode=copy", self.wheel
             )
-            _with_software(own, "sh", "-c", f"{VENV}/bin/python -m compileall -q -j0 {VENV}/lib/*/*/wingbeat")
+            with_software(own, "sh", "-c", f"{VENV}/bin/python -m compileall -q -j0 {VENV}/lib/*/*/wingbeat")
             shutil.copy(READBACK, own)
             self.control("up")
         except BaseException:
@@ -132,6 +133,7 @@ class LoginServer(Server):
         self._reader, self.client_wrapper, self.env = None, (), dict(os.environ)
         self.variables = {
             "PATH": f"{self.project}/bin:{VENV}/bin:/usr/bin",
+            "HOME": self.project,  # The client caches its uploads by endpoint, which all servers here share.
             "WINGBEAT_CONFIG": f"{self.project}/wingbeat.yaml",
             "UV_NO_INDEX": "1",
             "UV_OFFLINE": "1",
@@ -175,6 +177,9 @@ class LoginServer(Server):
 
     def readback_command(self):
         return self._command("python", f"/mnt/{READBACK.name}", f"{self.data_dir}/flyte.yaml")
+
+    def log_tail(self):
+        return "\n".join([line[:300] for line in self.log().splitlines() if not line.startswith("  ")][-12:])
 
     def why(self, run):
         return self.wingbeat("why", run, check=False).flat

@@ -40,7 +40,7 @@ def pytest_collection_modifyitems(items):
 @contextlib.contextmanager
 def serving(cluster, start=True, **settings):
     server = LoginServer(cluster, SETTINGS | settings)
-    cluster.write("/srv/user1/.bash_profile", PROFILE)
+    cluster.write(f"{server.project}/.bash_profile", PROFILE)
     for name in ("sbatch", "squeue", "scancel", "sacct", "sinfo"):
         cluster.write(f"{server.project}/bin/{name}", WRAPPER, 0o755)
     try:

@@ -129,6 +129,13 @@ def test_settings_that_cannot_work_are_refused(tmp_path, text, message):
         settings_of(tmp_path, text)
 
 
+def test_the_data_of_earlier_runs_is_not_left_behind_silently(tmp_path):
+    (tmp_path / "data/storage/runs").mkdir(parents=True)
+    with pytest.raises(SettingsError, match="earlier runs have their data in"):
+        settings_of(tmp_path, "")
+    assert settings_of(tmp_path, f"storage: {tmp_path}/data/storage").storage_folder == tmp_path / "data/storage"
+
+
 def test_a_path_is_stale_only_while_it_is_listed_and_cannot_be_opened(tmp_path, monkeypatch):
     (tmp_path / "run").mkdir()
     (tmp_path / "run/outputs.pb").touch()

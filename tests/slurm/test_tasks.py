@@ -28,6 +28,14 @@ def server(cluster):
         yield server
 
 
+@pytest.fixture(autouse=True)
+def _a_failed_test_leaves_no_jobs(server, cluster):
+    yield
+    if cluster.jobs("PD,R"):
+        for run in server.ask("runs", in_phase=["queued", "waiting_for_resources", "running"]):
+            server.flyte("abort", "run", run, check=False)
+
+
 def succeeded(done):
     assert done["phase"] == "SUCCEEDED", done["root"]
     return done["outputs"]
@@ -77,7 +85,7 @@ def test_logs_and_usage_are_live_and_other_users_see_no_secret(server, cluster):
     run = server.start("jobs", "holds_secret", "--gate", f"{server.project}/secret")
     log = server.data / f"logs/local/default/development/{run}/a0/1.log"
     until(lambda: log.exists() and "the token is *** at" in log.read_text(), 60, server.log_tail)
-    assert re.search(r"running as Slurm job \d+ on node\d", server.why(run))
+    assert re.search(r"started in Slurm job \d+ on node\d", server.why(run))
     (job,) = cluster.jobs("R")
     look = (
         f"squeue -o %all; sacct -a -o ALL%500; sacct -a -B -j {job['id']}; scontrol show job; ps axeww; "
@@ -122,7 +130,7 @@ def test_a_submit_limit_delays_a_fan_out_and_fails_nothing(server):
 
 
 def test_a_timeout_is_the_engines_and_sends_one_sigterm(server, cluster):
-    assert "MAX_RUNTIME" in succeeded(server.go("jobs", "times_out", "--gate", f"{server.project}/late"))[0].upper()
+    assert "runtime of 8 s" in succeeded(server.go("jobs", "times_out", "--gate", f"{server.project}/late"))[0]
     assert lines(server, "late.signals") == ["TERM"]
     until(lambda: not cluster.jobs(), 30, cluster.jobs)
 
@@ -153,7 +161,7 @@ def test_a_job_that_is_cancelled_before_it_starts_is_relaunched(server, cluster)
 
 
 def test_preemption_and_a_node_failure_resume_from_the_checkpoint_without_retries(server, cluster):
-    run = server.start("jobs", "resumes", "--gate", f"{server.project}/resume", options=("--interruptible",))
+    run = server.start("jobs", "resumes", "--gate", f"{server.project}/resume")
     node = started(server, "resume")
     partition = "gpu" if node == "node3" else "main"
     cluster.shell(f"sbatch -p {partition} -w {node} --exclusive --wrap true", "user2@login")
@@ -180,7 +188,7 @@ def test_tasks_for_flytes_slurm_plugin_run_unchanged(server):
     done = server.go("connector_style", "main")
     allocation, hosts, parts, (fails, forgets, array) = succeeded(done)
     assert allocation == ["gpu", "700", "0,1", "yes", "site/2.0 tools/1.0"]
-    assert hosts == "node1\nnode2\nfrom the input 3 true /srv/user1 7:00\n"
+    assert hosts == f"node1\nnode2\nfrom the input 3 true {server.project} 7:00\n"
     assert parts == {"node1": "$(id) 'x'\n", "node2": "$(id) 'x'\n"}
     assert fails.startswith("ExitCode3") and "no data" in fails
     assert forgets.startswith("OutputMissing") and "--array cannot be set" in array

@@ -90,7 +90,7 @@ class Commands:
 
     async def cancel(self, ids: Collection[str]) -> None:
         code, _, errors = await self._run("scancel", *ids)
-        if code and _UNREACHABLE.search(errors):  # Other errors are about jobs that have ended.
+        if code and isinstance(classify(errors), Unreachable):  # Other errors are about jobs that have ended.
             raise Unreachable(_message(errors))
 
     async def partitions(self) -> dict[str, Partition]:
@@ -113,7 +113,7 @@ class Commands:
 
     async def _output(self, *command: str, timeout: float = 0.0) -> str:
         code, output, errors = await self._run(*command, timeout=timeout)
-        if code or _UNREACHABLE.search(errors):
+        if code:
             raise Unreachable(_message(errors) or f"{command[0]} exited with code {code}")
         return output
 

@@ -94,15 +94,16 @@ class Poller:
     async def _poll(self) -> None:
         table, began = self._table, time.monotonic()
         rows: list[Row] | None = None
+        self._failures = self._failures + 1 if table.outage else 0  # It may be sbatch alone that keeps failing.
         try:
             rows = [row for row in await self._commands.jobs() if self._files.is_ours(row.name)]
             self.partitions = self.partitions or await self._commands.partitions()
         except Unreachable as error:
-            self._failures, self._unsure = self._failures + 1, True
+            self._unsure = True
             table.set_outage(str(error))
         # After squeue, because a supervisor writes its result before its job ends.
         if await self._read_results() and rows is not None:
-            self._failures, self._unsure = 0, False
+            self._unsure = False
             await self._reconcile(rows, began)
             table.set_outage("")
             table.wake_submitter.set()

@@ -105,7 +105,7 @@ class Submitter:
                 self._explain(kind, f"waiting for Slurm to accept more jobs: {error}")
         else:
             for job in jobs:
-                job.record.id = f"{id}_{job.record.index}" if len(jobs) > 1 else id
+                job.record.id = job.record.id or (f"{id}_{job.record.index}" if len(jobs) > 1 else id)
                 if job.record.end is not None and not job.record.claim:  # aborted meanwhile
                     table.cancel(job)
                 table.notify(job.record.action)

@@ -136,7 +136,7 @@ async def many_wait(gate: str, count: int) -> list[str]:
     return list(await asyncio.gather(*(outcome(whole_node(f"{gate}{each}")) for each in range(count))))
 
 
-@work.task
+@work.task(interruptible=True)
 async def resumes(gate: str) -> list[str]:
     """Saves a checkpoint when it starts and when it is terminated, and returns at its third start."""
     checkpoint, stop = flyte.ctx().checkpoint, asyncio.Event()

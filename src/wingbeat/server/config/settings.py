@@ -172,6 +172,11 @@ class Settings(AllFields, BaseSettings):
             ):
                 raise SettingsError(f"{given[0]} needs slurm_folder, a folder that all nodes share")
             return
+        if (self.data_dir / "storage" / "runs").is_dir() and self.origins["storage"].startswith("default"):
+            raise SettingsError(
+                f"earlier runs have their data in {self.data_dir / 'storage'}, but jobs need a shared folder; use "
+                "a new data_dir for Slurm, or set `storage` to that path if the nodes can see it"
+            )
         queues, default = parse_table(self.slurm_queues), self.slurm_default_queue
         if default and default not in queues:
             raise SettingsError(
