@@ -98,3 +98,33 @@ def test_places_go_by_priority_and_then_to_runs_in_turn():
         assert shared.candidates(token, run, priority) == []
     shared.replicas["one"] = Replica(token="one", ready=True)
     assert shared.next() == ["c1", "a1", "b1", "a2"]
+
+
+def test_an_expiring_process_works_until_its_successor_is_ready_and_then_drains():
+    made = pool(1, max_replicas=1)
+    made.replicas["p0"].lifetime = (0, 100)
+    made.age(69)
+    assert not made.needs_successor()
+    made.age(70)
+    assert made.needs_successor() and assign(made, "a") == ["p0"]
+    made.replicas["p1"] = Replica(token="p1", queued=True, idle_since=70)
+    assert not made.needs_successor()
+    made.hand_over()
+    made.replicas["p1"].ready = True
+    assert assign(made, "b", "c", "d") == ["p1", "p1", ""] and made.surplus(80) == []
+    made.leave("a", 81)
+    assert made.surplus(81) == ["p0"]
+
+
+def test_a_process_near_its_end_takes_no_action_even_without_a_successor():
+    made = pool(1)
+    made.replicas["p0"].lifetime = (0, 100)
+    made.age(90)
+    assert assign(made, "a") == [""] and made.surplus(90) == ["p0"] and made.lacking() == 1
+
+
+@pytest.mark.parametrize("ready", [0, 1])
+def test_processes_that_are_still_queued_end_with_the_idle_ones(ready):
+    made = pool(ready, min_replicas=2, idle_ttl=30)
+    made.replicas["late"] = Replica(token="late", queued=True)
+    assert (made.surplus(29), made.surplus(30)) == ([], list(made.replicas))
