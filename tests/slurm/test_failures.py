@@ -162,4 +162,4 @@ def test_an_address_that_nodes_cannot_reach_is_named_by_the_task_and_by_doctor(c
 def test_a_wrong_setting_is_refused_at_start_up(cluster, settings, message):
     with serving(cluster, start=False, **settings) as server:
         refused = server.wingbeat("up", check=False)
-        assert refused.code == 1 and re.search(message, refused.flat) and "Traceback" not in refused.text, refused
+        assert refused.code == 2 and re.search(message, refused.flat) and "Traceback" not in refused.text, refused
