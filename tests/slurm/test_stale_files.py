@@ -35,7 +35,8 @@ def test_jobs_that_slurm_has_forgotten_are_decided_by_their_results(server, stal
     jobs = {name: started(server, name) for name in ("ends", "killed")}
     server.kill()
     (server.home / "ends").touch()
-    stale_cluster.shell(f"scancel --signal=KILL {jobs['killed']}")
+    (node,) = (job["node"] for job in stale_cluster.jobs() if job["id"] == jobs["killed"])
+    stale_cluster.shell(f"kill -9 $(scontrol listpids {jobs['killed']} | awk '$4 == 0 {{print $1}}')", f"root@{node}")
     until(lambda: not stale_cluster.jobs("all"), 180, lambda: stale_cluster.jobs("all"), interval=1)
     (server.home / "killed").touch()
     server.up()

@@ -55,7 +55,7 @@ def test_resources_and_queues_become_job_options_and_the_node_sets_the_environme
         assert job["TMPDIR"].startswith("/tmp/") and job["cwd"].startswith("/tmp/") and job["processes"] != "3000"
         assert job["LOADED"] == "site/2.0" and "/srv/modules/site/2.0" in job["PATH"]
     said = "\n".join(events(done, name) for name in done["actions"])
-    assert re.search(r"started in Slurm job \d+ on node3", said) and "ignored" not in said
+    assert re.search(r"running in Slurm job \d+ on node3", said) and "ignored" not in said
 
 
 def test_files_traces_reports_and_the_cache_work_and_no_job_file_is_left(server):
@@ -85,8 +85,11 @@ def test_logs_and_usage_are_live_and_other_users_see_no_secret(server, cluster):
     run = server.start("jobs", "holds_secret", "--gate", f"{server.project}/secret")
     log = server.data / f"logs/local/default/development/{run}/a0/1.log"
     until(lambda: log.exists() and "the token is *** at" in log.read_text(), 60, server.log_tail)
-    assert re.search(r"started in Slurm job \d+ on node\d", server.why(run))
+    assert re.search(r"running in Slurm job \d+ on node\d", server.why(run))
     (job,) = cluster.jobs("R")
+    cluster.shell(f"scontrol suspend {job['id']}", "root@head")
+    says(server, run, "Why: suspended by Slurm")
+    cluster.shell(f"scontrol resume {job['id']}", "root@head")
     look = (
         f"squeue -o %all; sacct -a -o ALL%500; sacct -a -B -j {job['id']}; scontrol show job; ps axeww; "
         "grep -rs . /tmp /var/tmp /srv /dev/shm; true"

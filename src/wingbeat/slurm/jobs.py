@@ -20,6 +20,7 @@ from wingbeat.slurm.options import format_minutes
 ENDED_STATES = frozenset(
     {"BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "TIMEOUT"}
 )
+SUSPENDED = "suspended by Slurm"
 NEVER_STARTS = re.compile(
     r"Partition(Time|Node)Limit|BadConstraints|DependencyNeverSatisfied|(Account|QOS)NotAllowed|"
     r"(QOS|Assoc(iation)?)(Max\w+Per(Job|Node)(Limit)?|Min\w+)"
@@ -93,6 +94,12 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
         return f"Slurm job {self.record.id}" if self.record.id else "its Slurm job"
 
     @property
+    def placement(self) -> str:
+        """Empty until it has started."""
+        state = SUSPENDED if self.row is not None and self.row.state == "SUSPENDED" else "running"
+        return f"{state} in {self.title} on {self.record.host}" if self.record.claim else ""
+
+    @property
     def pending(self) -> bool:
         """Submitted, and not started."""
         return bool(self.record.name) and not self.record.claim and self.record.end is None
@@ -102,7 +109,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
         record, end = self.record, self.record.end
         facts = ProcessStatus(
             state=ProcessState.RUNNING,
-            reason=f"running as {self.title} on {record.host}",
+            reason=self.placement,
             host=record.host,
             started_at=_time(record.started_at),
             deadline=_time(record.deadline),
@@ -123,8 +130,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
                 refused=end.refused,
             )
         if record.claim:
-            suspended = self.row is not None and self.row.state == "SUSPENDED"
-            return msgspec.structs.replace(facts, reason=f"Slurm has suspended job {record.id}") if suspended else facts
+            return facts
         if self.spec is None:
             return ProcessStatus(state=ProcessState.UNKNOWN)
         if self.row is not None and self.row.state == "RUNNING":

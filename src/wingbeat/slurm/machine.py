@@ -117,7 +117,7 @@ class SlurmMachine:
     def placement(self, token: str) -> str:
         """Its job and node, once it has started."""
         job = self._table.jobs.get(token)
-        return f"{job.title} on {job.record.host}" if job and job.record.claim else ""
+        return job.placement if job else ""
 
     def had_memory_kill(self, token: str) -> bool:
         return False  # Its supervisor relays nothing after one.

@@ -20,6 +20,7 @@ from wingbeat.resources import Reason, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
 from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, config_of, script_launch, text_of, with_command
+from wingbeat.slurm.jobs import SUSPENDED
 from wingbeat.slurm.machine import SlurmMachine
 from wingbeat.slurm.site import Demand
 from wingbeat.storage import Storage
@@ -55,7 +56,8 @@ class OnSlurm:
             return transition
         placement = self._machine.placement(state.get("replica") or state.get("token", ""))
         if placement and placement != before.get(_PLACEMENT):
-            reasons = (Reason(f"started in {placement}", transition.occurred_at or context.now), *reasons)
+            at = context.now if before.get(_PLACEMENT) else transition.occurred_at or context.now
+            reasons = (Reason(placement, at, warning=placement.startswith(SUSPENDED)), *reasons)
         # A job does not end when the server's node restarts.
         state = {name: value for name, value in state.items() if name != "boot"}
         state[_PLACEMENT] = placement or before.get(_PLACEMENT, "")

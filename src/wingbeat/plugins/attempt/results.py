@@ -11,7 +11,7 @@ from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.attempt.outcome import Exit, Outcome, decide, read_error_document
 from wingbeat.plugins.attempt.suspension import read_status, status_uri, suspension_variables
 from wingbeat.plugins.protocol import Transition
-from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.storage import Storage
 from wingbeat.storage.error_file import read_error_file
 from wingbeat.storage.readonly import set_raw_data_writable
@@ -20,6 +20,8 @@ from wingbeat.storage.stale import first_stale
 LARGEST_ERROR_FILE = 16 * 2**20
 LONGEST_DELAY = dt.timedelta(minutes=5)
 """NFS caches a missing name for up to a minute by default."""
+_WAITS_FOR_FILES = "waitsForFiles"
+"""In the plugin's state, so that the event is recorded once."""
 
 
 async def conclude(
@@ -28,8 +30,15 @@ async def conclude(
     """The last transition of a launch that has ended. `log` returns its last lines, and is called only if needed."""
     paths = context.paths
     if exit.remote and (late := await _late_file(context, exit)):
-        reason = f"it has ended; waiting for the shared file system to show {late}"
-        return Transition(phase=PluginPhase.RUNNING, reason=reason, check_after=1.0, logs_available=True)
+        event = Reason(f"it has ended; waiting for the shared file system to show {late}", context.now, warning=True)
+        state = context.state or {}
+        return Transition(
+            phase=PluginPhase.RUNNING,
+            state=state | {_WAITS_FOR_FILES: True},
+            reasons=() if _WAITS_FOR_FILES in state else (event,),
+            check_after=1.0,
+            logs_available=True,
+        )
     stored = await storage.existing(paths.error, paths.outputs, paths.report)
     outputs = paths.outputs in stored
     reported = await _read_error(storage, paths.error) if paths.error in stored else None

@@ -105,6 +105,7 @@ class ProcessPlugin:
                 )
             status = await self._machine.observe(token)
         transition = await self._seen(context, status)
+        state = transition.state or state
         if status.started_at and status.imports != state.get("imports", ""):
             at = (status.ended_at or context.now) if state.get("imports") else status.started_at
             news = status.imports.removeprefix(f"{state.get('imports')}; ")

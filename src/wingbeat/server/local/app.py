@@ -179,14 +179,14 @@ class Server(Assembly):
             self.machine, storage, secrets, msgspec.structs.replace(processes, places=self._task_places)
         )
 
-        def containers(machine: Machine, common: ProcessSettings) -> ContainerPlugin:
+        def containers(machine: Machine, common: ProcessSettings, *hidden: Path) -> ContainerPlugin:
             return ContainerPlugin(
                 machine,
                 storage,
                 secrets,
                 msgspec.structs.replace(common, places=OnePlace(str(settings.python))),
                 choice=settings.containers,
-                hidden=(str(data), str(self.folder.runtime_dir)),
+                hidden=tuple(map(str, hidden or (data, self.folder.runtime_dir))),
                 confined=confined_containers(settings, self.folder, self._places),
             )
 

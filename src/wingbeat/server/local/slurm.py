@@ -155,9 +155,9 @@ class SlurmBackend:
         secrets: Secrets,
         local: ProcessSettings,
         runtime_dir: Path,
-        containers: Callable[[Machine, ProcessSettings], ContainerPlugin],
+        containers: Callable[[Machine, ProcessSettings, Path], ContainerPlugin],
     ) -> list[Plugin]:
-        """`containers` builds the plugin of container tasks for a machine."""
+        """`containers` builds the plugin of container tasks for a machine, with a folder to hide from them."""
         machine, endpoint = self.machine, f"http://{self.machine.site.address}:{self._settings.port}"
         contract = msgspec.structs.replace(local.contract, endpoint=endpoint, apps_address="")
         adapt = partial(as_job, machine, storage)
@@ -169,7 +169,7 @@ class SlurmBackend:
         return [
             OnSlurm(self._tasks, machine, (FUNCTION, BATCH_SCRIPT)),
             OnSlurm(self.reusable, machine),
-            OnSlurm(containers(machine, settings), machine),
+            OnSlurm(containers(machine, settings, machine.site.folder), machine),
         ]
 
     async def connect(self, controller: Controller, local: UsageProbe) -> UsageProbe:
