@@ -27,7 +27,7 @@ def test_a_paused_run_finishes_its_attempts_and_starts_no_more_even_after_a_rest
     assert f"resume default/development/nightly --data-dir {server.data}" in paused
     assert "Already paused: run default/development/nightly, since" in server.wingbeat("pause", run).out
     story = held(server, run)
-    assert story["phase"] == "RUNNING" and story["why"].endswith("(bad [input] <data>)")
+    assert story["phase"] == "RUNNING" and "(bad [input] <data>)" in story["why"]
     assert "wingbeat resume default/development/nightly" in story["next"]
 
     (tmp_path / "go").touch()

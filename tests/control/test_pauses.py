@@ -14,7 +14,7 @@ from wingbeat.control.workflow import pause_feed
 from wingbeat.control.workflow.pause_feed import PauseFeed
 from wingbeat.control.workflow.pauses import (
     MAX_REASON,
-    Pauses,
+    PauseService,
     QueuePauseRequest,
     RunPauseRequest,
     ServerPauseRequest,
@@ -24,7 +24,6 @@ from wingbeat.control.workflow.pauses import (
 )
 from wingbeat.database import DatabaseUnavailable, open_database, remove_run
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
-from wingbeat.server.console.pause_words import pause_target
 from wingbeat.stores import MetadataPatch
 
 SERVER, GPU = ServerPauseRequest(), QueuePauseRequest(queue="gpu")
@@ -46,11 +45,11 @@ def told():
 @pytest.fixture
 async def pauses(plane, told):
     await plane.create("r1", run_spec=RunSpec(queue="gpu"))
-    return Pauses(plane.db, plane.store, ("gpu", "cpu"), PauseFeed(plane.db, told.append).refresh)
+    return PauseService(plane.db, plane.store, ("gpu", "cpu"), PauseFeed(plane.db, told.append).refresh)
 
 
 def targets(pauses):
-    return [pause_target(pause) for pause in pauses]
+    return [pause.target for pause in pauses]
 
 
 @pytest.mark.parametrize(("asked", "target"), [(SERVER, "the server"), (GPU, "queue gpu"), (RUN, OF_RUN)])
@@ -113,7 +112,7 @@ async def test_bad_requests_are_refused_and_store_nothing(plane, pauses, make):
 
 async def test_a_queue_that_was_removed_from_the_settings_can_be_resumed(plane, pauses, told):
     await pauses.pause(GPU)
-    later = Pauses(plane.db, plane.store, (), PauseFeed(plane.db, told.append).refresh)
+    later = PauseService(plane.db, plane.store, (), PauseFeed(plane.db, told.append).refresh)
     assert ((await later.resume(GPU)).outcome, told[-1]) == ("resumed", [])
 
 

@@ -137,17 +137,15 @@ async def test_pending_pods_delay_only_actions_that_are_alike_and_cost_no_writes
 
 
 @pytest.mark.parametrize(
-    ("scope", "words"),
+    ("scope", "target", "argument"),
     [
-        ({"run": RUN}, "run r1 was paused by ann (upgrade); to continue: wingbeat resume r1"),
-        (
-            {"queue": "urgent"},
-            "the queue 'urgent' was paused by ann (upgrade); to continue: wingbeat resume --queue urgent",
-        ),
-        ({}, "the server was paused by ann (upgrade); to continue: wingbeat resume --server"),
+        ({"run": RUN}, "run p/d/r1", "p/d/r1"),
+        ({"queue": "urgent"}, "queue urgent", "--queue urgent"),
+        ({}, "the server", "--server"),
     ],
 )
-async def test_a_pause_lets_attempts_finish_and_holds_launches_and_retries(world, scope, words):
+async def test_a_pause_lets_attempts_finish_and_holds_launches_and_retries(world, scope, target, argument):
+    words = f"{target}, since 2026-01-01 00:00:00Z by ann (upgrade); to continue: wingbeat resume {argument}"
     finishes, retried = [await submit(world, name, RUNNING, queue="urgent", retries=1) for name in "ab"]
     pauses = [Pause(since=NOW, by="ann", reason="upgrade", **scope)]
     world.controller.set_pauses(pauses)

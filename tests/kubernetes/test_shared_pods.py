@@ -478,6 +478,6 @@ async def test_a_paused_action_leaves_the_queue_of_its_pool_to_others(cluster: S
     await cluster.phase(ActionPhase.RUNNING, other.id)
     cluster.tell("b")
     await cluster.phase(ActionPhase.SUCCEEDED, RUN.action("b"))
-    assert (await cluster.records.get(paused.id)).wait_reason.startswith("paused: run r2")
+    assert (await cluster.records.get(paused.id)).wait_reason.startswith(f"paused: run {paused.id.run_id},")
     cluster.controller.set_pauses([])
     await cluster.phase(ActionPhase.RUNNING, paused.id)

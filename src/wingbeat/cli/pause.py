@@ -10,7 +10,6 @@ from wingbeat.cli.apps import chosen_server
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.pausing import as_json, change, list_pauses, target_options
 from wingbeat.cli.tables import table, utc_time
-from wingbeat.server.console.pause_words import pause_target
 from wingbeat.text import encodable
 
 
@@ -26,6 +25,6 @@ def pause(reason: str, listing: bool, **values: Any) -> None:
     if reason or values["whole_server"] or values["run"] is not None or values["queue"] is not None:
         raise CliError("--list takes no run, --queue, --server or --reason", "wingbeat pause --list", EXIT_USAGE)
     pauses = list_pauses(chosen_server(values))
-    rows = [(pause_target(each), utc_time(each.since.isoformat()), each.by or "-", each.reason) for each in pauses]
+    rows = [(each.target, utc_time(each.since.isoformat()), each.by or "-", each.reason) for each in pauses]
     text = table(("PAUSED", "SINCE", "BY", "REASON"), rows) if rows else "Nothing is paused."
     click.echo(as_json(pauses) if values["output"] == "json" else text)

@@ -18,7 +18,6 @@ from wingbeat.cli.running import PAUSES_PATH, data_dir_option
 from wingbeat.cli.tables import printable
 from wingbeat.resources import DEFAULT_ORG, RunId
 from wingbeat.scheduling.pauses import Pause
-from wingbeat.server.console.pause_words import pause_target, pause_words, resume_command
 
 
 class _Result(msgspec.Struct):
@@ -65,13 +64,13 @@ def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
     if values["output"] == "json":
         click.echo(as_json(result))
         return
-    own = next((each for each in result.holding if pause_target(each) == pause_target(target)), None)
-    subject = pause_words(own) if own and result.outcome != "paused" else pause_target(target)
+    own = next((each for each in result.holding if each.target == target.target), None)
+    subject = own.description if own and result.outcome != "paused" else target.target
     lines = [_OUTCOMES[verb, result.outcome].format(subject)]
     also = "Also paused:" if verb == "pause" else "Still held by the pause of"
-    lines += [f"{also} {pause_words(each)}" for each in result.holding if each is not own]
+    lines += [f"{also} {each.description}" for each in result.holding if each is not own]
     if following := own or next(iter(result.holding), None):
-        lines.append(f"To resume: {pasted(resume_command(following))} {shlex.join(_where(server, values))}".rstrip())
+        lines.append(f"To resume: {pasted(following.resume_command)} {shlex.join(_where(server, values))}".rstrip())
     click.echo("\n".join(map(printable, lines)))
 
 

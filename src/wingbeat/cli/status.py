@@ -20,7 +20,6 @@ from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
 from wingbeat.cli.tables import printable
 from wingbeat.scheduling.pauses import Pause
-from wingbeat.server.console.pause_words import pause_words
 from wingbeat.server.local.folder import DataFolder
 
 SHOWN_PAUSES = 5
@@ -85,7 +84,7 @@ def _pauses(folder: DataFolder, endpoint: str) -> list[Pause] | None:
 
 
 def _pause_lines(folder: DataFolder, pauses: list[Pause]) -> str:
-    lines = [printable(pause_words(pause)) for pause in pauses[:SHOWN_PAUSES]]
+    lines = [printable(pause.description) for pause in pauses[:SHOWN_PAUSES]]
     if (more := len(pauses) - SHOWN_PAUSES) > 0:
         lines.append(f"{more:,} more; list them: {command('wingbeat', 'pause', '--list', *data_dir_option(folder))}")
     return "".join(f"{click.style('Paused:', fg='yellow', bold=True)} {line}\n" for line in lines)

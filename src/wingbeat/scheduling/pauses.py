@@ -21,15 +21,23 @@ class Pause(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
 
     @property
+    def target(self) -> str:
+        return f"run {self.run}" if self.run else f"queue {self.queue}" if self.queue else "the server"
+
+    @property
+    def description(self) -> str:
+        """Such as `queue gpu, since 2026-05-04 10:00:00Z by ada (driver update)`."""
+        by, reason = self.by and f" by {self.by}", self.reason and f" ({self.reason})"
+        return f"{self.target}, since {self.since.astimezone(dt.UTC):%Y-%m-%d %H:%M:%S}Z{by}{reason}"
+
+    @property
+    def resume_command(self) -> str:
+        target = [str(self.run)] if self.run else ["--queue", self.queue] if self.queue else ["--server"]
+        return shlex.join(["wingbeat", "resume", *target])
+
+    @property
     def wait_reason(self) -> str:
-        if self.run is not None:
-            what, target = f"run {self.run.run}", self.run.run
-        elif self.queue:
-            what, target = f"the queue {self.queue!r}", f"--queue {shlex.quote(self.queue)}"
-        else:
-            what, target = "the server", "--server"
-        by, reason = f" by {self.by}" if self.by else "", f" ({self.reason})" if self.reason else ""
-        return f"paused: {what} was paused{by}{reason}; to continue: wingbeat resume {target}"
+        return f"paused: {self.description}; to continue: {self.resume_command}"
 
 
 class Pauses:

@@ -25,7 +25,7 @@ from wingbeat.control.pruning.usage import UsageReport
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.control.tenancy.secrets import SecretKeeper
 from wingbeat.control.workflow.pause_feed import PauseFeed
-from wingbeat.control.workflow.pauses import Pauses
+from wingbeat.control.workflow.pauses import PauseService
 from wingbeat.control.workflow.waiting import SetWaiting
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
@@ -367,7 +367,8 @@ class Assembly(ABC):
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
         routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))
         routes += BACKFILLS.bind(Backfills(self.database))
-        routes += PAUSES.bind(Pauses(self.database, self.store, settings.limits_by_queue, self._pause_feed.refresh))
+        pauses = PauseService(self.database, self.store, settings.limits_by_queue, self._pause_feed.refresh)
+        routes += PAUSES.bind(pauses)
         routes += [*TRIGGERS.bind(self.database), *UPLOADS.bind(Uploads(self.storage, control.projects))]
         routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs, self.cache_size))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]

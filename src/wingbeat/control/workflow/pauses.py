@@ -18,8 +18,7 @@ from wingbeat.database.removals import PAUSES_TOPIC
 from wingbeat.database.times import from_micros, to_micros
 from wingbeat.resources import DEFAULT_ORG, ROOT_ACTION, TERMINAL_PHASES, ActionRecord, RunId
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
-from wingbeat.scheduling.pauses import Pause
-from wingbeat.scheduling.pauses import Pauses as PauseSet
+from wingbeat.scheduling.pauses import Pause, Pauses
 from wingbeat.stores import Store, StoreError
 
 MAX_REASON = 200
@@ -68,7 +67,7 @@ class PauseResult(msgspec.Struct, frozen=True):
     holding: list[Pause]
 
 
-class Pauses:
+class PauseService:
     """Its methods raise ControlError. `changed` is awaited after each change, before the response."""
 
     def __init__(
@@ -168,7 +167,7 @@ async def pauses_of(db: Database, store: Store, record: ActionRecord) -> list[Pa
 
 
 def _covering(pauses: Sequence[Pause], run: RunId | None, queues: Collection[str]) -> list[Pause]:
-    rules = PauseSet(pauses)
+    rules = Pauses(pauses)
     found = {pause for queue in ("", *queues) for pause in rules.covering(str(run or ""), queue)}
     return [pause for pause in pauses if pause in found]
 

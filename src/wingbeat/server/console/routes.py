@@ -22,7 +22,7 @@ from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, N
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
 from wingbeat.control.workflow.pauses import (
     PauseResult,
-    Pauses,
+    PauseService,
     QueuePauseRequest,
     RunPauseRequest,
     ServerPauseRequest,
@@ -210,8 +210,8 @@ BACKFILLS.json(POST, "/cancel", runner("project"), BackfillRequest, Backfill, Ba
 TRIGGERS = Routes[Database]("/wingbeat/triggers", command_errors({Missing: 404, **_REFUSALS}))
 TRIGGERS.json(POST, "/overlap", runner("project"), OverlapRequest, NoneType, change_overlap)
 
-PAUSES = Routes[Pauses]("/wingbeat", command_errors({InvalidRequest: 400, Missing: 404, **_REFUSALS}))
-for _verb, _handler in (("pause", Pauses.pause), ("resume", Pauses.resume)):
+PAUSES = Routes[PauseService]("/wingbeat", command_errors({InvalidRequest: 400, Missing: 404, **_REFUSALS}))
+for _verb, _handler in (("pause", PauseService.pause), ("resume", PauseService.resume)):
     PAUSES.json(POST, f"/{_verb}/run", runner("project"), RunPauseRequest, PauseResult, _handler)
     PAUSES.json(POST, f"/{_verb}/queue", admin(), QueuePauseRequest, PauseResult, _handler)
     PAUSES.json(POST, f"/{_verb}/server", admin(), ServerPauseRequest, PauseResult, _handler)

@@ -12,7 +12,6 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
 from wingbeat.resources.event_data import Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
-from wingbeat.server.console.pause_words import pause_words, resume_command
 from wingbeat.server.console.words import (
     cache_words,
     error_line,
@@ -164,9 +163,8 @@ def _why(action: History, counts: Mapping[ActionPhase, int], now: dt.datetime) -
 
 def _notes(action: History) -> list[str]:
     """A running parent has no wait reason, although a pause holds its children."""
-    pauses, blocker = action.holds.pauses, action.holds.suspension_blocker
-    said = action.record.wait_reason.startswith("paused: ")
-    notes = [] if said else [f"paused: {pause_words(pause)}" for pause in pauses]
+    blocker = action.holds.suspension_blocker
+    notes = [pause.wait_reason for pause in action.holds.pauses if pause.wait_reason != action.record.wait_reason]
     return [*notes, f"not suspended: {blocker}"] if blocker else notes
 
 
@@ -216,7 +214,7 @@ def _next(action: History, children: Sequence[ActionRecord]) -> str:
     if phase is ActionPhase.PAUSED:
         return f"flyte signal condition {id.run} {id.action}"
     if action.holds.pauses:
-        return resume_command(action.holds.pauses[0])
+        return action.holds.pauses[0].resume_command
     urgent = next((child for phases in URGENCY for child in children if child.phase in phases), None)
     if phase is not ActionPhase.SUCCEEDED and urgent is not None:
         return f"wingbeat why {id.run}/{urgent.id.action}"
