@@ -1,6 +1,8 @@
 """`wingbeat pause` and `wingbeat resume` with the real CLI, SDK and server."""
 
 import json
+import os
+import signal
 
 import pytest
 from tests.support.waiting import until
@@ -75,3 +77,14 @@ def test_a_paused_queue_survives_a_restore_and_does_not_use_up_a_queue_timeout(s
     assert held(server, run)["phase"] in ("QUEUED", "WAITING_FOR_RESOURCES")
     assert server.wingbeat("resume", "--queue", "gpu").out == "Resumed queue gpu.\n"
     assert server.finish(run)["outputs"] == ["ran"]
+
+
+def test_ctrl_c_does_not_wait_for_suspended_and_paused_runs(start_server):
+    server = start_server("--drain", "1h")
+    waiting = server.start("suspending", "approval")
+    until(lambda: "suspended: waiting for 1 signal" in server.wingbeat("why", waiting).out, 100, server.log_tail)
+    server.wingbeat("pause", "--server")
+    held(server, server.start("pausable", "impatient"))
+    os.kill(server.pid, signal.SIGINT)
+    until(lambda: "draining" in server.log() or server.wingbeat("status", check=False).code == 3, 60, server.log_tail)
+    assert "draining" not in server.log()

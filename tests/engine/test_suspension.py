@@ -34,6 +34,7 @@ A0 = RUN.action("a0")
 RUNNING = Transition(phase=PluginPhase.RUNNING)
 NO_ROOM = Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason="no room")
 PAUSE = Pause(since=EPOCH)
+SERIALIZED = {"cache_key": "k", "metadata": {"discoverable": True, "cache_serializable": True}}
 
 
 class Replaying(Handmade):
@@ -341,12 +342,11 @@ async def test_a_relaunch_waits_for_the_end_of_a_pause(world):
 @pytest.mark.parametrize("wait", WAITS)
 @virtual
 async def test_a_cache_reservation_is_kept_across_a_restart(world, wait):
-    cached = {"cache_key": "k", "metadata": {"discoverable": True, "cache_serializable": True}}
-    await world.family(queue="one", **cached)
+    await world.family(queue="one", **SERIALIZED)
     await wait(world)
     await world.restart(*[Pause(queue="one", since=EPOCH)] * (wait is wait_for_a_pause))
     await asyncio.sleep(300)
-    await world.task("twin", **cached)
+    await world.task("twin", **SERIALIZED)
     await asyncio.sleep(300)
     assert "waiting for the outputs of action a0" in (await world.record("twin")).wait_reason
 
@@ -366,3 +366,21 @@ async def test_each_relaunch_looks_up_the_checkpoint(world):
     world.checkpoints.down = False
     await asyncio.sleep(6)
     assert world.plugin.relaunches[1][1].paths.previous_checkpoint == paths.checkpoint
+
+
+@virtual
+async def test_what_waits_for_a_suspended_or_paused_action_is_not_active(world):
+    def active():
+        return {action.id.action for action in world.controller.active_actions()}
+
+    await world.family(**SERIALIZED)
+    await world.task("twin", **SERIALIZED)
+    await world.task("holder", queue="one")
+    await world.task("next", queue="one")
+    await asyncio.sleep(1)
+    assert active() == {"c0", "holder", "next"}
+    await wait_for_a_pause(world)
+    assert active() == {"holder"}
+    world.controller.set_pauses([])
+    await asyncio.sleep(1)
+    assert active() == {"a0", "holder", "next"}

@@ -100,6 +100,12 @@ class Admission:
             return reason
         return self._runs.wait_reason(action.id)
 
+    def is_stalled(self, action: TaskAction) -> bool:
+        """Whether it has not started, and waits for something other than resources or a concurrency slot."""
+        phase = PluginPhase.of_wire_name(action.status.plugin_phase)
+        held = phase in _PENDING and (self.pause_reason(action) or self._runs.wait_reason(action.id))
+        return bool(held) or phase is PluginPhase.WAITING_FOR_CACHE
+
     def _claim_paused(self, claim: Claim) -> str:
         # A reusable worker may serve any run and queue.
         return self.pauses.wait_reason(*(("", "") if claim.shared else (claim.run, claim.queue)))

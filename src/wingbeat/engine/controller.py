@@ -36,7 +36,7 @@ from wingbeat.engine.facts import TaskFacts, task_facts, validation_problem
 from wingbeat.engine.queueing import ReconcileQueue
 from wingbeat.engine.state import NO_SLOT, EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
-from wingbeat.engine.suspension import Suspensions
+from wingbeat.engine.suspension import Suspensions, is_suspended
 from wingbeat.engine.timeouts import overdue, with_pause
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import ContextBuilder, Workload, Workloads
@@ -445,6 +445,12 @@ class Controller:
     def live_actions(self) -> list[TaskAction]:
         """The cached actions that are not terminal."""
         return [action for action in self.informer.items() if not action.terminal]
+
+    def active_actions(self) -> list[TaskAction]:
+        """The live actions that run or will start by themselves, and their conditions."""
+        live = [self._tracker.with_pending_status(action) for action in self.live_actions()]
+        idle = {action.id for action in live if is_suspended(action) or self._admission.is_stalled(action)}
+        return [action for action in live if (action.parent_id if action.is_condition else action.id) not in idle]
 
     @property
     def queue_depth(self) -> int:

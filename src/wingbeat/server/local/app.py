@@ -26,7 +26,6 @@ from wingbeat.control import Builder
 from wingbeat.database import Records
 from wingbeat.engine import read_state
 from wingbeat.engine.admission import Backend
-from wingbeat.engine.suspension import is_suspended
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.images.compiler import Compiler
@@ -377,10 +376,8 @@ class Server(Assembly):
             self.slurm.set_waiting(id, waiting)
 
     def _working(self) -> int:
-        """The live actions that a stop waits for. Suspended ones, and their conditions, lose nothing by it."""
-        live = self.controller.live_actions()
-        suspended = {action.id for action in live if is_suspended(action)}
-        return sum((action.parent_id if action.is_condition else action.id) not in suspended for action in live)
+        """How many actions a stop waits for. The other live ones lose nothing by it."""
+        return len(self.controller.active_actions())
 
     async def drain(self, seconds: float, hurry: asyncio.Event) -> None:
         """Refuse new runs and wait for live actions; `hurry` or the end of `seconds` ends the wait."""
