@@ -88,3 +88,18 @@ def test_ctrl_c_does_not_wait_for_suspended_and_paused_runs(start_server):
     os.kill(server.pid, signal.SIGINT)
     until(lambda: "draining" in server.log() or server.wingbeat("status", check=False).code == 3, 60, server.log_tail)
     assert "draining" not in server.log()
+
+
+def test_a_paused_run_that_waits_for_a_cpu_does_not_keep_its_cache_key(start_server, tmp_path):
+    server = start_server("--cpus", "1")
+    server.start("pausable", "step", "--folder", str(tmp_path), "--name", "busy")
+    until((tmp_path / "busy").exists, 100, server.log_tail)
+    first = server.start("pausable", "serialized")
+    until(lambda: "waiting for 1 CPU" in server.wingbeat("why", first).out, 60, server.log_tail)
+    second = server.start("pausable", "serialized")
+    server.wingbeat("pause", first)
+    until(lambda: "waiting for 1 CPU" in server.wingbeat("why", second).out, 60, server.log_tail)
+    (tmp_path / "go").touch()
+    assert server.finish(second)["outputs"] == [second]
+    server.wingbeat("resume", first)
+    assert server.finish(first)["outputs"] == [second]

@@ -351,6 +351,28 @@ async def test_a_cache_reservation_is_kept_across_a_restart(world, wait):
     assert "waiting for the outputs of action a0" in (await world.record("twin")).wait_reason
 
 
+@pytest.mark.parametrize("waits_for", ["a slot", "resources"])
+@virtual
+async def test_a_paused_action_that_has_not_started_gives_up_its_cache_reservation(world, waits_for):
+    pause = Pause(queue="one", since=EPOCH)
+    if waits_for == "a slot":
+        await world.task("other", queue="one")
+    world.plugin.say["first", 1] = [NO_ROOM]
+    await world.task("first", queue="one", **SERIALIZED)
+    await asyncio.sleep(1)
+    await world.task("twin", **SERIALIZED)
+    await asyncio.sleep(1)
+    assert "waiting for the outputs of action first" in (await world.record("twin")).wait_reason
+    world.controller.set_pauses([pause])
+    await world.report("first", Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=pause.wait_reason))
+    assert (await world.record("twin")).phase is ActionPhase.RUNNING
+    assert (await world.record("first")).wait_reason == pause.wait_reason
+    assert world.plugin.aborted == world.plugin.finalized == ["first/1/0"] * (waits_for == "resources")
+    world.controller.set_pauses([])
+    await asyncio.sleep(1)
+    assert "waiting for the outputs of action twin" in (await world.record("first")).wait_reason
+
+
 @virtual
 async def test_each_relaunch_looks_up_the_checkpoint(world):
     first, second = await world.family(2)

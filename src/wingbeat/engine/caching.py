@@ -16,7 +16,9 @@ from typing import Protocol, TypeVar
 import msgspec
 import structlog
 
+from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import InvalidTemplate, TaskFacts, task_facts
+from wingbeat.engine.state import EngineState
 from wingbeat.plugins import Transition
 from wingbeat.resources import ActionId, CacheStatus, PluginPhase, Reason, TaskAction
 
@@ -86,6 +88,19 @@ def reserves(action: TaskAction) -> bool:
     except InvalidTemplate:
         return False
     return facts.discoverable and facts.serializable
+
+
+def can_give_up_reservation(action: TaskAction, state: EngineState) -> bool:
+    """An attempt that has run keeps it, also while it is suspended."""
+    return state.started_at is None and state.replay is None and reserves(action)
+
+
+def decide_give_up_reservation(action: TaskAction, state: EngineState, *, now: dt.datetime) -> Decision:
+    """Withdraw the launch that has not started, if there is one, so that the cache is looked up before the next."""
+    draft, queued = Draft(action, state, now), state.plugin is not None
+    draft.state.cache_checked, draft.state.plugin = False, None
+    draft.state.generation += queued
+    return draft.finish(abort=queued, finalize=True, again=True)
 
 
 class Caching:

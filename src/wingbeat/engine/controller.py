@@ -19,7 +19,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine import checkpoints
 from wingbeat.engine.admission import Admission, Backend
-from wingbeat.engine.caching import Caching, Catalog
+from wingbeat.engine.caching import Caching, Catalog, can_give_up_reservation, decide_give_up_reservation
 from wingbeat.engine.cleanup import Cleanup
 from wingbeat.engine.clock import JUMP, Clock, moved
 from wingbeat.engine.conditions import Announce, Conditions
@@ -136,9 +136,9 @@ class Controller:
             return await self._apply(r.action, workload)
 
         # 4. Wait out a pause or a run limit. Look up the cache, and before a relaunch the newest checkpoint.
-        if decision := (
-            self._hold(r) or await self._check_cache(r, workload, step) or await self._find_checkpoint(r, workload)
-        ):
+        if decision := self._hold(r):
+            return await self._apply(r.action, await self._give_up_reservation(r) or decision, workload)
+        if decision := await self._check_cache(r, workload, step) or await self._find_checkpoint(r, workload):
             return await self._apply(r.action, decision, workload)
 
         while True:
@@ -262,6 +262,15 @@ class Controller:
             r.state = msgspec.structs.replace(r.state, slot=NO_SLOT)
         return self._decide(r, Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason))
 
+    async def _give_up_reservation(self, r: _Reconcile) -> Decision | None:
+        """For an action that is held, so that others with its cache key need not wait. A decision comes first if its
+        state still counts on the reservation."""
+        if self._caching is not None and can_give_up_reservation(r.action, r.state):
+            if r.state.cache_checked:
+                return decide_give_up_reservation(r.action, r.state, now=r.now)
+            await self._caching.release(r.action)
+        return None
+
     def _admit(self, r: _Reconcile, workload: Workload) -> Decision | None:
         """A decision to wait, or to persist the slot; None if the plugin may be called."""
         if decision := self._hold(r):  # A pause may have begun during the last await.
@@ -286,6 +295,8 @@ class Controller:
         took = loop.time() - began
         if self._admission.observe(r.action.id, workload.plugin, transition, paused):
             r.state = msgspec.structs.replace(r.state, slot=NO_SLOT)
+        if paused and transition.reason == paused and (decision := await self._give_up_reservation(r)):
+            return decision
         if transition.phase is PluginPhase.RUNNING and r.facts.limited:
             self._read_clock(r)
             if overdue(r.action, r.state, r.facts, transition.phase, r.now):

@@ -7,6 +7,7 @@ from datetime import timedelta
 import flyte
 
 env = flyte.TaskEnvironment(name="pausable")
+whole_cpu = flyte.TaskEnvironment(name="whole_cpu", resources=flyte.Resources(cpu=1))
 
 
 @env.task
@@ -30,3 +31,8 @@ async def impatient() -> str:
 @env.task(timeout=flyte.Timeout(deadline=timedelta(seconds=6)))
 async def due() -> str:
     return "ran"
+
+
+@whole_cpu.task(cache=flyte.Cache("override", version_override="1", serialize=True))
+async def serialized() -> str:
+    return flyte.ctx().action.run_name
