@@ -69,3 +69,13 @@ def test_a_parent_lends_its_gpu_only_to_what_it_waits_for(start_server, tmp_path
     (tmp_path / "waiting").unlink()
     assert server.finish(parent)["outputs"] < server.finish(unrelated)["outputs"]
     assert server.go("lending", "nested")["phase"] == "SUCCEEDED"
+
+
+def test_a_parent_lends_its_gpu_to_a_run_that_its_suspended_child_waits_for(start_server):
+    server = start_server("--queues", "later=0", CUDA_VISIBLE_DEVICES="0")
+    server.wingbeat("pause", "--queue", "later")
+    awaited = server.start("lending", "now", options=("--queue", "later"))
+    parent = server.start("lending", "through_a_suspended_child", "--run", awaited)
+    until(lambda: "suspended: waiting for run" in server.wingbeat("why", parent).out, 100, server.log_tail)
+    server.wingbeat("resume", "--queue", "later")
+    assert server.finish(parent, 30)["phase"] == "SUCCEEDED"

@@ -138,6 +138,9 @@ class Admission:
             return True
         return False
 
+    def admit(self) -> None:
+        self._slots.admit()
+
     def release(self, id: ActionId) -> None:
         self._slots.forget(id)
 

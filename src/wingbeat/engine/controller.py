@@ -101,7 +101,7 @@ class Controller:
         self._workloads = Workloads(registry, context, plugin_timeout, kill_timeout)
         self._conditions = Conditions(announce, queue.add)
         self._admission = Admission(backend or Backend(), run_limits or {}, self.informer.get, queue.add)
-        self._suspensions = Suspensions(self.informer.get, queue.add, clock)
+        self.suspensions = Suspensions(self.informer.get, queue.add, clock)
         self._caching = (
             Caching(catalog, wake=queue.add, find=self.informer.get, clock=clock) if catalog is not None else None
         )
@@ -124,9 +124,11 @@ class Controller:
         if r.state.replay is not None and self._caching is not None:
             self._caching.hold(r.action)  # Its relaunch may be held back before step 4 reaches the cache.
         if step is Step.SUSPENDED:
-            progress = self._suspensions.progress(r.action.id, r.state)
+            progress = self.suspensions.progress(r.action.id, r.state)
+            if r.state.suspended is not None and r.state.suspended.runs:
+                self._admission.admit()  # An ancestor may now lend its GPUs to those runs.
             return await self._apply(r.action, decide_suspended(r.action, r.state, r.facts, progress, now=r.now))
-        self._suspensions.forget(r.action.id)
+        self.suspensions.forget(r.action.id)
         if step is Step.WAIT:
             return await self._apply(r.action, decide_wait(r.action, r.state, r.facts, now=r.now))
 
@@ -394,7 +396,7 @@ class Controller:
         """Returns when every existing action has been queued once."""
         self.informer.add_handler(self._conditions.changed)
         self.informer.add_handler(self._admission.on_watch_event)
-        self.informer.add_handler(self._suspensions.on_watch_event)
+        self.informer.add_handler(self.suspensions.on_watch_event)
         failed: list[Exception] = []
         watch = supervise("TaskAction watch", lambda: self._watch(failed))
         self._background.append(watch)

@@ -5,11 +5,13 @@ import time
 from pathlib import Path
 
 import flyte
+import flyte.remote
 
 gpu = flyte.Resources(gpu=1)
 cpu = flyte.TaskEnvironment("cpu")
 warm = flyte.TaskEnvironment("warm", resources=gpu, reusable=flyte.ReusePolicy(replicas=1, idle_ttl=3600))
-env = flyte.TaskEnvironment("lending", resources=gpu, depends_on=[cpu, warm])
+suspends = flyte.TaskEnvironment("suspends", env_vars={"WINGBEAT_SUSPEND_AFTER": "0s"})
+env = flyte.TaskEnvironment("lending", resources=gpu, depends_on=[cpu, warm, suspends])
 
 
 @cpu.task
@@ -22,6 +24,16 @@ def prepare(folder: str) -> None:
 @env.task
 def now() -> float:
     return time.time()
+
+
+@suspends.task
+async def wait_for(run: str) -> None:
+    await (await flyte.remote.Run.get.aio(run)).wait.aio(quiet=True)
+
+
+@env.task
+async def through_a_suspended_child(run: str) -> None:
+    await wait_for(run)
 
 
 def lock(folder):

@@ -30,11 +30,13 @@ class Waiting:
     def waits(self, parent: ActionId) -> bool:
         return parent in self._waits
 
-    def awaited_runs(self, runs: Iterable[str]) -> set[str]:
-        """These runs and those that their tasks wait for, also indirectly. Each is a `RunId` as text."""
-        watches = [watch for each in self._watches.values() for watch in each if watch.live]
+    def awaited_runs(self, runs: Iterable[str], suspended: Iterable[tuple[RunId, RunId]] = ()) -> set[str]:
+        """These runs and those that their tasks wait for, also indirectly. Each is a `RunId` as text. `suspended` has
+        the waits of tasks without a watch."""
+        watched = [(watch.parent.run_id, watch.run) for each in self._watches.values() for watch in each if watch.live]
+        waits = [*watched, *suspended]
         found = set(runs)
-        while more := {str(watch.run) for watch in watches if str(watch.parent.run_id) in found} - found:
+        while more := {str(awaited) for run, awaited in waits if str(run) in found} - found:
             found |= more
         return found
 

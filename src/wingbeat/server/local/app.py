@@ -366,7 +366,7 @@ class Server(Assembly):
 
     def _awaits(self, blocked: Claim, queued: Claim) -> bool:
         theirs, wanted = (self.reusable.replicas.runs_of(x.token) if x.shared else {x.run} for x in (blocked, queued))
-        return not wanted.isdisjoint(self.control.waiting.awaited_runs(theirs))
+        return not wanted.isdisjoint(self.control.waiting.awaited_runs(theirs, self.controller.suspensions.run_waits()))
 
     def _set_waiting(self, id: ActionId, waiting: bool) -> None:
         """An action waits for its children, or no longer does."""
