@@ -1,10 +1,12 @@
 """What `why` says about actions that are suspended, or that opted in and still run."""
 
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
+from wingbeat.control.workflow.pauses import PauseService, ServerPauseRequest
 from wingbeat.execution import attempt_paths
 from wingbeat.plugins.attempt.suspension import OPT_IN, status_uri
 from wingbeat.resources import ActionPhase, ObjectMeta, TaskAction, TaskActionSpec
@@ -51,6 +53,15 @@ async def test_the_wait_reason_of_a_running_action_is_its_why_and_is_in_its_pare
     story = await get(served, "story")
     assert story["why"] == (await get(served, "why"))["why"] == SUSPENDED
     assert story["children"][1] == f"run-1/child  child  running: {SUSPENDED}"
+
+
+async def test_a_paused_action_that_the_engine_has_not_reached_has_a_reason(served):
+    root = await running(served, variables={})
+    await served.make.action(root.run_id, "child", parent="a0", phase=ActionPhase.QUEUED)
+    await PauseService(served.db, None, (), AsyncMock()).pause(ServerPauseRequest())
+    why = (await served.http.get("/wingbeat/v1/shop/development/why?run=run-1&action=child")).json()["why"]
+    assert why.startswith("paused: the server, since ")
+    assert (await get(served, "story"))["children"][1] == f"run-1/child  child  queued: {why}"
 
 
 @pytest.mark.parametrize(

@@ -97,19 +97,18 @@ class Io(TypedDict):
     outputs: Values
 
 
-async def _history(records: Records, id: ActionId, holds: FindHolds | None) -> History:
-    record = await records.get(id)
-    return History(record, await records.attempts(id), await holds(record) if holds else Holds())
+async def _history(records: Records, record: ActionRecord, holds: FindHolds | None) -> History:
+    return History(record, await records.attempts(record.id), await holds(record) if holds else Holds())
 
 
 async def story(records: Records, query: ActionQuery, holds: FindHolds | None = None) -> Story:
     id = query.action_id
-    action, below = await _history(records, id, holds), _children_of(id)
+    action, below = await _history(records, await records.get(id), holds), _children_of(id)
     children: dict[ActionId, History] = {}
     for phases in (UNSUCCESSFUL, *URGENCY):
         chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
         for child in await records.list(replace(below, filters=(chosen,), limit=SHOWN_CHILDREN)):
-            children[child.id] = History(child, await records.attempts(child.id) if child.phase in WAITING else ())
+            children[child.id] = await _history(records, child, holds) if child.phase in WAITING else History(child)
     return build_story(action, await records.phase_counts(below), list(children.values()), now())
 
 
@@ -120,7 +119,7 @@ def _children_of(id: ActionId) -> RecordQuery:
 
 async def explain(records: Records, query: ActionQuery, holds: FindHolds | None = None) -> Why:
     id = query.action_id
-    action = await _history(records, id, holds)
+    action = await _history(records, await records.get(id), holds)
     record, attempts = action.record, action.attempts
     counts = {} if record.phase.terminal else await records.phase_counts(_children_of(id))
     story = build_story(action, counts, (), now())

@@ -75,7 +75,7 @@ def build_story(
     action: History, counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime
 ) -> Story:
     """`counts` has the number of children in each phase. `children` are the oldest unsuccessful ones, followed by the
-    oldest in each group of `URGENCY`. Only those that wait need their attempts."""
+    oldest in each group of `URGENCY`. Only those that wait need their attempts and holds."""
     record, phase = action.record, action.record.phase
     tries = f" after {plural(record.attempts, 'attempt')}" if phase.terminal else f" in attempt {record.attempts}"
     state = phase_word(phase) + (tries if record.attempts > 1 else "")
@@ -201,7 +201,8 @@ def _open_warning(action: History) -> str:
 def _children(counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime) -> list[str]:
     rows = [", ".join(f"{count:,} {phase_word(phase)}" for phase, count in in_order(counts))]
     for child in children[:SHOWN_CHILDREN]:
-        record, reason = child.record, _wait_reason(child, now)
+        # The engine writes no wait reason for the tail of a large fan-out.
+        record, reason = child.record, _wait_reason(child, now) or "; ".join(_notes(child))
         row = f"{record.id.run}/{record.id.action}  {short(record.name, 30)}  {phase_word(record.phase)}"
         rows.append(f"{row}: {reason}" if reason else row)
     if (more := sum(counts.get(phase, 0) for phase in UNSUCCESSFUL) - SHOWN_CHILDREN) > 0:
