@@ -201,7 +201,9 @@ def test_a_bad_duration_is_refused_when_the_run_is_created(server):
 def test_a_suspended_run_has_no_process_and_survives_a_crash_a_prune_and_a_restore(start_server, tmp_path):
     server = start_server()
     run = server.start(PROGRAM, "approval", AFTER="1s")
-    suspended(server, run, "1 signal")
+    with_a_file = server.start(PROGRAM, "passes_a_file", AFTER="1s")
+    for each in (run, with_a_file):
+        suspended(server, each, "1 signal")
     assert why(server, run) == SUSPENDED + "1 signal"
     assert not list((server.data / "attempts").glob(f"{run}-a0-*")), "it has no launch"
     os.kill(server.pid, signal.SIGKILL)
@@ -218,5 +220,10 @@ def test_a_suspended_run_has_no_process_and_survives_a_crash_a_prune_and_a_resto
         answer(restored, run, 7)
         done = restored.finish(run, 100)
         assert (done["outputs"], done["root"]["attempts"], len(done["actions"])) == ([["True", "7", "0"]], 1, 5)
+        # The file's path is an input, and has changed. The approval must not apply to the result of a second child.
+        answer(restored, with_a_file, 1)
+        done = restored.finish(with_a_file, 100)
+        assert (done["root"]["error"]["code"], len(done["actions"])) == ("ReplayMismatch", 4)
+        assert "call 2 to task plain.name_of now has other inputs" in done["root"]["error"]["message"]
     finally:
         restored.stop()

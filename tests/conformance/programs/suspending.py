@@ -174,6 +174,21 @@ async def retried() -> list[int]:
 
 
 @plain.task
+async def store() -> flyte.io.File:
+    return await flyte.io.File.from_local(__file__)
+
+
+@plain.task
+async def name_of(file: flyte.io.File) -> str:
+    return file.name or ""
+
+
+@env.task
+async def passes_a_file() -> str:
+    return await name_of(await store()) * await ask()
+
+
+@plain.task
 async def scores() -> dict[str, int]:
     return {key: index for index, key in enumerate("fedcba")}
 
