@@ -163,6 +163,14 @@ async def test_a_suspended_action_stays_running_and_resumes_at_no_charge(world):
 
 
 @virtual
+async def test_a_restart_does_not_finalize_the_launch_of_a_suspended_action_again(world):
+    await world.family()
+    await world.restart()
+    await asyncio.sleep(1)
+    assert world.plugin.finalized == ["a0/1/0"]
+
+
+@virtual
 async def test_a_thousand_children_that_end_over_hours_cause_few_relaunches(world):
     pending = await world.family(1000)
     world.plugin.replay = lambda: waiting(*pending) if pending else SUCCESS

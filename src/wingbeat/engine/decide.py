@@ -455,7 +455,10 @@ def decide_suspended(
     due = resume_at(state, progress)
     if due is not None and due <= now:
         return decide_resume(action, state, progress, now=now)
-    return Decision(wake_at=min(filter(None, (due, next_limit(state, facts, PluginPhase.RUNNING))), default=None))
+    wake_at = min(filter(None, (due, next_limit(state, facts, PluginPhase.RUNNING))), default=None)
+    if state.ended != read_state(action).ended:  # Store that it was finalized, or every restart would repeat that.
+        return Draft(action, state, now).finish(wake_at=wake_at)
+    return Decision(wake_at=wake_at)
 
 
 def _timed_out(
