@@ -21,6 +21,7 @@ PROGRAMS = (
     "fanout",
     "cost",
     "steps",
+    "suspended",
     "large_run",
     "auth",
     "sandbox",
@@ -47,7 +48,7 @@ PROGRAMS = (
     "peers",
 )
 OPTIONS = {
-    **dict.fromkeys(("peers", "steps", "ray_serve"), ("install",)),
+    **dict.fromkeys(("peers", "steps", "suspended", "ray_serve"), ("install",)),
     "journey": ("against", "modes", "rounds", "torch"),
 }
 """What a program's `measure` takes besides `quick`."""

@@ -19,6 +19,7 @@ import tempfile
 from dataclasses import dataclass, field
 from importlib.metadata import version
 from pathlib import Path
+from typing import Any
 
 from benchmarks.floor import Floor
 from benchmarks.libraries import project, rate
@@ -30,8 +31,6 @@ HOME = Path(os.environ.get("WINGBEAT_PEERS", Path(tempfile.gettempdir()) / "wing
 PROGRAMS = Path(__file__).parent / "programs"
 PACKAGES = {"prefect": "prefect", "dagster": "dagster", "dbos": "dbos", "dask": "distributed", "ray": "ray"}
 ISOLATED = ("unshare", "--net", "--map-root-user", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
-LONGEST = 300.0
-"""Seconds that a peer has for one round."""
 
 
 @dataclass
@@ -46,6 +45,10 @@ class Peer:
     problem: str = ""
     program: str = ""
     """In `programs/`, unless it is `peer_<name>.py`."""
+    longest: float = 300.0
+    """Seconds that it has for one round."""
+    results: list[dict[str, Any]] = field(default_factory=list)
+    """What its program printed in each round."""
 
 
 def peers() -> list[Peer]:
@@ -104,9 +107,9 @@ def play(peer: Peer, count: int, home: Path, workload: Path) -> None:
         start_new_session=True,
     )
     try:
-        said, _ = process.communicate(timeout=LONGEST)
+        said, _ = process.communicate(timeout=peer.longest)
     except subprocess.TimeoutExpired:
-        peer.problem = f"it took more than {LONGEST:g} s for {count} tasks"
+        peer.problem = f"it took more than {peer.longest:g} s for {count} tasks"
         return
     finally:
         # With the servers that it has started.
@@ -118,6 +121,7 @@ def play(peer: Peer, count: int, home: Path, workload: Path) -> None:
         peer.problem = f"it failed:\n{said[-1500:]}"
         return
     result = json.loads(found[-1])
+    peer.results.append(result)
     peer.rates.append(count / float(result["seconds"]))
     peer.version = str(result["version"])
 

@@ -58,6 +58,15 @@ def tree_cpu_seconds(pid: int) -> float:
     return ticks / TICK
 
 
+def at_rest(pid: int, seconds: float = 10, after: float = 5) -> tuple[float, float]:
+    """MiB of memory and percent of a core of the process and its descendants, over `seconds` that begin `after` now."""
+    time.sleep(after)
+    before, begin = tree_cpu_seconds(pid), time.monotonic()
+    time.sleep(seconds)
+    share = (tree_cpu_seconds(pid) - before) / (time.monotonic() - begin)
+    return sum(map(pss, descendants(pid))) / 2**20, share * 100
+
+
 def wait_idle(pid: int, timeout: float = 1800) -> float:
     """Seconds until the process and its descendants began to use less than 5% of a core for two seconds."""
     begin = time.monotonic()

@@ -65,7 +65,8 @@ def headlines(results: dict[str, Result]) -> str:
         if row is None or not row.theirs:
             raise ValueError(f"{name} has no result for {what!r} beside {peer!r}; run: make bench-headlines")
         ours, theirs = (f"{float(f'{median(values):.3g}'):,g} {row.unit}" for values in (row.ours, row.theirs))
-        method = f"[{name}](#{name})" + ", target missed" * missed(name, row)
+        misses = any(missed(name, each) for each in rows_of(results[name]) if each.what == what)
+        method = f"[{name}](#{name})" + ", target missed" * misses
         lines.append(f"| {meaning} | **{ours}** | {theirs} | {peer} | {method} |")
     hosts = {each.benchmark: host(results[each.benchmark]) for each in HEADLINES}
     if len(set(hosts.values())) == 1:

@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import select
 import shutil
 import signal
@@ -26,6 +27,8 @@ from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 
 from benchmarks.processes import descendants
 from wingbeat.apps.local.ports import free_port
+from wingbeat.machine.system.host import environ
+from wingbeat.machine.system.processes import NO_TOKEN, TOKEN_VARIABLE
 
 BIN = Path(sys.executable).parent
 PROGRAMS = Path(__file__).parent / "programs"
@@ -149,6 +152,11 @@ class Server:
                 if Path(f"/proc/{pid}/comm").read_text() == "wingbeat-zygote\n":
                     found.append(pid)
         return found
+
+    def tasks(self) -> list[int]:
+        """The processes of launches."""
+        token = re.compile(f"(^|\0){TOKEN_VARIABLE}=[^{NO_TOKEN}\0]".encode())
+        return [pid for pid in self.processes() if token.search(environ(pid))]
 
     def wait_zygote(self) -> int:
         """The pid of the first zygote, once it can fork."""

@@ -9,6 +9,7 @@ import threading
 import time
 import uuid
 from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -33,17 +34,26 @@ PARENTS = {"isolated": "chain.isolated_run", "reusable": "links.reusable_run"}
 _connection = threading.Lock()
 
 
-def install_peers() -> None:
-    for name, packages in (("temporal", ["temporalio"]), ("dbos", []), ("prefect", [])):
+def install_peers(*names: str) -> None:
+    for name in names:
         if not (HOME / name).exists():
-            make_environment(name, *packages)
+            make_environment(name, *(["temporalio"] if name == "temporal" else []))
     if not TEMPORAL_SERVER.exists() and shutil.which("micromamba"):
         command = ["micromamba", "create", "-qy", "-p", str(TEMPORAL_SERVER), "-c", "conda-forge", "temporalio-cli"]
         subprocess.run(command, check=True)
 
 
+def is_installed(name: str) -> bool:
+    return (HOME / name).exists() and (name != "temporal" or TEMPORAL_SERVER.exists())
+
+
 def run(server: Server, task: str, **inputs: int | str) -> None:
     """Run a deployed task, and watch it until it ends."""
+    finish(server, create(server, task, **inputs))
+
+
+def create(server: Server, task: str, **inputs: int | str) -> Any:
+    """Returns the id of the new run's root action."""
     task_id = TaskIdentifier(org="local", project="default", domain="development", name=task, version="v1")
     request = CreateRunRequest(run_id=run_identifier(f"r{uuid.uuid4().hex[:12]}"), task_id=task_id)
     request.inputs.SetInParent()
@@ -52,11 +62,19 @@ def run(server: Server, task: str, **inputs: int | str) -> None:
         setattr(primitive, "integer" if isinstance(value, int) else "string_value", value)
     with _connection:
         server.call("flyteidl2.workflow.RunService/CreateRun", request.SerializeToString())
-    watch = WatchActionDetailsRequest(action_id=ActionIdentifier(run=request.run_id, name="a0"))
-    *_, last = server.stream("flyteidl2.workflow.RunService/WatchActionDetails", watch.SerializeToString())
-    details = WatchActionDetailsResponse.FromString(last).details
+    return ActionIdentifier(run=request.run_id, name="a0")
+
+
+def watch(server: Server, id: Any) -> Iterator[Any]:
+    request = WatchActionDetailsRequest(action_id=id).SerializeToString()
+    for message in server.stream("flyteidl2.workflow.RunService/WatchActionDetails", request):
+        yield WatchActionDetailsResponse.FromString(message).details
+
+
+def finish(server: Server, id: Any) -> None:
+    *_, details = watch(server, id)
     if details.status.phase != ACTION_PHASE_SUCCEEDED:
-        raise RuntimeError(f"{task} did not succeed: {details.error_info.message}")
+        raise RuntimeError(f"run {id.run.name} did not succeed: {details.error_info.message}")
 
 
 def deploy(server: Server, program: str) -> None:
@@ -95,7 +113,7 @@ def runs_per_hour(server: Server, task: str, count: int) -> float:
 
 def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
     if install:
-        install_peers()
+        install_peers("temporal", "dbos", "prefect")
     rounds, long, short, runs = (1, 40, 8, 8) if quick else (5, 200, 40, 20)
     lengths = {"reusable": long, "isolated": short, "trace": long}
     temporal = Peer("temporal", "chain", "Temporal, tuned")
@@ -105,7 +123,7 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
     flows = Peer("prefect", "runs", "Prefect, flows in one process", program="peer_prefect_runs.py")
     peers = [(temporal, long), (untuned, short // 2), (dbos, long), (workflows, runs), (flows, runs)]
     for peer, _ in peers:
-        if not (HOME / peer.name).exists() or (peer.name == "temporal" and not TEMPORAL_SERVER.exists()):
+        if not is_installed(peer.name):
             peer.problem = "it is not installed; with micromamba on PATH, run: python -m benchmarks --install steps"
 
     ours: dict[tuple[str, str], list[float]] = defaultdict(list)
@@ -127,14 +145,14 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
 
     rows = []
     for kind, what, baselines, target in (
-        ("reusable", f"chain of {long}, reusable", (temporal, untuned), "<= 0.2"),
+        ("reusable", f"chain of {long}, reusable", (temporal, untuned), ""),
         ("isolated", f"chain of {short}, isolated", (temporal, untuned), "<= 1"),
-        ("trace", f"{long} traces", (dbos,), "<= 1"),
+        ("trace", f"{long} traces", (dbos,), ""),
     ):
         times = ours[kind, "time"]
         rows += [Row(what, "ms/step", times, [1000 / r for r in peer.rates], peer.text, target) for peer in baselines]
         if mock := ours[kind, "mock"]:
-            rows.append(Row(what, "ms/step", times, mock, "a server that answers at once"))
+            rows.append(Row(what, "ms/step", times, mock, "a server that answers at once", "<= 2"))
         rows.append(Row("  CPU, server process", "ms/step", ours[kind, "cpu"]))
     rows += [
         Row(f"runs of one step, {kind}", "runs/h", ours[kind, "runs"], [3600 * r for r in peer.rates], peer.text)

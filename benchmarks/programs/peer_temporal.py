@@ -44,13 +44,21 @@ class Chain:
         return value
 
 
-async def measure(kind: str, count: int, database: str) -> float:
-    server = await WorkflowEnvironment.start_local(
+async def start_server(database: str, options: tuple[str, ...]) -> WorkflowEnvironment:
+    return await WorkflowEnvironment.start_local(
         dev_server_existing_path=SERVER,
         dev_server_database_filename=database,
         dev_server_log_level="error",
-        dev_server_extra_args=() if kind == "untuned" else TUNING,
+        dev_server_extra_args=options,
     )
+
+
+def server_version() -> str:
+    return subprocess.check_output([SERVER, "--version"], text=True).strip().removeprefix("temporal version ")
+
+
+async def measure(kind: str, count: int, database: str) -> float:
+    server = await start_server(database, () if kind == "untuned" else TUNING)
     slots = asyncio.Semaphore(CLIENTS)
 
     async def run(steps: int) -> None:
@@ -72,5 +80,4 @@ async def measure(kind: str, count: int, database: str) -> float:
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory(dir=".") as folder:
         seconds = asyncio.run(measure(sys.argv[1], int(sys.argv[2]), f"{folder}/temporal.db"))
-    version = subprocess.check_output([SERVER, "--version"], text=True).strip().removeprefix("temporal version ")
-    print("RESULT " + json.dumps({"seconds": seconds, "version": version}))
+    print("RESULT " + json.dumps({"seconds": seconds, "version": server_version()}))
