@@ -45,11 +45,13 @@ PROGRAMS = (
     "live_pods",
     "namespaces",
     "cluster",
+    "slurm",
     "peers",
 )
 OPTIONS = {
     **dict.fromkeys(("peers", "steps", "suspended", "ray_serve"), ("install",)),
     "journey": ("against", "modes", "rounds", "torch"),
+    "slurm": ("install", "rounds"),
 }
 """What a program's `measure` takes besides `quick`."""
 MODES = ("host", "sandbox")
@@ -60,6 +62,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(PROGRAMS)}")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     parser.add_argument("--install", action="store_true", help="install the peers first")
+    parser.add_argument("--rounds", type=int, default=1, metavar="N", help="of journey and slurm; default: 1")
     journey = parser.add_argument_group("journey")
     journey.add_argument(
         "--against", action="append", metavar="COMMIT", help=f"a release, or none; repeatable; default: {LAST_RELEASE}"
@@ -67,7 +70,6 @@ def parse_options() -> argparse.Namespace:
     journey.add_argument(
         "--modes", type=lambda text: text.split(","), default=MODES, help=f"default: {','.join(MODES)}"
     )
-    journey.add_argument("--rounds", type=int, default=1, metavar="N", help="default: 1")
     journey.add_argument("--torch", action="store_true", help="use PyTorch and a model that is stored in the image")
     options = parser.parse_intermixed_args()
     if unknown := [*(set(options.names) - set(PROGRAMS)), *(set(options.modes) - set(MODES))]:
