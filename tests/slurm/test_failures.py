@@ -150,6 +150,12 @@ def test_an_address_that_nodes_cannot_reach_is_named_by_the_task_and_by_doctor(c
         assert report.code == 1 and re.search(r"FAIL +probe job +node\d cannot reach head:7878", report.out), report
 
 
+def test_the_first_line_of_an_error_has_the_failure_of_the_set_up_script(cluster):
+    with serving(cluster, slurm_setup="load-nothing", max_system_failures=0) as server:
+        error = server.go("jobs", "double", "--number", "1")["root"]["error"]
+        assert re.search(r"before it started the task: .*load-nothing: command not found", error["message"]), error
+
+
 @pytest.mark.parametrize(
     ("settings", "message"),
     [

@@ -4,7 +4,9 @@ import os
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from wingbeat.cli.config import config
 from wingbeat.machine import LaunchError
 from wingbeat.server.config.settings import SettingsError, load_settings
 from wingbeat.slurm import options as sbatch
@@ -127,6 +129,19 @@ def test_the_shared_folder_brings_the_defaults_of_a_login_node(tmp_path, encodin
 def test_settings_that_cannot_work_are_refused(tmp_path, text, message):
     with pytest.raises(SettingsError, match=message):
         settings_of(tmp_path, text)
+
+
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [
+        ("--slurm-queues=cpu=--mem={mem}", "unknown placeholder {mem}"),
+        ("--slurm-default-queue=cpuu", "slurm_queues has none"),
+        ("--slurm-folder=$HOME/shared", "variables are not expanded"),
+    ],
+)
+def test_config_refuses_what_up_would(tmp_path, option, message):
+    done = CliRunner().invoke(config, [f"--data-dir={tmp_path}", f"--slurm-folder={tmp_path}/shared", option])
+    assert message in str(done.exception)
 
 
 def test_the_data_of_earlier_runs_is_not_left_behind_silently(tmp_path):

@@ -49,6 +49,7 @@ def test_resources_and_queues_become_job_options_and_the_node_sets_the_environme
     assert [jobs["default"][name] for name in (*options, "MinMemoryNode")] == ["main", "2", "00:07:00", "0", "600M"]
     assert [jobs["named"][name] for name in ("MinMemoryCPU", "Account", "OMP_NUM_THREADS")] == ["300M", "lab", "2"]
     assert (jobs["gpu"]["host"], jobs["gpu"]["CUDA_VISIBLE_DEVICES"]) == ("node3", "0")
+    assert jobs["mistyped"]["host"].startswith("node") and jobs["default"]["step"] == jobs["default"]["host"]
     assert jobs["interruptible"]["Partition"] == "scavenger"
     for job in (jobs["default"], jobs["named"]):
         assert job["CUDA_VISIBLE_DEVICES"] == "" and job["SLURM_JOB_ID"] != "999" and "API_KEY" not in job
@@ -116,8 +117,9 @@ def test_logs_and_usage_are_live_and_other_users_see_no_secret(server, cluster):
 
 def test_a_refusal_fails_only_its_action_at_once_with_the_reason(server, cluster):
     done = server.go("jobs", "refusals")
-    memory, gpu, overlong, pilot, fine = succeeded(done)[0]
+    memory, cpus, gpu, overlong, pilot, fine = succeeded(done)[0]
     assert memory.startswith("SlurmRefused") and "Memory specification can not be satisfied" in memory
+    assert cpus.startswith("JobCannotStart") and "PartitionConfig" in cpus
     assert gpu.startswith("GpuTypeNotMapped") and "mapped: A100" in gpu
     assert all(each.startswith("JobCannotStart") and "PartitionTimeLimit" in each for each in (overlong, pilot))
     assert fine == "10" and {each["attempts"] for each in done["actions"].values()} == {1}
@@ -191,10 +193,10 @@ def test_tasks_for_flytes_slurm_plugin_run_unchanged(server):
     done = server.go("connector_style", "main")
     allocation, hosts, parts, (fails, forgets, array) = succeeded(done)
     assert allocation == ["gpu", "700", "0,1", "yes", "site/2.0 tools/1.0"]
-    assert hosts == f"node1\nnode2\nfrom the input 3 true {server.project} 7:00\n"
+    assert hosts == f"node1\nnode2\nfrom the input 3 true {server.project} {server.project} 7:00\n"
     assert parts == {"node1": "$(id) 'x'\n", "node2": "$(id) 'x'\n"}
     assert fails.startswith("ExitCode3") and "no data" in fails
-    assert forgets.startswith("OutputMissing") and "--array cannot be set" in array
+    assert forgets.startswith("OutputMissing") and "$FLYTE_OUTPUT_MODEL" in forgets and "--array cannot be set" in array
     (script,) = (each["id"] for each in done["actions"].values() if each["name"].endswith("two_nodes"))
     assert "printed by the script" in server.logs(done["run"], script)
 

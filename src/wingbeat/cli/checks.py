@@ -311,7 +311,7 @@ def _isolation(settings: Settings) -> Iterator[Finding]:
     from wingbeat.server.local.sandbox_credentials import sandbox_access
 
     if not wants_sandbox(settings, DataFolder(settings.data_dir)):
-        if settings.auth:
+        if settings.auth and not settings.slurm_folder:
             detail = "sandboxes are off, so a runner can read the data of all projects"
             yield Finding("isolation", Level.WARN, detail, "set isolation: sandbox; see docs/operations/isolation.md")
         return

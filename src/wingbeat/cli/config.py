@@ -14,6 +14,9 @@ from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import describe_duration
 from wingbeat.server.config.settings import Settings
 
+_OPTIONS = ("slurm_queues", "slurm_gpus", "slurm_options", "slurm_setup")
+"""They may be long, and do not widen the table."""
+
 
 @click.command(cls=GroupedOptions)
 @click.option("--for", "server", type=click.Choice(list(NAMES)), default="up", help="Command whose settings to show.")
@@ -23,6 +26,11 @@ def config(output: str, server: str = "up", **values: Any) -> None:
     """Show the value and source of every setting."""
     settings = settings_of(values, server)
     with explained(settings.data_dir, server):
+        settings.check_slurm()
+        if settings.slurm_folder:
+            from wingbeat.server.local.slurm import site_of
+
+            site_of(settings)
         for warning in settings.warnings():
             click.echo(f"Warning: {warning}", err=True)
     shown = {name: value for name, value in settings.shown().items() if name in NAMES[server]}
@@ -32,10 +40,10 @@ def config(output: str, server: str = "up", **values: Any) -> None:
         click.echo(json.dumps(facts, indent=2))
         return
     texts = {
-        name: _age(value) if value and name.startswith(("keep_", "image_ttl")) else _text(value)
+        name: _age(value) if value and name.startswith(("keep_", "image_ttl")) else _text(value).replace("\n", "; ")
         for name, value in shown.items()
     }
-    wide, long = max(map(len, texts)), max(map(len, texts.values()))
+    wide, long = max(map(len, texts)), max(len(text) for name, text in texts.items() if name not in _OPTIONS)
     for name, text in texts.items():
         click.echo(f"{name:<{wide}}  {text:<{long}}  {origins[name]}")
 

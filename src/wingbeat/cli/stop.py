@@ -48,7 +48,7 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
         )
     kept = " Its tasks keep running; `wingbeat up` adopts them." if keep_tasks else ""
     if jobs := len(list(folder.path.glob("slurm/launches/*.json"))):
-        kept += f" Slurm jobs keep running ({jobs}); to cancel them, start it again and abort their runs."
+        kept += f" Slurm jobs keep running ({jobs}); `wingbeat up` adopts them."
     click.echo(f"Stopped the server (pid {info.pid}).{kept}")
 
 

@@ -297,7 +297,8 @@ async def take_outputs(request: dict[str, Any], folder: str) -> None:
                 check_own(path, folder)
             outputs.literals.add(name=variable.key, value=await take(variable.value.type, path, target))
         except ValueError as error:
-            problems.append(f"output {variable.key!r}, from {request['output_path']}/{variable.key}: {error}")
+            source = request.get("output_names", {}).get(variable.key) or f"{request['output_path']}/{variable.key}"
+            problems.append(f"output {variable.key!r}, from {source}: {error}")
         except Exception as error:
             raise Failure("OutputUploadFailed", f"output {variable.key!r} cannot be stored: {error}") from error
     if problems:
@@ -372,6 +373,8 @@ def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
             process.send_signal(number)
 
     signal.signal(signal.SIGTERM, end)
+    for number in request.get("forwarded_signals", ()):
+        signal.signal(number, lambda number, _: process.send_signal(number))
     code = process.wait()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     return 128 - code if code < 0 else code

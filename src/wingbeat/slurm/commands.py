@@ -7,6 +7,7 @@ import contextlib
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -121,7 +122,7 @@ class Commands:
         pipe, timeout = asyncio.subprocess.PIPE, timeout or self._timeout
         try:
             process = await asyncio.create_subprocess_exec(
-                *command, stdin=pipe, stdout=pipe, stderr=pipe, env=self._env, cwd="/"
+                *command, stdin=pipe, stdout=pipe, stderr=pipe, env=self._env, cwd=start_folder()
             )
         except OSError as error:
             raise Unreachable(f"{command[0]} cannot be run: {error.strerror}") from None
@@ -134,6 +135,11 @@ class Commands:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
         return process.returncode or 0, output.decode(errors="replace"), errors.decode(errors="replace")
+
+
+def start_folder() -> Path:
+    """Where jobs start, and their SLURM_SUBMIT_DIR."""
+    return Path.home() if os.access(Path.home(), os.X_OK) else Path("/")
 
 
 def classify(errors: str) -> SlurmError:

@@ -36,6 +36,8 @@ def launch_request(
     for name in ("PATH", "LD_LIBRARY_PATH"):  # An image's own must not hide what the set-up script has loaded.
         if own.get(name) and node.get(name):
             own[name] = ":".join(filter(None, (own[name].removesuffix(DEFAULT_PATH).rstrip(":"), node[name])))
+    if spec.job.step_options is not None:
+        defaults["SLURM_OVERLAP"] = "1"  # An srun of the task would wait for the resources of the task's own step.
     if spec.private_tmp:
         defaults["TMPDIR"] = str(root / TMP)
     threads = spec.threads or _number(node.get("SLURM_CPUS_ON_NODE", "")) * (spec.job.step_options is not None)

@@ -29,6 +29,7 @@ import structlog
 
 from wingbeat.machine.protocol import BatchJob
 from wingbeat.sdk.removal import remove_tree
+from wingbeat.slurm.commands import start_folder
 from wingbeat.slurm.jobs import Record
 from wingbeat.slurm.node import protocol
 
@@ -63,7 +64,7 @@ class JobFiles:
         """The options and the script of `count` equal jobs. Other users can read both."""
         index = "%a" if count > 1 else "0"
         output = f"{str(self.folder).replace('%', '%%')}/{name}.{index}{protocol.OUTPUT}"
-        options = (*job.options, f"--job-name={name}", f"--output={output}", f"--chdir={Path.home()}")
+        options = (*job.options, f"--job-name={name}", f"--output={output}", f"--chdir={start_folder()}")
         if job.step_options is None:
             step, role = "", "run-shared"
         else:

@@ -19,6 +19,7 @@ from wingbeat.plugins.container.requests import MOST_INPUT_BYTES, data_request
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.sdk import runner
 from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.node.protocol import FORWARDED_SIGNALS
 from wingbeat.slurm.options import Options
 from wingbeat.storage import COPYING_SCRIPT, Storage
 
@@ -120,7 +121,8 @@ async def script_launch(
     run = f'cd; eval "set --; unset {_SCRIPT_VARIABLE}; ${_SCRIPT_VARIABLE}"'
     request = {
         **data_request(context, context.template.container.data_config),
-        "output_path": "$FLYTE_OUTPUT_*",
+        "output_names": {name: f"${_variable('OUTPUT', name)}" for name in config.outputs},
+        "forwarded_signals": FORWARDED_SIGNALS,
         "engine": "host",
         "image_used": True,
         "command": ["bash", "-c", "; ".join([*exports, run]), context.template.id.name, "\0outputs"],

@@ -22,10 +22,11 @@ ENDED_STATES = frozenset(
 )
 SUSPENDED = "suspended by Slurm"
 NEVER_STARTS = re.compile(
-    r"Partition(Time|Node)Limit|BadConstraints|DependencyNeverSatisfied|(Account|QOS)NotAllowed|"
+    r"Partition(TimeLimit|NodeLimit|Config)|BadConstraints|DependencyNeverSatisfied|(Account|QOS)NotAllowed|"
     r"(QOS|Assoc(iation)?)(Max\w+Per(Job|Node)(Limit)?|Min\w+)"
 )
 """Pending reasons that waiting does not cure."""
+_LACKS_CAPACITY = re.compile(r"Resources|Priority|Nodes required|^(QOS|Assoc)")
 
 
 class End(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -104,6 +105,11 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
         """Submitted, and not started."""
         return bool(self.record.name) and not self.record.claim and self.record.end is None
 
+    @property
+    def lacks_capacity(self) -> bool:
+        """It waits for something that running jobs may hold."""
+        return bool(_LACKS_CAPACITY.search(self.row.reason) if self.row else self.reason and not self.record.id)
+
     def status(self, notes: str = "", address: str = "") -> ProcessStatus:
         """`notes` concern every job that waits. `address` is where jobs reach the server."""
         record, end = self.record, self.record.end
@@ -135,6 +141,8 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
             return ProcessStatus(state=ProcessState.UNKNOWN)
         if self.row is not None and self.row.state == "RUNNING":
             reason = f"{self.title} has started on {self.row.nodes}, and has yet to connect to {address}"
+        elif self.row is not None and self.row.state != "PENDING":
+            reason = f"{self.title} is {self.row.state.lower()}"
         elif record.id:
             reason = f"{self.title} is pending" + (f": {self.row.reason}" if self.row and self.row.reason else "")
         else:
@@ -168,7 +176,8 @@ def with_cause(job: Job, end: End, state: str, *, output: str = "", folder: str 
             kind, message = ErrorKind.USER, f"{message}; raise --time of its queue, or the task's timeout"
     elif not record.claim:
         code = "JobFailedToStart"
-        hint = "" if output else f". It left no output; check that the nodes can write to {folder}"
+        last = [line for line in output.splitlines() if not line.startswith("srun: ")][-1:]
+        hint = f": {last[0]}" if last else "" if output else f". It left no output; can the nodes write to {folder}?"
         message = f"{title} ended{f' as {word}' if word else ''} before it started the task{hint}{tail}"
     elif end.terminated:
         code, message = JOB_TERMINATED, f"{title} was terminated by SIGTERM"

@@ -106,7 +106,7 @@ class SlurmMachine:
         notes = ""
         if table.outage:
             notes = f"Slurm does not answer: {table.outage}"
-        elif self.poller.only_parents and (job.reason or (job.row and job.row.reason)):
+        elif self.poller.only_parents and job.lacks_capacity:
             notes = _DEADLOCK.format(self.poller.only_parents)
         status = job.status(notes, f"{self.site.address}:{self._records.identity.port}")
         if table.budget.is_queued(token):

@@ -65,6 +65,8 @@ def parse(text: str, *, dropped: Iterable[str] = ()) -> Options:
                 raise ValueError(f"sbatch has no option -{match[3]}")
             options[name] = match[2] if match[1] else match[4]
             name = name if options[name] is None else ""
+        elif word == "hetjob":
+            raise ValueError("heterogeneous jobs (hetjob) are not supported; use a task for each component")
         else:
             raise ValueError(f"{word[:100]!r} is not an sbatch option; write it as --NAME=VALUE")
     return checked({name: value for name, value in options.items() if name not in dropped})

@@ -9,12 +9,14 @@ from typing import Any
 
 import msgspec
 from flyteidl2.core.tasks_pb2 import TaskTemplate
+from google.protobuf.message import DecodeError
 
 from wingbeat.engine import task_facts
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.images.resolve import BUILDER
 from wingbeat.machine import LaunchError, LaunchSpec
 from wingbeat.machine.protocol import BatchJob
+from wingbeat.plugins.attempt.pods import Pod, pod_of
 from wingbeat.plugins.protocol import PermanentPluginError, Plugin, Transition
 from wingbeat.resources import Reason, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
@@ -43,8 +45,13 @@ class OnSlurm:
     def accepts(self, action: TaskAction, state: dict[str, Any] | None) -> bool:
         if state is not None:
             return _PLACEMENT in state
-        on_slurm = action.metadata.annotations.get(ANNOTATION_QUEUE, "") in self._machine.site.queues
-        return on_slurm and not _is_build(action.spec.task_template)
+        site, queue = self._machine.site, action.metadata.annotations.get(ANNOTATION_QUEUE, "")
+        unknown = bool(queue and site.default_queue) and queue not in self._machine.budget.settings.queues
+        if not (unknown or queue in site.queues):
+            return False
+        pod = _pod(action.spec.task_template)
+        # Images are built on the server's node, since others may have no internet.
+        return pod.container.image != BUILDER and (pod.requests_resources or not unknown)
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         transition = await self._inner.handle(with_command(context))
@@ -105,6 +112,8 @@ async def as_job(
 
 
 @lru_cache(maxsize=512)
-def _is_build(template: bytes) -> bool:
-    """Images are built on the server's node, since others may have no internet."""
-    return BUILDER.encode() in template and TaskTemplate.FromString(template).container.image == BUILDER
+def _pod(template: bytes) -> Pod:
+    try:
+        return pod_of(TaskTemplate.FromString(template))
+    except (DecodeError, PermanentPluginError):  # The reconcile reports it.
+        return pod_of(TaskTemplate())

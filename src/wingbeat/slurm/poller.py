@@ -46,7 +46,7 @@ class Poller:
         self._replay = replay
         self.partitions: dict[str, Partition] = {}
         self.only_parents = 0
-        """The number of running jobs, if all of them wait for other actions."""
+        """The number of running parents, if no other job is at work."""
         self._unsure = True
         """Slurm may have jobs of this server that the table does not."""
         self._failures = 0
@@ -161,14 +161,15 @@ class Poller:
                 gone[job] = "PREEMPTED"
             elif row_now.state == "PENDING" and NEVER_STARTS.fullmatch(row_now.reason):
                 table.cancel(job)
-                options = f" Its options were: {' '.join(job.spec.job.options)}" if job.spec and job.spec.job else ""
-                message = f"{job.title} can never start, and was cancelled: {row_now.reason}.{options}"
+                options = f"\nIts options were: {' '.join(job.spec.job.options)}" if job.spec and job.spec.job else ""
+                message = f"{job.title} can never start, and was cancelled: {row_now.reason}{options}"
                 await table.finish(job, refusal("JobCannotStart", message, time.time()))
             job.adopted = False
         table.resubmit(unsubmitted)
         await self._conclude(gone)
         running = [job for job in table.submitted.values() if job.record.claim and not job.ended.is_set()]
-        only_parents = len(running) if all(job.record.action in table.waiting for job in running) else 0
+        all_wait = all(job.record.action in table.waiting for job in running)
+        only_parents = sum(not job.record.shared for job in running) if all_wait else 0  # An idle pilot ends by itself.
         if only_parents != self.only_parents:
             self.only_parents = only_parents
             table.notify_waiting()

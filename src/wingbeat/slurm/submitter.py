@@ -91,7 +91,7 @@ class Submitter:
         except Unreachable as error:
             table.set_outage(str(error))  # The poller finds out by the name whether it was submitted.
         except Refused as error:
-            message = f"Slurm refused the job: {error}. Its options were: {' '.join(kind.options)}"
+            message = f"Slurm refused the job: {error}\nIts options were: {' '.join(kind.options)}"
             for job in jobs:
                 await table.finish(job, refusal("SlurmRefused", message, time.time()))
         except (AtLimit, ArrayTooLarge, OSError) as error:

@@ -18,8 +18,12 @@ srun hostname | sort > "$FLYTE_OUTPUT_HOSTS"
 mkdir "$FLYTE_OUTPUT_PARTS"
 srun sh -c 'echo "$FLYTE_INPUT_TEXT" > "$FLYTE_OUTPUT_PARTS/$(hostname)"'
 cat "$FLYTE_INPUT_SOURCE" >> "$FLYTE_OUTPUT_HOSTS"
-echo " $FLYTE_INPUT_EPOCHS $FLYTE_INPUT_FAST $PWD $(squeue -h -j "$SLURM_JOB_ID" -o %l)" >> "$FLYTE_OUTPUT_HOSTS"
-echo printed by the script
+limit=$(squeue -h -j "$SLURM_JOB_ID" -o %l)
+echo " $FLYTE_INPUT_EPOCHS $FLYTE_INPUT_FAST $PWD $SLURM_SUBMIT_DIR $limit" >> "$FLYTE_OUTPUT_HOSTS"
+trap 'echo printed by the script; exit 0' USR1
+scancel --batch --signal=USR1 "$SLURM_JOB_ID"
+sleep 60 & wait
+exit 9
 """.replace("\n", "\r\n")
 
 native = flyte.TaskEnvironment(

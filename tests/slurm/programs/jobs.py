@@ -42,6 +42,7 @@ def mark(path: str, text: str) -> None:
 async def facts() -> dict[str, str]:
     job = subprocess.run(["scontrol", "-o", "show", "job", os.environ["SLURM_JOB_ID"]], capture_output=True, text=True)
     own = {"host": socket.gethostname(), "cwd": Path.cwd(), "processes": resource.getrlimit(resource.RLIMIT_NPROC)[0]}
+    own["step"] = subprocess.getoutput("srun hostname")
     fields = dict(word.split("=", 1) for word in job.stdout.split() if "=" in word)
     return {name: str(value) for name, value in (fields | dict(os.environ) | own).items()}
 
@@ -52,6 +53,7 @@ async def placements() -> tuple[str, dict[str, dict[str, str]]]:
         "default": facts.override(resources=flyte.Resources(cpu="1500m", memory=("300Mi", "600Mi")))(),
         "named": facts.override(queue="per-cpu", resources=flyte.Resources(cpu=2, memory="600Mi"))(),
         "gpu": facts.override(resources=flyte.Resources(gpu="A100:1"), env_vars={"CUDA_VISIBLE_DEVICES": "7"})(),
+        "mistyped": facts.override(queue="cpuu", env_vars={"ANOTHER": "call"})(),
         "interruptible": facts.override(interruptible=True)(),
     }
     return socket.gethostname(), dict(zip(calls, await asyncio.gather(*calls.values()), strict=True))
@@ -71,6 +73,7 @@ async def fan_out(count: int, queue: str = "") -> int:
 async def refusals() -> list[str]:
     calls = (
         double.override(resources=flyte.Resources(cpu=1, memory="100Gi"), retries=2)(1),
+        double.override(resources=flyte.Resources(cpu=64))(6),
         double.override(resources=flyte.Resources(gpu="T4:1"))(2),
         double.override(queue="overlong")(3),
         pilot.override(queue="overlong")(4),

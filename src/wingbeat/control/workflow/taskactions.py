@@ -139,8 +139,7 @@ def _with_queue(annotations: dict[str, str], template: Any, named: str = "") -> 
         return {k: v for k, v in annotations.items() if k != ANNOTATION_RESOURCE_QUEUE} | {ANNOTATION_QUEUE: named}
     if not (queue := annotations.get(ANNOTATION_RESOURCE_QUEUE)):
         return annotations
-    container = pod_of(template).container
-    if container.image != BUILDER and (container.resources.requests or container.resources.limits):
+    if (pod := pod_of(template)).requests_resources and pod.container.image != BUILDER:
         return annotations | {ANNOTATION_QUEUE: queue}
     return {k: v for k, v in annotations.items() if k != ANNOTATION_QUEUE}
 

@@ -23,6 +23,11 @@ def unknown_queue(queue: str, settings: ControlSettings) -> list[str]:
     if not queue or queue in settings.queues:
         return []
     known = ", ".join(settings.queues) or "none is configured"
+    if settings.slurm:
+        where = "tasks run on the server's node"
+        if settings.resource_queue:
+            where = f"tasks that request resources get the job options of {settings.resource_queue!r}"
+        return [f"queue {queue!r} not found ({known}), so {where}; add it to slurm_queues"]
     return [
         f"queue {queue!r} not found ({known}), so no queue limit or priority applies; add it: "
         f"{settings.start_command} --queues {queue}=LIMIT"

@@ -29,6 +29,10 @@ class Pod(msgspec.Struct):
     ignored: list[str] = []
     refused: list[str] = []
 
+    @property
+    def requests_resources(self) -> bool:
+        return bool(self.container.resources.requests or self.container.resources.limits)
+
     def check(self, task: str) -> None:
         """Raises PermanentPluginError if the pod needs a cluster."""
         if self.refused:

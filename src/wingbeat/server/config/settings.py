@@ -172,6 +172,10 @@ class Settings(AllFields, BaseSettings):
             ):
                 raise SettingsError(f"{given[0]} needs slurm_folder, a folder that all nodes share")
             return
+        if "$" in str(self.slurm_folder):
+            raise SettingsError(
+                f"slurm_folder is {self.slurm_folder}; variables are not expanded, so write the path or ~"
+            )
         if (self.data_dir / "storage" / "runs").is_dir() and self.origins["storage"].startswith("default"):
             raise SettingsError(
                 f"earlier runs have their data in {self.data_dir / 'storage'}, but jobs need a shared folder; use "

@@ -52,11 +52,9 @@ log = structlog.get_logger("wingbeat.slurm")
 
 
 def site_of(settings: Settings) -> Site:
-    """Also creates the shared folder. Raises SettingsError."""
+    """Raises SettingsError."""
     folder = settings.slurm_folder
     assert folder is not None
-    if missing := [name for name in REQUIRED if not shutil.which(name)]:
-        raise SettingsError(f"slurm_folder is set, but {', '.join(missing)} is not on PATH; load Slurm's module first")
     if is_loopback(settings.host):
         raise SettingsError(
             f"the nodes cannot reach a server on {settings.host}; remove `host`, or name another address"
@@ -75,7 +73,7 @@ def site_of(settings: Settings) -> Site:
         return {name: parse(setting, text, f"{name}: ") for name, text in entries.items()}
 
     own_address = socket.gethostname() if settings.host in EVERYWHERE else settings.host
-    site = Site(
+    return Site(
         folder=folder,
         address=settings.slurm_address or own_address,
         port=settings.slurm_port,
@@ -89,8 +87,15 @@ def site_of(settings: Settings) -> Site:
         max_jobs=settings.slurm_max_jobs,
         connect_timeout=settings.slurm_connect_timeout,
     )
+
+
+def prepare_site(settings: Settings) -> Site:
+    """Also checks for Slurm's commands, and creates the shared folder. Raises SettingsError."""
+    site = site_of(settings)
+    if missing := [name for name in REQUIRED if not shutil.which(name)]:
+        raise SettingsError(f"slurm_folder is set, but {', '.join(missing)} is not on PATH; load Slurm's module first")
     try:
-        for each in (folder, settings.images_folder):
+        for each in (site.folder, settings.images_folder):
             each.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
         raise SettingsError(f"slurm_folder: cannot create {error.filename}: {error.strerror}") from None
@@ -103,7 +108,7 @@ class SlurmBackend:
     def __init__(self, settings: Settings, local: LocalMachine, workloads: Workloads) -> None:
         assert local.confinement is not None
         self._settings, self._tls = settings, ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        site, state = site_of(settings), settings.data_dir / STATE
+        site, state = prepare_site(settings), settings.data_dir / STATE
         state.mkdir(mode=0o700, exist_ok=True)
         self._authority = Authority(state)
         self._renew_certificate()

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.local.folder import DataFolder
-from wingbeat.server.local.slurm import STATE, site_of
+from wingbeat.server.local.slurm import STATE, prepare_site
 from wingbeat.slurm.checks import WrongSetting, check_site, run_probe
 from wingbeat.slurm.commands import SlurmError
 from wingbeat.slurm.files import Records
@@ -30,7 +30,7 @@ def check_slurm(settings: Settings, timeout: float) -> Iterator[Result]:
     """Submits a job to the default queue, and one for a GPU if GPU types are mapped."""
     try:
         settings.check_slurm()
-        site = site_of(settings)
+        site = prepare_site(settings)
         _, warnings = asyncio.run(check_site(site))
     except (SettingsError, WrongSetting, SlurmError) as error:
         yield Result("slurm", "FAIL", str(error), "see docs/slurm/settings.md")

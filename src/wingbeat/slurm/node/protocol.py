@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 import socket
 from typing import Any, NamedTuple
 
@@ -28,6 +29,8 @@ SERVER_NAME = "wingbeat-jobs"
 SERVER_FILE = "server.json"
 OUTPUT, RESULT, WORK = ".out", ".result", ".work"
 TMP = "tmp"
+FORWARDED_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGINT, signal.SIGHUP, signal.SIGURG, signal.SIGXCPU)
+"""They reach the task, for sbatch's --signal."""
 MAX_MESSAGE = 1 << 26
 _KEEP_ALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 60_000}
 

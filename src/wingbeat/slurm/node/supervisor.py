@@ -66,7 +66,7 @@ class JobSupervisor:
         wake, _ = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         loop.add_signal_handler(signal.SIGCHLD, self._task.woken, wake)
         loop.add_signal_handler(signal.SIGTERM, self._on_sigterm)
-        for number in (signal.SIGUSR1, signal.SIGUSR2):  # for sbatch's --signal
+        for number in protocol.FORWARDED_SIGNALS:
             loop.add_signal_handler(number, self._forward, number)
         self._spawn(self._link.run())
         self._spawn(self._watch())
