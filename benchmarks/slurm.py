@@ -56,6 +56,8 @@ def pending(server: LoginServer, counts: list[int]) -> tuple[int, float]:
 
 def measure(*, quick: bool, install: bool, rounds: int) -> tuple[list[Row], list[str]]:
     """`install` adds the other tools."""
+    import tests  # noqa: F401 (first, because scripts/ has a module of that name)
+
     sys.path.append(str(Path(__file__).parents[1] / "scripts"))
     from tests.slurm.cluster import PYTHON, VENV, Cluster, LoginServer, with_software
 

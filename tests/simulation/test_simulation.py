@@ -19,6 +19,10 @@ def test_whatever_goes_wrong_every_action_ends_once_and_leaves_nothing(first):
         assert outcome.actions >= ACTIONS and len(outcome.faults) >= FAULTS and outcome.steps >= CALLS
 
 
+def test_a_launch_that_a_crash_left_unrecorded_is_not_held_behind_those_that_wait_for_its_slot():
+    assert simulate(9919).actions >= ACTIONS
+
+
 def test_a_seed_is_the_same_again_also_after_one_that_failed():
     def told():
         lines = []

@@ -7,7 +7,7 @@ import flyte
 
 RESOURCES = flyte.Resources(cpu=1, memory="400Mi")
 jobs = flyte.TaskEnvironment("jobs", resources=RESOURCES)
-warm = flyte.TaskEnvironment("warm", reusable=flyte.ReusePolicy(replicas=2, concurrency=4, idle_ttl=20))
+warm = flyte.TaskEnvironment("warm", reusable=flyte.ReusePolicy(replicas=2, concurrency=4, idle_ttl=30))
 driver = flyte.TaskEnvironment("driver", depends_on=[jobs, warm])
 
 

@@ -71,10 +71,11 @@ class Admission:
         """Call it after `adopt` for every live action."""
         self._runs.start()
 
-    def adopt(self, action: TaskAction, plugin: Plugin) -> None:
-        """Count an action that an earlier engine has admitted, even above a limit."""
-        if self._has_slot(action, state := read_state(action)):
+    def adopt(self, action: TaskAction, plugin: Plugin) -> bool:
+        """Count an action that an earlier engine has admitted, even above a limit. Returns whether it is one."""
+        if admitted := self._has_slot(action, state := read_state(action)):
             self.acquire(action, state, plugin)
+        return admitted
 
     # -- pauses and run slots ----------------------------------------------------------------------------------------
 

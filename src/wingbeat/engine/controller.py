@@ -430,8 +430,9 @@ class Controller:
             if (ahead := ((written_at(action) or now) - now).total_seconds()) >= JUMP:
                 self._tracker.tracked[action.id].ahead = action.status.state_json, ahead
                 behind = max(behind, ahead)
-            if plugin := self._workloads.plugin_of(action, read_state(action)):
-                self._admission.adopt(action, plugin)
+            plugin = self._workloads.plugin_of(action, read_state(action))
+            if plugin and self._admission.adopt(action, plugin):
+                self._tracker.let_through(action.id)  # Those ahead of it may be waiting for its slot.
             self._workloads.resume(action, now)
         if behind:
             log.warning("the system clock was set back; timeouts were adjusted", seconds=round(behind, 1))

@@ -83,6 +83,13 @@ class Lookahead:
         kind.held[id] = None
         return False
 
+    def let_through(self, id: ActionId) -> None:
+        """Stop holding it back, even above the limit."""
+        if self.holds(id):
+            del self._members[id].held[id]
+            self._members[id].ahead.add(id)
+            self._release(id)
+
     def forget(self, id: ActionId) -> None:
         """It runs, has ended or is gone: the next of its kind gets its place."""
         kind = self._members.pop(id, None)

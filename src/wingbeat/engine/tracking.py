@@ -65,6 +65,9 @@ class Tracker:
         """Whether the action is not reconciled yet, because enough like it are waiting."""
         return self._lookahead.holds(id)
 
+    def let_through(self, id: ActionId) -> None:
+        self._lookahead.let_through(id)
+
     def with_pending_status(self, action: TaskAction) -> TaskAction:
         return self._pending.latest(action)
 
