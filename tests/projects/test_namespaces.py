@@ -145,7 +145,7 @@ async def test_a_full_quota_is_a_wait_and_a_deadlock_is_named(site):
 async def test_a_suspended_parent_leaves_the_quota_to_its_child(site):
     await site.start(quota={"requests.cpu": 1})
     opt_in = {"env": [{"key": "WINGBEAT_SUSPEND_AFTER", "value": "30s"}]}
-    pod = await site.runs(parent := await site.run("nightly", container=opt_in))
+    pod = await site.runs(parent := await site.run("nightly", type="python", container=opt_in))
     await site.reports(child := await site.run("nightly", child="large"), "limited: requests.cpu=1")
     args = pod["spec"]["containers"][0]["args"]
     prefix = Path(args[args.index("--outputs-path") + 1].removeprefix("file://"))
