@@ -1,7 +1,8 @@
-"""`idleness.py` reads private attributes of asyncio, so it is checked on every Python that a task can have."""
+"""`idleness.py` reads private attributes of asyncio, so it is checked on every Python that is installed."""
 
 import json
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -20,14 +21,14 @@ EXPECTED = {
     # The loop lacks this attribute.
     **dict.fromkeys(("_ready", "_scheduled", "_selector"), "its state cannot be inspected (AttributeError"),
 }
+INSTALLED = {f"3.{minor}": found.path for minor in range(10, 15) if (found := pythons.find(f"3.{minor}"))}
+INSTALLED[f"3.{sys.version_info.minor}"] = sys.executable
 
 
-@pytest.mark.parametrize("minor", ["3.10", "3.11", "3.12", "3.13", "3.14"])
-def test_only_known_waits_count_as_idle(minor):
-    if (python := pythons.find(minor)) is None:
-        pytest.skip(f"Python {minor} is not installed")
+@pytest.mark.parametrize("python", INSTALLED.values(), ids=INSTALLED)
+def test_only_known_waits_count_as_idle(python):
     found = {}
     for name, expected in EXPECTED.items():
-        work = json.loads(subprocess.check_output([python.path, "-IS", PROGRAM, idleness.__file__, name], timeout=60))
+        work = json.loads(subprocess.check_output([python, "-IS", PROGRAM, idleness.__file__, name], timeout=60))
         found[name] = work[: len(expected) or None]
     assert found == EXPECTED

@@ -252,9 +252,6 @@ class Replicas(WarmProcesses[End]):
         other = msgspec.structs.replace(id, run=f"{id.run}-")
         return os.path.commonpath([self._settings.log_path(each, 1) for each in (id, other)])
 
-    async def is_sandboxed(self, name: str) -> bool:
-        return (await self.status(name)).sandboxed
-
     async def status(self, name: str) -> ProcessStatus:
         return await self._machine.observe(name)
 
