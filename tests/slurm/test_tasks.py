@@ -99,7 +99,8 @@ def test_logs_and_usage_are_live_and_other_users_see_no_secret(server, cluster):
     seen += cluster.shell(f"scontrol write batch_script {job['id']} -; cat /run/cluster/spool/hash.*/*/*", "root@head")
     key = json.loads((server.data / "slurm/identity.json").read_text())["key"]
     assert job["name"] in seen and "main.py" in seen
-    assert [word for word in (SECRET, "wbt_", key) if word in seen + log.read_text()] == []
+    credential = r"wbt_[\w-]{16,}"  # The prefix alone is in the source, which the guide has installed for user2.
+    assert re.findall(f"{SECRET}|{key}|{credential}", seen + log.read_text()) == []
     request = "import urllib.request as r; r.urlopen('http://login:7878/wingbeat/v1/overview')"
     assert re.search("Error 40[13]", cluster.shell(f'python3 -c "{request}"', "user2@node1", check=False))
 
