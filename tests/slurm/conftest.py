@@ -93,9 +93,9 @@ def events(done, action="a0"):
 
 
 @contextlib.contextmanager
-def nodes_taken(cluster):
-    """Another user fills the partition `main`."""
-    job = cluster.shell("sbatch --parsable -N2 --exclusive --wrap 'sleep 600'", "user2@login").strip()
+def nodes_taken(cluster, share="--exclusive"):
+    """Another user holds that share of both nodes of the partition `main`."""
+    job = cluster.shell(f"sbatch --parsable -N2 {share} --wrap 'sleep 600'", "user2@login").strip()
     try:
         until(lambda: job in [each["id"] for each in cluster.jobs("R")], 60, cluster.jobs, interval=0.5)
         yield

@@ -92,7 +92,7 @@ def test_a_pilot_job_survives_a_killed_server(server):
 def test_a_hanging_controller_costs_nothing_and_submits_nothing_twice(server, cluster):
     running = server.start("jobs", "waits", "--gate", f"{server.project}/running")
     started(server, "running")
-    with nodes_taken_except_one(cluster):
+    with nodes_taken(cluster, "--ntasks=2"):  # No node has all of its CPUs free.
         aborted = server.start("jobs", "parent", "--number", "1")
         says(server, aborted, "is pending")
         with controller_hangs(cluster):
@@ -104,17 +104,6 @@ def test_a_hanging_controller_costs_nothing_and_submits_nothing_twice(server, cl
         until(lambda: not [job for job in cluster.jobs() if "parent" in job["name"]], 60, cluster.jobs, interval=0.5)
     (server.home / "new").touch()
     ran_once(server, new, "new")
-
-
-@contextlib.contextmanager
-def nodes_taken_except_one(cluster):
-    """Beside a running task, no node has all of its CPUs free."""
-    job = cluster.shell("sbatch --parsable -N2 -n2 --wrap 'sleep 600'", "user2@login").strip()
-    try:
-        until(lambda: job in [each["id"] for each in cluster.jobs("R")], 60, cluster.jobs, interval=0.5)
-        yield
-    finally:
-        cluster.shell(f"scancel {job}", "user2@login")
 
 
 def test_a_duplicate_of_a_job_loses_the_claim(server, cluster):
