@@ -161,6 +161,10 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     """It does not modify its downloaded parameters, so they may be links to the stored files."""
     act_as_caller: bool = False
     """Its requests carry a token for calling the API as their user."""
+    queue: str = ""
+    """The queue of a batch scheduler, if its replicas are jobs."""
+    gpu_type: str = ""
+    """Set only with a `queue`."""
 
 
 class RevisionPhase(enum.StrEnum):

@@ -93,6 +93,8 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
     """On one machine: the GPUs that a project can get."""
     project_namespace: Callable[[str], str] | None = None
     """On a cluster with a namespace per project."""
+    place: Callable[[Revision, Any], Revision] | None = None
+    """With a batch scheduler; see `BatchScheduler.place`."""
 
     def contract_of(self, project: str) -> Contract:
         if self.project_namespace is None:

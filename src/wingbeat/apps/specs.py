@@ -146,6 +146,8 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         read_only_parameters=more.read_only_parameters,
         act_as_caller=more.act_as_caller,
     )
+    if settings.place is not None:
+        made = settings.place(made, spec)
     # A domain that the server has taken from it makes no other revision of it.
     wished = tuple(dict.fromkeys(filter(None, (*made.hosts, custom_domain(spec.ingress)))))
     functional = msgspec.structs.replace(made, argv=_without_version(made.argv), hosts=wished)

@@ -26,6 +26,10 @@ SHARED = "_"
 """First letter of the tokens of launches that serve many actions; no run's name begins with it."""
 SCRIPT = "+script"
 """First word of an `argv` that runs a file of Wingbeat's with the SDK loaded; see `SCRIPT` in forkserver/child.py."""
+PROBE_PROTOCOL = "wingbeat-probe"
+"""With this ALPN name, a `Service` answers one byte if its program accepts connections, and closes."""
+EXPIRING_AFTER, DRAINING_AFTER = 0.7, 0.9
+"""Shares of the time to a launch's `deadline`: then it needs a successor, and then it takes no more work."""
 
 
 class ProcessState(enum.StrEnum):
@@ -71,6 +75,14 @@ class BatchJob(msgspec.Struct, frozen=True, kw_only=True):
     """For the job step that runs the launch. None if the launch starts steps of its own, on any of the job's nodes."""
     minutes: int = 0
     """Its time limit; 0 if that is unknown."""
+
+
+class Service(msgspec.Struct, frozen=True, kw_only=True):
+    """A port of a batch job, which its host serves at `ProcessStatus.address` with mutual TLS."""
+
+    port: int
+    private: bool
+    """Refuse the launch if other users of its host could reach the port."""
 
 
 class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -146,6 +158,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     urgent: bool = False
     """It is admitted ahead of every queue."""
     job: BatchJob | None = None
+    service: Service | None = None
 
     @property
     def owner(self) -> tuple[str, str, str]:
@@ -187,6 +200,10 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """A failure that the machine has identified, such as a preemption."""
     refused: bool = False
     """It never started, and another launch would get the same `error`."""
+    address: tuple[str, int] | None = None
+    """Of its `Service`."""
+    terminating: bool = False
+    """Its host has begun to terminate it."""
 
 
 class Machine(Protocol):

@@ -22,6 +22,7 @@ TAKEN_ALONG = "TakenAlong"
 """Code of an attempt that ended because of another action with which it shared a process."""
 PREEMPTED = "Preempted"
 """Code of an attempt that Kueue or Slurm evicted to give its resources to other work."""
+NODE_FAILURE = "NodeFailure"
 UNCHARGED = frozenset({SERVER_STOPPED, TAKEN_ALONG, PREEMPTED})
 """System failures with these codes say nothing of the action: it starts again and no budget is charged."""
 

@@ -12,16 +12,23 @@ from wingbeat.machine import LaunchSpec
 from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.spawner import launch_defaults, process_environment
 from wingbeat.machine.launch.variables import DEFAULT_PATH
+from wingbeat.machine.protocol import PROBE_PROTOCOL
 from wingbeat.machine.system import gpus
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE
-from wingbeat.slurm.node.protocol import TMP, Hello
+from wingbeat.slurm.node.protocol import TMP, AppsRoute, Hello
 
 _OF_THE_NODE = ("SLURM_", "TMPDIR", gpus.VARIABLE, "ROCR_VISIBLE_DEVICES", "GPU_DEVICE_ORDINAL", "ZE_AFFINITY_MASK")
 _OF_THE_SHELL = ("_", "PWD", "OLDPWD", "SHLVL")
 
 
 def launch_request(
-    spec: LaunchSpec, hello: Hello, *, of_server: Mapping[str, str], credential: Mapping[str, str], marker: str
+    spec: LaunchSpec,
+    hello: Hello,
+    *,
+    of_server: Mapping[str, str],
+    credential: Mapping[str, str],
+    marker: str,
+    apps: AppsRoute | None = None,
 ) -> dict[str, Any]:
     """A zygote's `launch` request. Variables come from the server, then the job on its node, then the task."""
     assert spec.job is not None
@@ -62,6 +69,8 @@ def launch_request(
         "files": spec.files,
         "socket": socket,
         "marker": marker,
+        "apps": apps,
+        "service": spec.service and msgspec.structs.asdict(spec.service) | {"probe": PROBE_PROTOCOL},
     }
 
 

@@ -10,9 +10,9 @@ import signal
 import msgspec
 
 from wingbeat.database.samples import Point
-from wingbeat.machine import LaunchSpec, ProcessState, ProcessStatus
+from wingbeat.machine import APP_TOKEN, LaunchSpec, ProcessState, ProcessStatus
 from wingbeat.plugins.attempt.outcome import JOB_TERMINATED, TIME_LIMIT
-from wingbeat.plugins.protocol import PREEMPTED
+from wingbeat.plugins.protocol import NODE_FAILURE, PREEMPTED
 from wingbeat.resources import LOG_TAIL, ActionId, ErrorInfo, ErrorKind
 from wingbeat.slurm.commands import Row
 from wingbeat.slurm.options import format_minutes
@@ -69,6 +69,12 @@ class Record(msgspec.Struct, kw_only=True, omit_defaults=True):
     started_at: float = 0.0
     deadline: float = 0.0
     end: End | None = None
+    address: tuple[str, int] | None = None
+    terminating: bool = False
+
+    @property
+    def is_app(self) -> bool:
+        return self.token.startswith(APP_TOKEN)
 
 
 class Job(msgspec.Struct, kw_only=True, eq=False):
@@ -119,6 +125,8 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
             host=record.host,
             started_at=_time(record.started_at),
             deadline=_time(record.deadline),
+            address=record.address,
+            terminating=record.terminating or end is not None,
         )
         if end is not None and self.ended.is_set():
             return msgspec.structs.replace(
@@ -166,13 +174,13 @@ def with_cause(job: Job, end: End, state: str, *, output: str = "", folder: str 
     if word == "PREEMPTED":
         code, message = PREEMPTED, f"{title} was preempted"
     elif word in ("NODE_FAIL", "BOOT_FAIL"):
-        code, message = "NodeFailure", f"the node of {title} failed"
+        code, message = NODE_FAILURE, f"the node of {title} failed"
     elif word == "CANCELLED":
         code, message = JOB_TERMINATED, f"{title} was cancelled{state.removeprefix(word)}"
     elif word in ("TIMEOUT", "DEADLINE") and record.claim:
         limit = f" of {format_minutes(record.minutes)}" if record.minutes else ""
         code, message = TIME_LIMIT, f"{title} reached its time limit{limit}"
-        if not record.shared:
+        if not (record.shared or record.is_app):
             kind, message = ErrorKind.USER, f"{message}; raise --time of its queue, or the task's timeout"
     elif not record.claim:
         code = "JobFailedToStart"

@@ -9,7 +9,7 @@ import json
 import os
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -38,9 +38,10 @@ class Listener:
     """`request` builds what a supervisor needs to start a launch. Logs are written only below `logs`."""
 
     def __init__(
-        self, table: JobTable, key: str, logs: Path, request: Callable[[LaunchSpec, Hello], dict[str, Any]]
+        self, table: JobTable, key: str, logs: Iterable[Path], request: Callable[[LaunchSpec, Hello], dict[str, Any]]
     ) -> None:
-        self._table, self._key, self._logs, self._request = table, key, f"{logs}/", request
+        self._table, self._key, self._request = table, key, request
+        self._logs = tuple(f"{folder}/" for folder in logs)
         self._server: asyncio.Server | None = None
         self._writers: set[asyncio.StreamWriter] = set()
         self._workers: dict[str, asyncio.Queue[Streams]] = {}
@@ -149,11 +150,20 @@ class Listener:
         if message["event"] == "usage":
             job.usage = Point(round(time.time() * 1000), message["cpus"], message["memory"])
             return
+        if message["event"] == "listens":
+            self._table.notify(job.record.action)
+            return
         if message["number"] <= job.received:
             return
         job.spec = None
         if message["event"] == "log":
             self._append(message["path"], message["limit"], message["data"].encode("latin-1"))
+        elif message["event"] in ("serving", "terminating"):
+            if message["event"] == "serving":
+                job.record.address = message["host"], message["port"]
+            job.record.terminating = message["event"] == "terminating"
+            self._table.notify(job.record.action)
+            await self._table.save(job)
         elif job.record.end is None:
             crash_point("slurm.before-result")
             self._table.exiting[job.record.id] = time.monotonic()
@@ -166,6 +176,12 @@ class Listener:
         if message["event"] == "no_namespaces":
             error = secret_files_unsupported(f"the node {job.record.host}", message["problem"])
             return refusal(error.code, error.message, time.time())
+        if message["event"] == "not_isolated":
+            text = (
+                f"It requires authentication, but the node {job.record.host} cannot keep other users from its port: "
+                f"{message['problem']}. Use another queue, or have the operator accept that with slurm_open_ports"
+            )
+            return refusal("PortNotIsolated", text, time.time())
         end = msgspec.convert(message["exit"], End)
         # The node's clock may differ.
         at = time.time() if live else min(max(end.ended_at, job.record.started_at), time.time())

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import ssl
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,9 +16,10 @@ from typing import Any
 from wingbeat.database.samples import Point
 from wingbeat.machine import LaunchError, LaunchSpec, ProcessState, ProcessStatus
 from wingbeat.machine.launch.confinement import Confinement
-from wingbeat.machine.protocol import impossible
+from wingbeat.machine.protocol import BatchJob, impossible
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Capacity, Queue
+from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.commands import Commands
 from wingbeat.slurm.environment import launch_request
 from wingbeat.slurm.files import JobFiles, Records
@@ -25,7 +27,7 @@ from wingbeat.slurm.jobs import End, Record
 from wingbeat.slurm.listener import Listener
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.poller import Poller
-from wingbeat.slurm.site import Site
+from wingbeat.slurm.site import Demand, Site
 from wingbeat.slurm.submitter import Submitter
 from wingbeat.slurm.table import JobTable
 from wingbeat.supervisor import cancel, supervise
@@ -46,7 +48,7 @@ class SlurmMachine:
         site: Site,
         *,
         state_dir: Path,
-        logs: Path,
+        logs: Iterable[Path],
         host: str,
         tls: ssl.SSLContext,
         authority: str,
@@ -68,6 +70,7 @@ class SlurmMachine:
         self._submitter = Submitter(self._table, commands, self._files, site.poll_interval)
         self.poller = Poller(self._table, commands, self._files, site.poll_interval, self._listener.handle)
         self.connect_worker = self._listener.worker
+        self.apps_route: protocol.AppsRoute | None = None
         self._loops: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -90,6 +93,12 @@ class SlurmMachine:
         """Jobs always outlive the server: they may have waited for days to start."""
         self._listener.close()
         await cancel(*self._loops)
+
+    def batch_job(self, demand: Demand, label: str) -> BatchJob:
+        """Raises LaunchError."""
+        options, minutes = self.site.job_options(demand, self.poller.partitions)
+        name = re.sub(r"[^A-Za-z0-9_.]", "_", label)[-40:] or "task"
+        return BatchJob(name=name, options=sbatch.words(options), setup=self.site.setup, minutes=minutes)
 
     async def tokens(self) -> list[str]:
         return sorted(self._table.jobs)
@@ -163,5 +172,7 @@ class SlurmMachine:
                 yield job.record, point
 
     def _request(self, spec: LaunchSpec, hello: protocol.Hello) -> dict[str, Any]:
-        credential = self._confinement.variables(spec)
-        return launch_request(spec, hello, of_server=self._variables, credential=credential, marker=self._files.mark)
+        credential, mark = self._confinement.variables(spec), self._files.mark
+        return launch_request(
+            spec, hello, of_server=self._variables, credential=credential, marker=mark, apps=self.apps_route
+        )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any
@@ -15,12 +14,10 @@ from wingbeat.engine import task_facts
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.images.resolve import BUILDER
 from wingbeat.machine import LaunchError, LaunchSpec
-from wingbeat.machine.protocol import BatchJob
 from wingbeat.plugins.attempt.pods import Pod, pod_of
 from wingbeat.plugins.protocol import PermanentPluginError, Plugin, Transition
 from wingbeat.resources import Reason, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
-from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, config_of, script_launch, text_of, with_command
 from wingbeat.slurm.jobs import SUSPENDED
 from wingbeat.slurm.machine import SlurmMachine
@@ -81,7 +78,7 @@ async def as_job(
     machine: SlurmMachine, storage: Storage, context: TaskExecutionContext, spec: LaunchSpec
 ) -> LaunchSpec:
     """For `ProcessSettings.adapt`."""
-    template, site, config = context.template, machine.site, config_of(context.template)
+    template, config = context.template, config_of(context.template)
     reusable, interruptible = template.type == "actor", context.action.spec.interruptible
     demand = Demand(
         queue=context.queue,
@@ -94,16 +91,13 @@ async def as_job(
         own=config.options() if config else None,
     )
     try:
-        options, minutes = site.job_options(demand, machine.poller.partitions)
+        job = machine.batch_job(demand, template.id.name.partition(".")[0] if reusable else template.id.name)
     except LaunchError as error:
         raise PermanentPluginError(error.code, error.message) from None
-    label = template.id.name.partition(".")[0] if reusable else template.id.name
-    job = BatchJob(
-        name=re.sub(r"[^A-Za-z0-9_.]", "_", label)[-40:] or "task",
-        options=sbatch.words(options),
-        setup="\n".join(filter(None, [site.setup, *(config.setup if config else ())])),
+    job = msgspec.structs.replace(
+        job,
+        setup="\n".join(filter(None, [job.setup, *(config.setup if config else ())])),
         step_options=None if template.type == BATCH_SCRIPT else config.step_options if config else (),
-        minutes=minutes,
     )
     if config is not None:
         spec = msgspec.structs.replace(spec, env=spec.env | {name: text_of(x) for name, x in config.env.items()})

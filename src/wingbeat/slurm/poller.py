@@ -168,6 +168,7 @@ class Poller:
         table.resubmit(unsubmitted)
         await self._conclude(gone)
         running = [job for job in table.submitted.values() if job.record.claim and not job.ended.is_set()]
+        running = [job for job in running if not job.record.is_app]
         all_wait = all(job.record.action in table.waiting for job in running)
         only_parents = sum(not job.record.shared for job in running) if all_wait else 0  # An idle pilot ends by itself.
         if only_parents != self.only_parents:

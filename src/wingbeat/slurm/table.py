@@ -187,5 +187,5 @@ def _claim(record: Record, spec: LaunchSpec | None = None) -> Claim:
         memory=0,
         bodiless=True,
         shared=record.shared,
-        pausable=True,
+        pausable=not record.is_app,
     )

@@ -13,13 +13,16 @@ import structlog
 from wingbeat.apps.backend import AppId, Observation, ReplicaLogLine, Revision, Secrets
 from wingbeat.apps.changes import Changes
 from wingbeat.apps.local import logs, ports
+from wingbeat.apps.local.batch import BatchScheduler
 from wingbeat.apps.local.dataplane import DataPlane, Route
+from wingbeat.apps.local.job_replica import JobReplica
 from wingbeat.apps.local.launcher import Launcher, LaunchSettings
 from wingbeat.apps.local.reach import route_of
 from wingbeat.apps.local.replica import Replica, ReplicaSettings
 from wingbeat.apps.local.state import AppState, Instance, folder_of, load_all
 from wingbeat.apps.local.supervisor import Supervisor
-from wingbeat.machine import APP_TOKEN, Machine
+from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.machine import APP_TOKEN, LaunchError, Machine
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.eviction import evictor_of
 
@@ -36,14 +39,22 @@ class LocalSettings(msgspec.Struct, frozen=True, kw_only=True):
 class LocalBackend:
     """See `AppBackend`. The machine has to be started before it and stopped after it."""
 
-    def __init__(self, machine: Machine, data_plane: DataPlane, secrets: Secrets, settings: LocalSettings) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        data_plane: DataPlane,
+        secrets: Secrets,
+        settings: LocalSettings,
+        batch: BatchScheduler | None = None,
+    ) -> None:
         self.data_plane = data_plane
         self.no_redirects: str | None = None
         """Why replicas cannot have ports of their own here; empty when they can, None before it is known."""
         self.evictor = evictor_of(machine)
         self._machine = machine
         self._settings = settings
-        self._launcher = Launcher(machine, secrets, settings.launch)
+        self._secrets, self._batch = secrets, batch
+        self._launcher = self._launcher_on(machine)
         self._apps: dict[AppId, Supervisor] = {}
         self._routes: dict[AppId, Route] = {}
         self._routed: dict[AppId, Route] = {}
@@ -52,20 +63,25 @@ class LocalBackend:
         self._prepared: asyncio.Task[str] | None = None
         self._closed = False
 
+    def _launcher_on(self, machine: Machine) -> Launcher:
+        adapt = (self._batch.adapt,) if self._batch else ()
+        return Launcher(machine, self._secrets, self._settings.launch, *adapt)
+
     # - life -
 
     async def start(self) -> None:
         self._settings.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         await self.data_plane.start()
-        self._machine.on_change(self._process_changed)
         self.data_plane.on_demand(self._demand)
         states = await asyncio.to_thread(load_all, self._settings.root)
         known = {f"{APP_TOKEN}{instance.name}" for _, state in states for instance in state.instances}
-        for token in await self._machine.tokens():
-            if token.startswith(APP_TOKEN) and token not in known:
-                await self._machine.kill(token, why="orphaned replica")
-                await self._machine.forget(token)
-        if states:
+        for machine in (self._machine, *([self._batch.machine] if self._batch else ())):
+            machine.on_change(self._process_changed)
+            for token in await machine.tokens():
+                if token.startswith(APP_TOKEN) and token not in known:
+                    await machine.kill(token, why="orphaned replica")
+                    await machine.forget(token)
+        if any(not (state.wanted and state.wanted.queue) for _, state in states):
             # What a request will wait for is warm before it comes.
             self._preparing()
         for _, state in states:
@@ -96,10 +112,15 @@ class LocalBackend:
     # - what shall be -
 
     async def check(self, revision: Revision) -> None:
-        """What passes the rules above can be run here."""
+        try:
+            if self._batch:
+                self._batch.check(revision)
+        except LaunchError as error:
+            raise InvalidRequest(f"the app {revision.app.name!r} cannot be deployed. {error.message}") from None
 
     async def apply(self, revision: Revision) -> None:
-        self._preparing()
+        if not revision.queue:
+            self._preparing()
         supervisor = self._apps.get(revision.app)
         if supervisor is None:
             folder = folder_of(self._settings.root, revision.app)
@@ -156,7 +177,10 @@ class LocalBackend:
     # - for the supervisors -
 
     def replica(self, revision: Revision, instance: Instance, log: Path, on_change: Callable[[], None]) -> Replica:
-        return Replica(revision, instance, self._machine, self._launcher, self._settings.replicas, log, on_change)
+        rest = self._settings.replicas, log, on_change
+        if revision.queue and (batch := self._batch):
+            return JobReplica(batch.prober, revision, instance, batch.machine, self._launcher_on(batch.machine), *rest)
+        return Replica(revision, instance, self._machine, self._launcher, *rest)
 
     def free_port(self) -> int:
         taken = {instance.port for app in self._apps.values() for instance in app.state.instances}

@@ -136,6 +136,15 @@ class Certificates:
         return self._made[2]
 
 
+def keep_self_signed(path: Path, name: str) -> str:
+    """A certificate and its key as one PEM text, for peers that all have it. It is created once, for 100 years."""
+    if not path.exists():
+        key, now = ec.generate_private_key(ec.SECP256R1()), dt.datetime.now(dt.UTC)
+        certificate = _builder(_name(name), _name(name), key, now, 100 * 365).sign(key, hashes.SHA256())
+        _write(path, _pem(certificate) + _pem_key(key), 0o600)
+    return path.read_text()
+
+
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, now: dt.datetime, days: int
 ) -> x509.CertificateBuilder:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -19,6 +19,25 @@ ACCESS_COLUMNS = ("time", "status", "method", "ms", "sent", "app", "door", "clie
 """Of the log of requests. What a client makes up comes last."""
 QUEUE = 100
 """Requests that may wait for each one that an app with a limit takes at once."""
+
+
+class NodeAddress(NamedTuple):
+    """An IP address and a port that speak mutual TLS."""
+
+    host: str
+    port: int
+
+
+Endpoint = int | NodeAddress
+"""Of a replica. A number is a loopback port."""
+
+
+class NodeAccess(msgspec.Struct, frozen=True, kw_only=True):
+    """How the data plane and the nodes of a batch scheduler reach each other. Only Envoy supports it."""
+
+    listener: NodeAddress
+    certificate: str
+    """A PEM file with a self-signed certificate and its key. Both ends present it, and accept no other."""
 
 
 class Ingress(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,6 +70,8 @@ class Ingress(msgspec.Struct, frozen=True, kw_only=True):
     """With `--auth`: where the server checks requests that have no app key. See `forward_auth`."""
     authority_folder: str = ""
     """The folder of the certificate authority, if not the data plane's own."""
+    nodes: NodeAccess | None = None
+    """With a batch scheduler. The internal listener is then there, and `internal_port` is left to the caller."""
 
     @property
     def tls(self) -> bool:
@@ -129,8 +150,8 @@ class DataPlane(Protocol):
     async def set_routes(self, routes: Sequence[Route]) -> None:
         """All routes there are. Returns when new requests follow them; running ones are not cut off."""
 
-    async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[int]) -> None:
-        """The loopback ports that serve this revision; none: its requests are held and demand is told. Returns when new
+    async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[Endpoint]) -> None:
+        """The endpoints that serve this revision; none: its requests are held and demand is told. Returns when new
         requests follow; those on a port that was taken away go on to their end. What an earlier server has told of a
         revision holds until this one says something."""
 

@@ -9,6 +9,7 @@ import msgspec
 
 from wingbeat.apps.backend import Revision
 from wingbeat.machine import ProcessState, ProcessStatus
+from wingbeat.plugins.protocol import NODE_FAILURE, PREEMPTED
 from wingbeat.scheduling.budget import size
 
 TAIL_LINES = 10
@@ -23,6 +24,8 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     message: str
     final: bool = False
     """It would end like that every time."""
+    blameless: bool = False
+    """The batch scheduler took its job away."""
 
 
 def explain(status: ProcessStatus, revision: Revision, *, was_ready: bool) -> Ending:
@@ -34,6 +37,10 @@ def explain(status: ProcessStatus, revision: Revision, *, was_ready: bool) -> En
             message=f"it exceeded its memory limit of {size(revision.memory)}{when}; raise the limit: "
             "resources=flyte.Resources(memory=...)",
         )
+    if (error := status.error) is not None:
+        blameless = status.started_at is not None and not status.refused
+        blameless &= was_ready or error.code in (PREEMPTED, NODE_FAILURE)
+        return Ending(reason=error.code, message=error.message, final=status.refused, blameless=blameless)
     if status.disk_full:
         return Ending(reason="DiskFull", message=f"the disk was full when it exited{when}")
     if status.state is not ProcessState.EXITED:

@@ -40,7 +40,7 @@ class AppGpus:
 
     def affordable(self, wanted: Revision, count: int) -> int:
         """Scaling out uses only free GPUs: apps that evicted each other to grow would do little but load models."""
-        if not wanted.gpus:
+        if not wanted.gpus or wanted.queue:
             return count
         numbers = {wanted.number, *(other.number for other in wanted.others)}
         # One that is being launched is not in the budget yet. If it then has to wait, the next call drops it.

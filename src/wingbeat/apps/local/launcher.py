@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 from flyteidl2.app.app_definition_pb2 import Spec
@@ -79,8 +79,15 @@ def _template(revision: Revision) -> TaskTemplate:
 
 
 class Launcher:
-    def __init__(self, machine: Machine, secrets: Secrets, settings: LaunchSettings) -> None:
-        self._machine = machine
+    def __init__(
+        self,
+        machine: Machine,
+        secrets: Secrets,
+        settings: LaunchSettings,
+        adapt: Callable[[Revision, LaunchSpec], LaunchSpec] = lambda revision, spec: spec,
+    ) -> None:
+        """`adapt` has the last word on each launch, and may raise LaunchError."""
+        self._machine, self._adapt = machine, adapt
         self._secrets = secrets
         self._settings = settings
         self.storage_folder = settings.storage_access.get(STORAGE_VARIABLE, "")
@@ -106,8 +113,9 @@ class Launcher:
             return place.reason
         variables, files = await self._secrets_of(revision)
         argv, seen = revision.argv, revision.port
-        ports = {seen: instance.port} if instance.port != seen else {}
-        told = at_port(revision, instance.port) if instance.by_command or checks_port(revision) else None
+        local = not revision.queue  # A job's node chooses the port.
+        ports = {seen: instance.port} if local and instance.port != seen else {}
+        told = at_port(revision, instance.port) if local and (instance.by_command or checks_port(revision)) else None
         if told:
             argv, seen = told, instance.port
             # The port stays, and it listens for this computer only.
@@ -118,37 +126,37 @@ class Launcher:
             env[LINKED_VARIABLE] = json.dumps(downloaded_paths(argv))
         launch = {**place.launch, "view": (*place.launch.get("view", ()), *mounts)}
         # It holds what it has for as long as it likes, like a task that waits: nothing may count on its end.
-        self._machine.set_waiting(id, True)
-        await self._machine.launch(
-            LaunchSpec(
-                token=token,
-                action=id,
-                attempt=0,
-                interpreter=place.interpreter,
-                argv=with_main_command(argv),
-                env=env,
-                cpus=0.0,
-                threads=math.ceil(revision.cpus),
-                memory=revision.memory,
-                gpus=revision.gpus,
-                urgent=bool(revision.gpus and revision.scale.minimum),  # It keeps its GPU across a rollout.
-                memory_limit=revision.memory,
-                log_path=log_path,
-                log_limit=self._settings.log_limit,
-                secret_env={
-                    **task_variables(self._settings.storage_access, env),
-                    **place.private,
-                    **variables,
-                },
-                secret_files=files,
-                masked=tuple(secret.variable for secret in revision.secrets if not secret.as_file),
-                ports=ports,
-                mounts=granted_mounts(revision.grant, self._settings.storage_access),
-                preload=PRELOAD,
-                durable=False,  # whoever asks for the app waits, and after a loss of power it is started anew
-                **launch,
-            )
+        if local:
+            self._machine.set_waiting(id, True)
+        spec = LaunchSpec(
+            token=token,
+            action=id,
+            attempt=0,
+            interpreter=place.interpreter,
+            argv=with_main_command(argv),
+            env=env,
+            cpus=0.0,
+            threads=math.ceil(revision.cpus),
+            memory=revision.memory,
+            gpus=revision.gpus,
+            urgent=bool(revision.gpus and revision.scale.minimum),  # It keeps its GPU across a rollout.
+            memory_limit=revision.memory,
+            log_path=log_path,
+            log_limit=self._settings.log_limit,
+            secret_env={
+                **task_variables(self._settings.storage_access, env),
+                **place.private,
+                **variables,
+            },
+            secret_files=files,
+            masked=tuple(secret.variable for secret in revision.secrets if not secret.as_file),
+            ports=ports,
+            mounts=granted_mounts(revision.grant, self._settings.storage_access),
+            preload=PRELOAD,
+            durable=False,  # whoever asks for the app waits, and after a loss of power it is started anew
+            **launch,
         )
+        await self._machine.launch(self._adapt(revision, spec))
         return ""
 
     async def release(self, name: str) -> None:

@@ -21,6 +21,8 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     ready: bool
     born: float
     """Seconds on any clock; only the order counts."""
+    expiring: bool = False
+    """It needs a successor, and stays until that is ready."""
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,7 +85,10 @@ def plan(view: View) -> Plan:
             (member for member in view.members if member.revision == revision),
             key=lambda member: (not member.ready, member.born),
         )
-        leave += [member.name for member in there[goal:]]
+        expiring = [member for member in there if member.expiring]
+        there = [member for member in there if not member.expiring]
+        still_needed = max(0, goal - sum(member.ready for member in there))
+        leave += [member.name for member in (*there[goal:], *expiring[still_needed:])]
         if revision not in view.held_back:
             start += [revision] * (goal - len(there))
     return Plan(serving=serving, count=count, start=tuple(start), leave=tuple(leave))

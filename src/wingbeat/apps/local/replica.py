@@ -13,6 +13,7 @@ import msgspec
 
 from wingbeat.apps.backend import ReplicaState, Revision, Timeouts
 from wingbeat.apps.local import ports, probes, startup
+from wingbeat.apps.local.dataplane import Endpoint
 from wingbeat.apps.local.endings import TAIL_HEADING, TAIL_LINES, Ending, explain, with_tail
 from wingbeat.apps.local.launcher import Launcher, token_of
 from wingbeat.apps.local.state import Instance
@@ -70,6 +71,8 @@ class Replica:
         """What evicting it costs: its start-up time, or that of a drain that was given up."""
         self.cordoned = self.drained = False
         """It is being evicted, and gets no new requests; it has also finished the others."""
+        self.expiring = self.unreachable = self.withdrawn = False
+        """For a job: it needs a successor; its node does not answer; it has to leave without waiting for one."""
         self._unrouted_at = 0.0
         self._output: LogLine | None = None
         self._output_step = 0
@@ -92,6 +95,10 @@ class Replica:
     @property
     def leaving(self) -> bool:
         return self.instance.leaving
+
+    @property
+    def endpoint(self) -> Endpoint:
+        return self.instance.port
 
     def start(self, *, launched: bool = False) -> None:
         """Begin its life; `launched` says that an earlier server has started its process."""
@@ -155,7 +162,7 @@ class Replica:
     async def _launch(self) -> bool:
         """Have its process started; False when that will not be."""
         while not self.leaving:
-            if self.instance.port == self.revision.port and not ports.is_free(self.instance.port):
+            if self._port_is_taken():
                 self._is(
                     ReplicaState.PENDING, f"waiting for port {self.instance.port}, which is in use by another program"
                 )
@@ -179,7 +186,7 @@ class Replica:
         missed = 0
         looked = time.monotonic()
         while not self.leaving:
-            status = await self._machine.observe(token_of(self.name))
+            status = await self._observe()
             self.started_at = status.started_at
             if status.state in _GONE:
                 self.ending = await self._with_tail(explain(status, self.revision, was_ready=self.instance.ready))
@@ -188,7 +195,7 @@ class Replica:
                     self.ending = msgspec.structs.replace(self.ending, message=message)
                 return
             if status.state is not ProcessState.RUNNING:
-                if status.state is ProcessState.WAITING and self.revision.gpus and not self.reason:
+                if status.state is ProcessState.WAITING and self._is_news(status.reason):
                     await self._note(status.reason)
                 self._is(ReplicaState.PENDING, status.reason)
                 await self._wait(LAUNCH_AGAIN)
@@ -196,7 +203,7 @@ class Replica:
                 if not await self._becomes_ready(status):
                     return
             elif time.monotonic() - looked >= self._settings.look_seconds:
-                why_not = await probes.answers(self.instance.port, self.revision.liveness_path)
+                why_not = await self._answers(self.revision.liveness_path)
                 missed = missed + 1 if why_not else 0
                 looked = time.monotonic()
                 if missed >= LOOKS:
@@ -208,11 +215,11 @@ class Replica:
             elif self._unrouted_at and not self.drained:
                 await self._check_drained()
             else:
-                await self._wait(self._settings.look_seconds)
+                await self._rest()
 
     async def _check_drained(self) -> None:
         began, limit = self._unrouted_at, (self.revision.timeouts.request or Timeouts().request) / 2
-        connections = await asyncio.to_thread(ports.connections, self.instance.port)
+        connections = await asyncio.to_thread(self._connections)
         if began != self._unrouted_at:
             return
         if not connections:
@@ -228,7 +235,7 @@ class Replica:
 
     async def _becomes_ready(self, status: ProcessStatus) -> bool:
         """One look at one that starts; False when it had its time."""
-        why_not = await probes.answers(self.instance.port, self.revision.readiness_path)
+        why_not = await self._answers(self.revision.readiness_path)
         started_at = status.started_at or dt.datetime.now(dt.UTC)
         age = (dt.datetime.now(dt.UTC) - started_at).total_seconds()
         if not why_not:
@@ -281,12 +288,34 @@ class Replica:
             begun = time.monotonic()
             while time.monotonic() - begun < self._drain:
                 status = await self._machine.observe(token_of(self.name))
-                if status.state in _GONE or not await asyncio.to_thread(ports.connections, self.instance.port):
+                if status.state in _GONE or not await asyncio.to_thread(self._connections):
                     break
                 await self._wait(DRAIN_LOOK)
         await self._machine.kill(
             token_of(self.name), why=self._why or "the replica is no longer needed", grace=self._settings.grace
         )
+
+    # - what differs for a job -
+
+    def _port_is_taken(self) -> bool:
+        return self.instance.port == self.revision.port and not ports.is_free(self.instance.port)
+
+    async def _observe(self) -> ProcessStatus:
+        return await self._machine.observe(token_of(self.name))
+
+    def _is_news(self, wait_reason: str) -> bool:
+        """Whether it belongs in the log."""
+        return bool(self.revision.gpus) and not self.reason
+
+    async def _answers(self, path: str) -> str:
+        return await probes.answers(self.instance.port, path)
+
+    def _connections(self) -> int:
+        return ports.connections(self.instance.port)
+
+    async def _rest(self) -> None:
+        """Between two checks of a ready replica."""
+        await self._wait(self._settings.look_seconds)
 
     # - helpers -
 

@@ -34,6 +34,8 @@ class Instance(msgspec.Struct, kw_only=True):
     ready: bool = False
     """It has answered once."""
     leaving: bool = False
+    host: str = ""
+    """For a job: the address of its node, which `port` belongs to. Both are unset until it has started."""
 
 
 class AppState(msgspec.Struct, kw_only=True):

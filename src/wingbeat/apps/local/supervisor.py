@@ -19,7 +19,7 @@ from wingbeat.apps.local import logs
 from wingbeat.apps.local import state as files
 from wingbeat.apps.local.autoscaler import Autoscaler
 from wingbeat.apps.local.commands import is_fixed, is_function
-from wingbeat.apps.local.dataplane import DataPlane, Route
+from wingbeat.apps.local.dataplane import DataPlane, Endpoint, Route
 from wingbeat.apps.local.gpus import AppGpus
 from wingbeat.apps.local.plan import Member, View, plan
 from wingbeat.apps.local.reach import parts, reached_like, route_of
@@ -75,7 +75,7 @@ class Supervisor:
         self._troubles = Troubles()
         self._led_to = state.serving
         """What the data plane leads requests to."""
-        self._endpoints: dict[int, tuple[int, ...]] = {}
+        self._endpoints: dict[int, tuple[Endpoint, ...]] = {}
         self._told: Observation | None = None
         self._scaler: Autoscaler | None = None
         self._scale = Scale()
@@ -234,18 +234,19 @@ class Supervisor:
                     Member(
                         name=x.name,
                         revision=0 if self._is_outdated(x) else x.revision.number,
-                        ready=x.instance.ready,
+                        ready=x.instance.ready and not x.unreachable,
                         born=x.instance.born,
+                        expiring=x.expiring or x.unreachable,
                     )
                     for x in self._replicas.values()
-                    if not x.leaving
+                    if not x.leaving and not x.withdrawn
                 ),
                 others=tuple(parts(wanted.number, wanted).items()) if wanted else (),
                 held_back=self._troubles.held_back(now),
                 alone=any(map(self._is_fixed, self._revisions().values())),
             )
         )
-        if decided.start and self._house.no_redirects is None:
+        if self._house.no_redirects is None and decided.start and not all(x.queue for x in self._revisions().values()):
             await self._house.prepare()
             return 0.01
         state.count = decided.count
@@ -260,16 +261,19 @@ class Supervisor:
         state.instances = [replica.instance for replica in self._replicas.values()]
         for replica in started:
             replica.start()
-        await self._tell_data_plane(set(decided.leave))
+        leaving = [*decided.leave, *(x.name for x in self._replicas.values() if x.withdrawn and not x.leaving)]
+        await self._tell_data_plane(set(leaving))
         # Not before: requests wait for these two. A server that dies in between leaves replicas that the next one does
         # not know; it ends them, and starts others for whoever still waits.
         await self._save_changes()
         self._led_to = state.serving
-        for name in decided.leave:
+        for name in leaving:
             replica = self._replicas[name]
             drain = replica.revision.timeouts.request or LONGEST_DRAIN
             if state.stopped:
                 replica.leave(min(drain, STOP_DRAIN), "the app was stopped")
+            elif replica.withdrawn or replica.expiring or replica.unreachable:
+                replica.leave(drain, "its job is ending")
             elif self._is_outdated(replica):
                 replica.leave(drain, "the server's addresses changed")
             elif state.serving and replica.revision.number not in (
@@ -300,7 +304,7 @@ class Supervisor:
 
     def _is_fixed(self, revision: Revision) -> bool:
         """Can it listen at one port only?"""
-        if not self._house.no_redirects or not is_fixed(revision):
+        if revision.queue or not self._house.no_redirects or not is_fixed(revision):
             return False
         # One that could not be moved listens where it declares to, and so will the next.
         return not is_function(revision) or any(x.instance.port == x.revision.port for x in self._replicas.values())
@@ -316,7 +320,7 @@ class Supervisor:
         instance = Instance(
             name=f"{revision.label}-{revision.number:05d}-{suffix}",
             revision=revision.number,
-            port=revision.port if self._is_fixed(revision) else self._house.free_port(),
+            port=0 if revision.queue else revision.port if self._is_fixed(revision) else self._house.free_port(),
             by_command=bool(self._house.no_redirects) and not is_fixed(revision),
             born=time.time(),
         )
@@ -334,7 +338,7 @@ class Supervisor:
         del self._replicas[replica.name]
         logs.prune(self.folder / "logs", set(self._replicas))
         ending = replica.ending
-        if ending is None or replica.leaving:
+        if ending is None or ending.blameless or replica.leaving:
             return
         number = replica.revision.number
         trouble = self._troubles.note(
@@ -390,13 +394,13 @@ class Supervisor:
         revision = state.serving or state.wanted
         if revision is None:
             return
-        ports: dict[int, list[int]] = {number: [] for number in self._endpoints}
+        ports: dict[int, list[Endpoint]] = {number: [] for number in self._endpoints}
         ports.setdefault(revision.number, [])
         cordoned = [replica for replica in self._replicas.values() if replica.cordoned]
-        leaving = leaving | {replica.name for replica in cordoned}
+        leaving = leaving | {x.name for x in self._replicas.values() if x.cordoned or x.unreachable}
         for replica in self._replicas.values():
             if replica.state is ReplicaState.ACTIVE and not replica.leaving and replica.name not in leaving:
-                ports.setdefault(replica.revision.number, []).append(replica.instance.port)
+                ports.setdefault(replica.revision.number, []).append(replica.endpoint)
         main = ports.pop(revision.number)
         await self._set_endpoints(revision.number, main)
         for number, percent in parts(revision.number, state.wanted).items():
@@ -415,7 +419,7 @@ class Supervisor:
             route = route_of(revision, stopped=self.state.stopped, wanted=self.state.wanted)
             await self._house.route(self.state.app, route)
 
-    async def _set_endpoints(self, number: int, ports: list[int]) -> None:
+    async def _set_endpoints(self, number: int, ports: list[Endpoint]) -> None:
         if self._endpoints.get(number) == tuple(ports):
             return
         await self._house.data_plane.set_endpoints(self.state.app, number, ports)

@@ -71,13 +71,13 @@ class ChildMonitor(ControlServer):
             message = {"event": event, "token": child.token, "pid": child.pid, "start": child.start}
             self.send(client, dict(message, exit=child.exit, **more))
 
-    def redirects(self, child: Child, end: socket.socket, ports: dict[int, int]) -> None:
+    def redirects(self, child: Child, end: socket.socket, ports: dict[int, int], new_socket: Any = None) -> None:
         """The child has put itself under a redirection of ports, could not, or has ended before."""
         self.selector.unregister(end)
         with end, contextlib.suppress(OSError):
             _, descriptors, _, _ = socket.recv_fds(end, 1, 1)
             if descriptors:
-                child.redirect = redirect.Redirect(descriptors[0], ports)
+                child.redirect = redirect.Redirect(descriptors[0], ports, new_socket)
                 self.selector.register(descriptors[0], selectors.EVENT_READ, lambda _: self.redirect(child))
 
     def redirect(self, child: Child) -> None:

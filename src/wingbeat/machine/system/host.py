@@ -196,6 +196,15 @@ def connections_to(port: int) -> int:
     return sum(remote == port and state in ("ESTABLISHED", "SYN_SENT") for _, remote, state in _tcp_sockets(pids()))
 
 
+def connections_to_host(address: str, port: int) -> int:
+    """As `connections_to`, for the port of one IP address. Linux only."""
+    version_6 = ":" in address
+    packed = socket.inet_pton(socket.AF_INET6 if version_6 else socket.AF_INET, address)
+    remote = b"".join(b"%08X" % word for (word,) in struct.iter_unpack("I", packed)) + b":%04X" % port
+    rows = map(bytes.split, _proc("self/net/tcp6" if version_6 else "self/net/tcp").splitlines()[1:])
+    return sum(row[2] == remote and row[3] in (b"01", b"02") for row in rows)
+
+
 def peer(connection: socket.socket) -> tuple[int | None, int]:
     """Pid and uid at the other end of a Unix socket. The fallback relies on the socket's folder being private."""
     if not LINUX:

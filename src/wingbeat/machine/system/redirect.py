@@ -21,15 +21,22 @@ import platform
 import select
 import socket
 import struct
+from collections.abc import Callable
 from typing import Any
 
 _NO_NEW_PRIVS = 38
 _FILTER = 1
 _NEW_LISTENER, _SPEC_ALLOW, _KILLABLE = 8, 4, 32
-_RECEIVE, _SEND = 0xC0502100, 0xC0182101
+_RECEIVE, _SEND, _ADD_DESCRIPTOR = 0xC0502100, 0xC0182101, 0x40182103
 _GO_ON = 1
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438
+_COPIED_OPTIONS = (
+    (socket.SOL_SOCKET, socket.SO_REUSEADDR),
+    (socket.SOL_SOCKET, socket.SO_REUSEPORT),
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
+    (socket.IPPROTO_TCP, socket.TCP_NODELAY),
+)
 # Architecture, then the numbers of seccomp, bind, listen and connect.
 _MACHINES = {"x86_64": (0xC000003E, 317, 49, 50, 42), "aarch64": (0xC00000B7, 277, 200, 201, 203)}
 
@@ -71,8 +78,12 @@ def enter() -> int:
 class Redirect:
     """The other end of `enter`, in the zygote."""
 
-    def __init__(self, descriptor: int, ports: dict[int, int]) -> None:
-        """`ports`: by declared port the one to use."""
+    def __init__(
+        self, descriptor: int, ports: dict[int, int], new_socket: Callable[[int], socket.socket] | None = None
+    ) -> None:
+        """`ports`: by declared port the one to use. `new_socket` makes a socket of an address family in another network
+        namespace. It replaces each TCP socket that uses one of those ports, which needs Linux 5.9."""
+        self._new_socket = new_socket
         self.descriptor = descriptor
         self.ports = ports
         self.bound = False
@@ -95,20 +106,23 @@ class Redirect:
         except OSError as error:
             return error.errno in (errno.ENOENT, errno.EINTR)  # it was ended meanwhile
         number, process, _, which, _, _, descriptor, address, length = struct.unpack_from("QIIiIQ3Q", call)
+        _, _, bind, listen, _ = _MACHINES[platform.machine()]
+        verdict = (0, _GO_ON)
         try:
-            # What cannot be read goes on as it is: the kernel has an error for it.
-            with contextlib.suppress(OSError, struct.error, ValueError):
-                _, _, bind, listen, _ = _MACHINES[platform.machine()]
-                if which == listen:
-                    self.listens = self.bound
-                else:
-                    self._change(process, descriptor, address, length, which == bind)
+            if which == listen:
+                self.listens = self.bound
+            else:
+                self._change(number, process, descriptor, address, length, which == bind)
+        except (OSError, struct.error, ValueError):
+            # What cannot be read goes on as it is, unless that could expose a private port.
+            if which == bind and self._new_socket is not None:
+                verdict = (-errno.EACCES, 0)
         finally:
             with contextlib.suppress(OSError):
-                fcntl.ioctl(self.descriptor, _SEND, struct.pack("QqiI", number, 0, 0, _GO_ON))
+                fcntl.ioctl(self.descriptor, _SEND, struct.pack("QqiI", number, 0, *verdict))
         return True
 
-    def _change(self, process: int, descriptor: int, address: int, length: int, binds: bool) -> None:
+    def _change(self, call: int, process: int, descriptor: int, address: int, length: int, binds: bool) -> None:
         with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:
             memory.seek(address)
             given = memory.read(min(length, 28))
@@ -128,6 +142,22 @@ class Redirect:
             changed = given[:2] + struct.pack("!H", port) + given[4:at] + host + given[at + size :]
             memory.seek(address)
             memory.write(changed)
+        if self._new_socket is not None:
+            self._replace(call, process, descriptor, self._new_socket)
+
+    def _replace(self, call: int, process: int, descriptor: int, new_socket: Callable[[int], socket.socket]) -> None:
+        with _socket_of(process, descriptor) as old:
+            if old.type != socket.SOCK_STREAM:
+                return
+            with open(f"/proc/{process}/fdinfo/{descriptor}") as file:
+                flags = next(int(line.split()[1], 8) for line in file if line.startswith("flags:"))
+            version_6 = [(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)] if old.family == socket.AF_INET6 else []
+            with new_socket(old.family) as new:
+                for option in (*_COPIED_OPTIONS, *version_6):
+                    new.setsockopt(*option, old.getsockopt(*option))
+                os.set_blocking(new.fileno(), not flags & os.O_NONBLOCK)
+                request = struct.pack("Q4I", call, 1, new.fileno(), descriptor, flags & os.O_CLOEXEC)
+                fcntl.ioctl(self.descriptor, _ADD_DESCRIPTOR, request)
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -156,6 +186,12 @@ def _loopback(process: int, descriptor: int, host: bytes) -> bytes:
 
 def _only_version_6(process: int, descriptor: int) -> bool:
     """Would this socket, at the address `::`, get no connections of IPv4?"""
+    with _socket_of(process, descriptor) as theirs:
+        return bool(theirs.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY))
+
+
+def _socket_of(process: int, descriptor: int) -> socket.socket:
+    """A duplicate of another process's socket."""
     syscall = ctypes.CDLL(None, use_errno=True).syscall
     handle = syscall(_PIDFD_OPEN, _leader(process), 0)  # not every Python is built with os.pidfd_open
     if handle < 0:
@@ -166,8 +202,7 @@ def _only_version_6(process: int, descriptor: int) -> bool:
         os.close(handle)
     if copy < 0:
         raise OSError(ctypes.get_errno(), "the socket cannot be inspected")
-    with socket.socket(fileno=copy) as theirs:
-        return bool(theirs.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY))
+    return socket.socket(fileno=copy)
 
 
 def _leader(thread: int) -> int:
@@ -201,7 +236,7 @@ def within_python(ports: dict[int, int]) -> None:
     moved("connect_ex", False)
 
 
-def why_not() -> str:
+def why_not(new_socket: Callable[[int], socket.socket] | None = None) -> str:
     """Why this computer cannot do it; empty when it can, tried out on a process of our own."""
     ours, theirs = socket.socketpair()
     with ours, theirs, socket.socket() as free:
@@ -217,7 +252,7 @@ def why_not() -> str:
             said, descriptors, _, _ = socket.recv_fds(ours, 200, 1)
             if not descriptors:
                 return said.decode(errors="replace") or "port redirection failed"
-            redirect = Redirect(descriptors[0], {1: wanted})
+            redirect = Redirect(descriptors[0], {1: wanted}, new_socket)
             waiting = select.poll()
             waiting.register(redirect.descriptor, select.POLLIN)
             waiting.poll(5000)

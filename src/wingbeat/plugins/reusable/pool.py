@@ -21,14 +21,12 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.fields import newer_text
+from wingbeat.machine.protocol import DRAINING_AFTER, EXPIRING_AFTER
 from wingbeat.plugins.common.defaults import ANNOTATION_TASK_DEFAULTS
 from wingbeat.resources import RunId
 from wingbeat.resources.grants import ANNOTATION_DATA_GRANT
 from wingbeat.scheduling.fair_queue import FairQueue as Line
 from wingbeat.scheduling.fair_queue import Position as Place
-
-EXPIRING_AFTER, DRAINING_AFTER = 0.7, 0.9
-"""Shares of a limited lifetime."""
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True):

@@ -154,12 +154,14 @@ class Server(Assembly):
 
     async def start_engine(self) -> None:
         settings, data, storage, logs = self.settings, self.settings.data_dir, self.storage, self.logs
-        self._ingress = ingress(settings, self.folder)
+        self._ingress = ingress(settings, self.folder, self.slurm.apps_certificate if self.slurm else None)
         self._contract = Contract(
             endpoint=self.endpoint,
             apps_address=f"http://127.0.0.1:{self._ingress.internal_port}",
             public_url=settings.links_url,
         )
+        if self.slurm:
+            await self._stack.enter_async_context(self.slurm.routing_apps(self._ingress, self._contract))
         processes = ProcessSettings(
             contract=self._contract,
             storage_access=task_storage_variables(settings),
@@ -238,7 +240,10 @@ class Server(Assembly):
             check = partial(self.access.apps.check, self._ingress)
             await self._stack.enter_async_context(listening(Path(self._ingress.auth_socket), check))
         parts = self.settings, self.folder, self._ingress, self._contract, self.database, self.control, self.machine
-        apps = app_serving(*parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving)
+        batch = self.slurm.apps if self.slurm else None
+        apps = app_serving(
+            *parts, self._places, self.storage.raw_data_prefix, by_host=await self._resolving, batch=batch
+        )
         assert isinstance(apps.backend, LocalBackend)
         routes = EditorRoutes(self.editors, apps.backend)
         self.expose_editor = routes.expose

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from wingbeat.apps import AppId
 from wingbeat.apps.local import forward_auth
 from wingbeat.apps.local.backend import LocalBackend, LocalSettings
-from wingbeat.apps.local.dataplane import Ingress, machine_names
+from wingbeat.apps.local.batch import BatchScheduler
+from wingbeat.apps.local.dataplane import Ingress, NodeAccess, NodeAddress, machine_names
 from wingbeat.apps.local.launcher import LaunchSettings
 from wingbeat.apps.local.planes import data_plane, left_in
 from wingbeat.apps.local.ports import claim, free_port
@@ -39,7 +40,8 @@ from wingbeat.server.web.gate import is_loopback, seen_from_here
 
 log = structlog.get_logger("wingbeat.apps")
 
-PUBLIC_PORT, INTERNAL_PORT = "apps-port", "apps-internal-port"
+PUBLIC_PORT, INTERNAL_PORT, NODES_PORT = "apps-port", "apps-internal-port", "apps-nodes-port"
+REPLICAS = "apps/replicas"
 """Names in the data folder."""
 RESOLVE_SECONDS = 1.0
 """What a resolver has to tell whether names below the base domain lead here."""
@@ -58,8 +60,9 @@ class AppSecrets:
             return None
 
 
-def ingress(settings: Settings, folder: DataFolder) -> Ingress:
-    """Where apps answer: at the ports used before, since running apps, links and bookmarks know them."""
+def ingress(settings: Settings, folder: DataFolder, nodes: Path | None = None) -> Ingress:
+    """Where apps answer: at the ports used before, since running apps, links and bookmarks know them.
+    `nodes` is the `NodeAccess.certificate`, if there is a batch scheduler."""
     held = left_in(_data_plane_folder(folder.path))
     host = settings.apps_host or settings.host
     try:
@@ -68,7 +71,7 @@ def ingress(settings: Settings, folder: DataFolder) -> Ingress:
         error.setting = "apps-host"
         raise
     public = settings.apps_port or _port(folder, PUBLIC_PORT, host, DEFAULT_APPS_PORT, held)
-    internal = _port(folder, INTERNAL_PORT, "127.0.0.1", public + 1, held, taken=public)
+    internal = _port(folder, INTERNAL_PORT, "127.0.0.1", public + 1, held and not nodes, taken=public)
     folder.keep_port(public, PUBLIC_PORT)
     folder.keep_port(internal, INTERNAL_PORT)
     where = Ingress(
@@ -84,6 +87,11 @@ def ingress(settings: Settings, folder: DataFolder) -> Ingress:
         trusted_proxies=settings.apps_trusted_proxies,
         workers=settings.apps_workers or math.ceil(BudgetSettings.of_this_computer().cpus),
     )
+    if nodes:
+        own = str(socket.getaddrinfo(settings.host.strip("[]"), None)[0][4][0])
+        port = _port(folder, NODES_PORT, settings.host, max(public, internal) + 1, held, taken=internal)
+        folder.keep_port(port, NODES_PORT)
+        where = replace(where, nodes=NodeAccess(listener=NodeAddress(own, port), certificate=str(nodes)))
     return _with_logins(where, settings, folder) if settings.auth else where
 
 
@@ -156,6 +164,7 @@ def app_serving(
     raw_data_prefix: str,
     *,
     by_host: bool,
+    batch: BatchScheduler | None = None,
 ) -> AppServing:
     """Everything that serves apps, not started. `by_host`: programs find the names below the base domain."""
     data = folder.path
@@ -172,9 +181,8 @@ def app_serving(
         storage_access=task_storage_variables(settings),
         log_limit=settings.log_limit,
     )
-    backend = LocalBackend(
-        machine, plane, AppSecrets(control.vault), LocalSettings(root=data / "apps" / "replicas", launch=launch)
-    )
+    local = LocalSettings(root=data / REPLICAS, launch=launch)
+    backend = LocalBackend(machine, plane, AppSecrets(control.vault), local, batch)
     shown, remote = addresses(where, by_host=by_host), not is_loopback(where.host)
     domain = "" if where.base_domain == "localhost" else where.base_domain
     if settings.tls == "proxy" and domain:
@@ -195,6 +203,7 @@ def app_serving(
             custom_domains=tuple(domain.lower().strip(".") for domain in settings.apps_own_domains),
             requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and (remote or settings.auth)),
             gpus=lambda project: evictor_of(machine).budget.total(project).gpus,
+            place=batch.place if batch else None,
         ),
         grants=control.grants,
     )

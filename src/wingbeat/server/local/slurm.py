@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
 import shutil
 import socket
 import ssl
 import tempfile
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,12 +17,16 @@ from typing import Any
 import msgspec
 import structlog
 
-from wingbeat.apps.local.certificates import Authority
+from wingbeat.apps.local.certificates import Authority, keep_self_signed
+from wingbeat.apps.local.dataplane import DataPlaneUnavailable, Ingress
+from wingbeat.apps.local.envoy.process import find_envoy
 from wingbeat.auth.workloads import Workloads
 from wingbeat.database.samples import Reading
 from wingbeat.engine import Controller
+from wingbeat.execution import Contract
+from wingbeat.execution.discovery import PATTERN_VARIABLE
 from wingbeat.host_names import EVERYWHERE, is_loopback
-from wingbeat.machine import SHARED, LocalMachine, Machine
+from wingbeat.machine import APP_TOKEN, SHARED, LocalMachine, Machine
 from wingbeat.machine.launch.confinement import Confinement
 from wingbeat.machine.launch.variables import host_variables
 from wingbeat.plugins import Plugin
@@ -33,19 +38,24 @@ from wingbeat.resources import ActionId, TaskAction
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.config.slurm import parse_table
 from wingbeat.server.console.samples import UsageProbe
+from wingbeat.server.local.apps import REPLICAS
 from wingbeat.server.local.confinement import credential_check
+from wingbeat.server.web.gate import seen_from_here
 from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.apps import SlurmApps
 from wingbeat.slurm.checks import WrongSetting, check_site
 from wingbeat.slurm.commands import REQUIRED, Unreachable
 from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, FUNCTION
 from wingbeat.slurm.machine import SlurmMachine
-from wingbeat.slurm.node.protocol import SERVER_NAME
+from wingbeat.slurm.node.protocol import SERVER_NAME, AppsRoute
+from wingbeat.slurm.node.tunnel import forward
 from wingbeat.slurm.plugins import OnSlurm, as_job
 from wingbeat.slurm.site import Site
 from wingbeat.storage import Storage
 
 STATE = "slurm"
 """In the data folder."""
+APPS_CERTIFICATE = "apps.pem"
 PILOT_PREFIX = SHARED + "pilot-"
 RENEW_SECONDS = 30 * 86400
 log = structlog.get_logger("wingbeat.slurm")
@@ -102,6 +112,14 @@ def prepare_site(settings: Settings) -> Site:
     return site
 
 
+def _why_no_envoy() -> str:
+    try:
+        find_envoy()
+    except DataPlaneUnavailable as error:
+        return str(error)
+    return ""
+
+
 class SlurmBackend:
     """Raises SettingsError."""
 
@@ -115,7 +133,7 @@ class SlurmBackend:
         self.machine = SlurmMachine(
             site,
             state_dir=state,
-            logs=settings.data_dir / "logs",
+            logs=(settings.data_dir / "logs", settings.data_dir / REPLICAS),
             host=settings.host,
             tls=self._tls,
             authority=self._authority.path.read_text(),
@@ -125,6 +143,12 @@ class SlurmBackend:
         )
         self.machine.budget.paused = lambda claim: local.budget.paused(claim)
         workloads.checks["process"] = credential_check(local, self.machine)
+        self._endpoint = f"http://{site.address}:{settings.port}"
+        self._apps_pem, no_envoy = keep_self_signed(state / APPS_CERTIFICATE, "wingbeat-apps"), _why_no_envoy()
+        self.apps_certificate = None if no_envoy else state / APPS_CERTIFICATE
+        self.apps = SlurmApps(
+            self.machine, self._apps_pem, self._endpoint, open_ports=settings.slurm_open_ports, no_envoy=no_envoy
+        )
 
     async def start(self) -> None:
         site = self.machine.site
@@ -142,6 +166,19 @@ class SlurmBackend:
             raise SettingsError(
                 f"cannot serve jobs (slurm_port {site.port}, slurm_folder {site.folder}): {error}"
             ) from None
+
+    @contextlib.asynccontextmanager
+    async def routing_apps(self, ingress: Ingress, contract: Contract) -> AsyncIterator[None]:
+        """Lets jobs, and this user's processes on this node, reach the internal listener."""
+        if ingress.nodes is None:
+            yield
+            return
+        host, port = ingress.nodes.listener
+        route = AppsRoute(self.machine.site.address, port, self._apps_pem, PATTERN_VARIABLE, contract.apps_address)
+        self.machine.apps_route = route
+        listener = socket.create_server(("127.0.0.1", ingress.internal_port))
+        with contextlib.closing(await forward(listener, seen_from_here(host).strip("[]"), port, self._apps_pem)):
+            yield
 
     async def keep_certificate(self) -> None:
         while True:
@@ -163,8 +200,8 @@ class SlurmBackend:
         containers: Callable[[Machine, ProcessSettings, Path], ContainerPlugin],
     ) -> list[Plugin]:
         """`containers` builds the plugin of container tasks for a machine, with a folder to hide from them."""
-        machine, endpoint = self.machine, f"http://{self.machine.site.address}:{self._settings.port}"
-        contract = msgspec.structs.replace(local.contract, endpoint=endpoint, apps_address="")
+        machine, apps = self.machine, local.contract.apps_address if self.machine.apps_route else ""
+        contract = msgspec.structs.replace(local.contract, endpoint=self._endpoint, apps_address=apps)
         adapt = partial(as_job, machine, storage)
         settings = msgspec.structs.replace(local, contract=contract, adapt=adapt, free_port=None)
         self._tasks = ProcessPlugin(machine, storage, secrets, settings)
@@ -181,7 +218,7 @@ class SlurmBackend:
         """Call it before the engine starts. Returns `local` with the usage of jobs."""
         self.machine.on_change(controller.wake)
         await self.reusable.replicas.start(controller.wake)
-        self._left = [token for token in await self.machine.tokens() if not token.startswith(SHARED)]
+        self._left = [token for token in await self.machine.tokens() if not token.startswith((SHARED, APP_TOKEN))]
         return JobMetrics(local, self, controller.informer.get)
 
     async def sweep(self, live: list[dict[str, Any] | None]) -> None:

@@ -33,6 +33,8 @@ class Link:
         self._folder, self._hello, self._on_message = folder, hello, on_message
         self.server = self._read_server()
         self.problem = ""
+        self.own_address = ""
+        """This node's, as it reaches the server."""
         self.delivered = asyncio.Event()
         self._writer: asyncio.StreamWriter | None = None
         self._lost_at = time.monotonic()
@@ -102,6 +104,7 @@ class Link:
                 limit=protocol.MAX_MESSAGE,
             )
         protocol.keep_alive(writer)
+        self.own_address = writer.get_extra_info("sockname")[0]
         writer.write(self.server.key.encode())
         protocol.send(writer, **msgspec.structs.asdict(msgspec.structs.replace(self._hello(), worker=worker)))
         return reader, writer

@@ -9,6 +9,10 @@ The supervisor connects with TLS and sends the server's key, then one JSON objec
     -> log        number, path, limit, data: lines in the format of a log file, as Latin-1
     -> exit       number, exit
     -> no_namespaces  number, problem: it cannot mount the task's file secrets
+    -> not_isolated   number, problem: it cannot keep other users from the app's port
+    -> serving    number, host, port: of an app's gateway
+    -> terminating    number: the job of an app got SIGTERM
+    -> listens    the app is about to accept connections
     -> usage      cpus, memory
 
 After a `Hello` with `worker`, the connection carries the protocol of sdk/reusable/server.py instead.
@@ -43,6 +47,17 @@ class Server(NamedTuple):
     key: str
     authority: str
     connect_timeout: float
+
+
+class AppsRoute(NamedTuple):
+    """How jobs reach apps. A launch request has it as `apps`."""
+
+    host: str
+    port: int
+    certificate: str
+    variable: str
+    local_url: str
+    """Where the URLs in `variable` begin, on the server's node."""
 
 
 class Hello(msgspec.Struct, kw_only=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import math
 import os
 import signal
@@ -21,7 +22,7 @@ from wingbeat.machine.system import host, limits, seen
 from wingbeat.machine.system.kill import Killer
 from wingbeat.machine.system.processes import Root
 from wingbeat.sdk.removal import remove_tree
-from wingbeat.slurm.node import protocol
+from wingbeat.slurm.node import protocol, tunnel
 from wingbeat.slurm.node.link import Link
 from wingbeat.slurm.node.task import Task
 
@@ -31,6 +32,8 @@ DELIVERY_SECONDS = 10.0
 """How long a finished job keeps its allocation for the server. Then it leaves its result in a file."""
 ORPHAN_SECONDS = 600.0
 """An idle reusable worker exits after this long without a server."""
+UNROUTE_SECONDS = 2.0
+"""An app gets the job's SIGTERM this much later, when the ingress has stopped sending it requests."""
 _LONGEST_FOLDER = 80
 """Bytes. It may hold a Unix socket."""
 
@@ -125,12 +128,32 @@ class JobSupervisor:
             from wingbeat.machine.launch.copying import lay_files
 
             lay_files(folder / "work", request["files"])
+        if request["apps"] and not self._connect_apps(protocol.AppsRoute(*request["apps"]), request):
+            self._done.set()
+            return
         self._task.do_launch(request)
         self._child = self._task.children[request["token"]]
         self._child.log.note(f"in Slurm job {self._hello.id} on {self._hello.host}")
+        if (gateway := self._task.gateway) and gateway.problem:
+            self._child.log.note(f"other users of this node can reach the app's port: {gateway.problem}")
         self._spawn(self._read_output())
         if request["socket"]:
             self._spawn(self._relay_worker(request["socket"]))
+
+    def _connect_apps(self, route: protocol.AppsRoute, request: dict[str, Any]) -> bool:
+        """Let the launch reach apps and, if it is one, be reached. False if it must not start."""
+        if request["service"]:
+            from wingbeat.slurm.node.gateway import Gateway, NotIsolated
+
+            try:
+                self._task.gateway = Gateway(self._link.own_address, route.certificate, **request["service"])
+            except NotIsolated as error:
+                self._link.post(event="not_isolated", problem=str(error))
+                return False
+            self._link.post(event="serving", host=self._link.own_address, port=self._task.gateway.port)
+        listener = tunnel.listen_for_apps(route, request["env"])
+        self._spawn(tunnel.forward(listener, route.host, route.port, route.certificate))
+        return True
 
     def _give_up(self, why: str) -> None:
         print(f"wingbeat: {why}", file=sys.stderr, flush=True)
@@ -145,7 +168,12 @@ class JobSupervisor:
             self._terminated = True
             if self._child is None:
                 self._done.set()
-            self._terminate("terminating: the job got SIGTERM", math.inf)
+            terminate = functools.partial(self._terminate, "terminating: the job got SIGTERM", math.inf)
+            if self._task.gateway and not self._link.seconds_alone:
+                self._link.post(event="terminating")
+                asyncio.get_running_loop().call_later(UNROUTE_SECONDS, terminate)
+            else:
+                terminate()
 
     def _forward(self, number: int) -> None:
         if self._child is not None and not self._child.exited:
@@ -226,7 +254,7 @@ class JobSupervisor:
                 writer.write(data)
                 await writer.drain()
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, Any]) -> None:
         task = asyncio.create_task(work)
         self._background.add(task)
         task.add_done_callback(self._background.discard)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import functools
 import selectors
+import socket
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from wingbeat.machine.forkserver.child import SDK_PROGRAMS, Environment, run_child
 from wingbeat.machine.forkserver.monitor import Child
@@ -14,11 +15,15 @@ from wingbeat.machine.forkserver.supervisor import ChildMain, Supervisor
 from wingbeat.sdk import adapter
 from wingbeat.slurm.node.link import Link
 
+if TYPE_CHECKING:
+    from wingbeat.slurm.node.gateway import Gateway
+
 
 class Task(Supervisor):
     """Its owner calls `poll` when `selector` is readable, and `woken` on SIGCHLD."""
 
     sdk = preloaded = None
+    gateway: Gateway | None = None
 
     def __init__(self, link: Link, on_exit: Callable[[Child], None]) -> None:
         super().__init__({"adapter": adapter.__file__})
@@ -27,11 +32,20 @@ class Task(Supervisor):
         self.adapter = adapter
 
     def prepare(self, child: Child, request: dict[str, Any]) -> tuple[ChildMain, Callable[[], None]]:
+        gateway = self.gateway
+        ours, theirs = socket.socketpair() if gateway else (None, None)
+
         def main(output: int, ready: int) -> None:
             is_sdk = request["argv"][0] in SDK_PROGRAMS
-            run_child(self, request, request["argv"], is_sdk, True, output, ready, None)  # type: ignore[arg-type]
+            run_child(self, request, request["argv"], is_sdk, True, output, ready, theirs)  # type: ignore[arg-type]
 
-        return main, lambda: None
+        def started() -> None:
+            if gateway and ours and theirs:
+                theirs.close()
+                answer = functools.partial(self.redirects, child, ours, gateway.ports, gateway.new_socket)
+                self.selector.register(ours, selectors.EVENT_READ, lambda _: answer())
+
+        return main, started
 
     def open_log(self, request: dict[str, Any], plain: type[Log] = Log, shared: type[SharedLog] = SharedLog) -> Log:
         return super().open_log(request, *_forwarding(self._link))
@@ -39,6 +53,8 @@ class Task(Supervisor):
     def tell(self, event: str, child: Child, **more: Any) -> None:
         if event in ("exit", "refused"):
             self._on_exit(child)
+        elif event == "listens":
+            self._link.tell(event="listens")
 
     def poll(self) -> None:
         for key, _ in self.selector.select(0):

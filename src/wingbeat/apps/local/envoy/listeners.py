@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from wingbeat.apps.local.callers import CALLER_HEADER
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
 from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
-from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, typed
+from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, mutual_tls, typed
 from wingbeat.apps.local.forwarding import stripped_headers
 
 PUBLIC = "public"
@@ -81,7 +81,12 @@ def listeners(ingress: Ingress, files: str) -> list[Json]:
         chains.append(_chain(PUBLIC, ingress, files, trusted=True) | match)
     public = _listener(PUBLIC, ingress.host, ingress.port, chains)
     public = _with_tls(public, f"{files}/{CERTIFICATE}", ingress) if ingress.tls else _with_http_10(public, ingress)
-    return [public, _listener(INTERNAL, "127.0.0.1", ingress.internal_port, [_chain(INTERNAL, ingress, files)])]
+    internal, (host, port) = _chain(INTERNAL, ingress, files), ("127.0.0.1", ingress.internal_port)
+    if ingress.nodes is not None:
+        host, port = ingress.nodes.listener
+        internal["transport_socket"] = mutual_tls(ingress.nodes.certificate, upstream=False)
+        internal["transport_socket_connect_timeout"] = f"{ingress.header_timeout:g}s"
+    return [public, _listener(INTERNAL, host, port, [internal])]
 
 
 def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) -> Json:

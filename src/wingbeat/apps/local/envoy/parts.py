@@ -68,6 +68,19 @@ def protocol(*, h2: bool, once: bool = False, limit: int = 0) -> Json:
     return {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": options}
 
 
+def mutual_tls(certificate: str, *, upstream: bool) -> Json:
+    """A transport socket for `NodeAccess.certificate`."""
+    file = {"filename": certificate}
+    common = {
+        "tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_3"},
+        "tls_certificates": [{"certificate_chain": file, "private_key": file}],
+        "validation_context": {"trusted_ca": file},
+    }
+    kind = f"extensions.transport_sockets.tls.v3.{'Upstream' if upstream else 'Downstream'}TlsContext"
+    more = {"max_session_keys": 0} if upstream else {"require_client_certificate": True}
+    return {"name": "envoy.transport_sockets.tls", "typed_config": typed(kind, common_tls_context=common, **more)}
+
+
 def breakers(**limits: int) -> Json:
     """Limits of a cluster. Envoy's own defaults would refuse the 1,025th request."""
     most = dict.fromkeys(("max_connections", "max_pending_requests", "max_requests", "max_retries"), 1_000_000)

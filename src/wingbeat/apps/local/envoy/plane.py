@@ -13,7 +13,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.activator import MAX_HELD, Activator, Way
 from wingbeat.apps.local.certificates import CertificateError, Certificates
-from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Ingress, Load, Route
+from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Endpoint, Ingress, Load, Route
 from wingbeat.apps.local.envoy.admin import AdminError
 from wingbeat.apps.local.envoy.bootstrap import (
     ACTIVATOR_SOCKET,
@@ -66,7 +66,7 @@ class EnvoyDataPlane:
         self._list: list[Route] = []
         self._routes: dict[Target, Route] = {}
         """By each revision that requests may go to."""
-        self._ports: dict[Target, tuple[int, ...]] = {}
+        self._ports: dict[Target, tuple[Endpoint, ...]] = {}
         self._keys: dict[str, Target] = {}
         self._clusters: dict[str, Json] = {}
         """Those that Envoy knows, by name."""
@@ -152,32 +152,32 @@ class EnvoyDataPlane:
             successors = {key: main[target.app] for key, target in self._keys.items() if target.app in main}
             self._keys = {target.key: target for target in self._routes}
             for target, route in self._routes.items():
-                if not route.max_concurrency:
+                if not self._needs_cluster(route):
                     self._lead(target)
             patience = {key: self._patience(target) for key, target in self._keys.items()}
             self._activator.expect(patience, successors)
             self._certify()
             await self._apply()
             for target, route in self._routes.items():
-                if route.max_concurrency:
+                if self._needs_cluster(route):
                     self._lead(target)
 
-    async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[int]) -> None:
+    async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[Endpoint]) -> None:
         target = Target(app, revision)
         if self._ports.get(target) == tuple(ports):
             return
         self._ports[target] = tuple(ports)
         # Whoever waits goes on now, and not when Envoy has read the files of all apps that wake at the same time.
         for each, route in self._routes.items():
-            if each.app == app and not (ports and route.max_concurrency):
+            if each.app == app and not (ports and self._needs_cluster(route)):
                 self._lead(each)
         async with self._lock:
             # A revision that no route leads to any more is told too: a replica goes when Envoy has let go of it.
             if target in self._routes or target.name in self._clusters:
                 await self._endpoints_applied({target: self._write_endpoints(target)})
                 for each, route in self._routes.items():
-                    if each.app == app and route.max_concurrency:
-                        self._lead(each)  # Envoy has to know them, since it counts who is on the way to each
+                    if each.app == app and self._needs_cluster(route):
+                        self._lead(each)
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         self._callback = callback
@@ -197,14 +197,20 @@ class EnvoyDataPlane:
     def _demand(self, key: str) -> None:
         self._callback(self._keys[key].app)
 
+    def _needs_cluster(self, route: Route) -> bool:
+        """Whether held requests go on through the revision's cluster, which then has to know the endpoints first.
+        Only it enforces a concurrency limit, and only it speaks TLS to nodes."""
+        return bool(route.max_concurrency or self._ingress.nodes)
+
     def _lead(self, target: Target) -> None:
         """Tell the activator where requests of a revision go on to."""
         route = self._routes[target]
         # A revision without endpoints that others share the requests with leaves its part to the main one.
         own, main = self._ports.get(target), self._ports.get(Target(route.app, route.revision))
         if ports := own or (main if route.replaceable(target.revision) else None):
-            cluster = (target if own else Target(route.app, route.revision)).name if route.max_concurrency else ""
-            self._activator.open(target.key, Way(ports, route.h2c, cluster))
+            serving = target if own else Target(route.app, route.revision)
+            local = tuple(port for port in ports if isinstance(port, int))
+            self._activator.open(target.key, Way(local, route.h2c, serving.name if self._needs_cluster(route) else ""))
         else:
             self._activator.shut(target.key)
 
@@ -223,7 +229,7 @@ class EnvoyDataPlane:
         }
         self._written.update(self._routes)
         clusters = {
-            target.name: cluster(target, route, str(self._endpoints_file(target)))
+            target.name: cluster(target, route, str(self._endpoints_file(target)), self._ingress.nodes)
             for target, route in self._routes.items()
         }
         limited = {target: route for target, route in self._routes.items() if needs_limiter(self._ingress, route)}

@@ -19,7 +19,7 @@ from wingbeat.apps.backend import AppId
 from wingbeat.apps.local import callers
 from wingbeat.apps.local.activator import MAX_HELD
 from wingbeat.apps.local.certificates import CertificateError, Certificates
-from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Ingress, Load, Route
+from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable, Endpoint, Ingress, Load, Route
 from wingbeat.apps.local.outliving import OutlivingProcess
 from wingbeat.apps.local.wording import port_taken
 from wingbeat.supervisor import supervise
@@ -45,7 +45,7 @@ class ProxyDataPlane:
         self._certificates = Certificates(Path(ingress.authority_folder or folder))
         self._certificate: tuple[str, str] | None = None
         self._routes: list[Route] | None = None
-        self._ports: dict[tuple[AppId, int], tuple[int, ...]] = {}
+        self._ports: dict[tuple[AppId, int], tuple[Endpoint, ...]] = {}
         self._callback: Callable[[AppId], None] = lambda app: None
         self._writer: asyncio.StreamWriter | None = None
         self._answers: dict[int, asyncio.Future[Any]] = {}
@@ -181,7 +181,7 @@ class ProxyDataPlane:
         if first:
             await self._tell("demand")
 
-    async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[int]) -> None:
+    async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[Endpoint]) -> None:
         self._ports[app, revision] = tuple(ports)
         await self._tell("endpoints", app, revision, ports)
 

@@ -1,0 +1,86 @@
+"""Which apps run as jobs, and what their jobs ask for."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from msgspec.structs import replace
+
+from wingbeat.apps.backend import Revision
+from wingbeat.apps.local.probes import NodeProber
+from wingbeat.machine import LaunchError, LaunchSpec
+from wingbeat.machine.protocol import PROBE_PROTOCOL, Service
+from wingbeat.slurm.machine import SlurmMachine
+from wingbeat.slurm.node.tunnel import tls_context
+from wingbeat.slurm.site import Demand
+
+IDLE_SECONDS = 900.0
+"""The default of `scaledown_after`. The next job may wait long in the queue."""
+_NO_POOL = ("", "default")
+
+
+class SlurmApps:
+    """A `BatchScheduler`. `open_ports` is the operator's consent to ports that the other users of a node can reach.
+    `no_envoy` says why the ingress is not Envoy. `endpoint` is the server's URL for the nodes."""
+
+    def __init__(
+        self, machine: SlurmMachine, certificate: str, endpoint: str, *, open_ports: bool, no_envoy: str
+    ) -> None:
+        self.machine, self._endpoint = machine, endpoint
+        self.prober = NodeProber(tls_context(certificate), tls_context(certificate, alpn=PROBE_PROTOCOL))
+        self._open_ports, self._no_envoy = open_ports, no_envoy
+
+    def place(self, revision: Revision, spec: Any) -> Revision:
+        site, pool = self.machine.site, spec.cluster_pool
+        if pool in site.queues:
+            queue = pool
+        elif pool not in _NO_POOL:
+            queue = site.default_queue or pool
+        elif revision.cpus or revision.memory or revision.gpus or self._needs_isolation(revision):
+            queue = site.default_queue
+        else:
+            queue = ""
+        if not queue:
+            return revision
+        if not spec.autoscaling.HasField("scaledown_period"):
+            revision = replace(revision, scale=replace(revision.scale, idle_seconds=IDLE_SECONDS))
+        env = revision.env | {"_U_EP_OVERRIDE": self._endpoint}
+        return replace(revision, env=env, queue=queue, gpu_type=spec.extended_resources.gpu_accelerator.device)
+
+    def check(self, revision: Revision) -> None:
+        queues = ", ".join(self.machine.site.queues) or "none"
+        remedy = f"Name a queue of slurm_queues ({queues}): AppEnvironment(cluster_pool=...)"
+        if self._no_envoy and (revision.queue or self._needs_isolation(revision)):
+            raise LaunchError("EnvoyRequired", f"Apps on Slurm need Envoy. {self._no_envoy}")
+        if revision.queue and revision.queue not in self.machine.site.queues:
+            raise LaunchError("UnknownQueue", f"There is no queue {revision.queue[:100]!r}. {remedy}")
+        if revision.queue:
+            self.machine.batch_job(_demand(revision), revision.app.name)
+        elif self._needs_isolation(revision):
+            raise LaunchError(
+                "PortNotIsolated",
+                "It requires authentication, but on the server's node other users could reach its port. "
+                f"{remedy}, or have the operator set slurm_default_queue or slurm_open_ports",
+            )
+
+    def adapt(self, revision: Revision, spec: LaunchSpec) -> LaunchSpec:
+        self.check(revision)
+        if not revision.queue:
+            return spec
+        service = Service(port=revision.port, private=self._needs_isolation(revision))
+        job = self.machine.batch_job(_demand(revision), revision.app.name)
+        return replace(spec, job=job, service=service, queue=revision.queue)
+
+    def _needs_isolation(self, revision: Revision) -> bool:
+        return (revision.requires_auth or not revision.public) and not self._open_ports
+
+
+def _demand(revision: Revision) -> Demand:
+    return Demand(
+        queue=revision.queue,
+        cpus=math.ceil(revision.cpus),
+        memory=revision.memory,
+        gpus=revision.gpus,
+        device=revision.gpu_type,
+    )

@@ -1,0 +1,121 @@
+"""The only way into an app's replica: a process beside it that admits the ingress, by mutual TLS.
+
+That process lives in a private network namespace, and so does the socket of the app's port. The app itself stays on
+the node's network, so its outgoing connections need no relay. Without namespaces, the port is on the node's loopback.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import signal
+import socket
+import ssl
+import struct
+from collections.abc import Callable
+
+import uvloop
+
+from wingbeat.machine.forkserver.child import close_descriptors, exit_after, reset_signals
+from wingbeat.machine.system import kernel, redirect, seen
+from wingbeat.slurm.node.protocol import FORWARDED_SIGNALS
+from wingbeat.slurm.node.tunnel import BACKLOG, Pipe, tls_context
+
+_SET_FLAGS, _UP = 0x8914, 0x1
+"""From <linux/sockios.h> and <net/if.h>."""
+_ISOLATED = b"isolated"
+
+
+class NotIsolated(Exception):
+    """The message says why the node cannot isolate the port."""
+
+
+class Gateway:
+    """For an app that declares `port`. It listens on `host`, and `probe` is the `PROBE_PROTOCOL`.
+    Raises OSError, and NotIsolated if the port has to be `private` and cannot be."""
+
+    def __init__(self, host: str, certificate: str, *, port: int, private: bool, probe: str) -> None:
+        self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        if too_old := redirect.why_not(socket.socket):
+            too_old = f"that needs Linux 5.9 and seccomp ({too_old})"
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        with theirs, socket.create_server((host, 0), family=family, backlog=BACKLOG) as listener:
+            self.port: int = listener.getsockname()[1]
+            if os.fork() == 0:
+                exit_after(lambda: _main(listener, theirs, certificate, probe, too_old))
+        said = self._control.recv(4096)
+        self.problem = "" if said == _ISOLATED else said.decode() or "its gateway has exited"
+        """Why the port is not isolated."""
+        if self.problem and private:
+            raise NotIsolated(self.problem)
+        self.ports = {port: port}
+        """For the app's `Redirect`, as is `new_socket`."""
+        self.new_socket = None if self.problem else self._private_socket
+        if self.problem:
+            with socket.create_server(("127.0.0.1", port if redirect.why_not() else 0)) as free:
+                self.ports[port] = free.getsockname()[1]
+        self._control.send(struct.pack("i", self.ports[port]))
+
+    def _private_socket(self, family: int) -> socket.socket:
+        self._control.send(struct.pack("i", family))
+        _, descriptors, _, _ = socket.recv_fds(self._control, 1, 1)
+        if not descriptors:
+            raise OSError("the gateway has no socket")
+        return socket.socket(fileno=descriptors[0])
+
+
+def _main(listener: socket.socket, control: socket.socket, certificate: str, probe: str, problem: str) -> int:
+    """Ends with the supervisor. Slurm's signals are for the app, whose last responses still pass through here."""
+    reset_signals()
+    for number in (signal.SIGTERM, *FORWARDED_SIGNALS):
+        signal.signal(number, signal.SIG_IGN)
+    close_descriptors({listener.fileno(), control.fileno()})
+    tls = tls_context(certificate, server=True, alpn=probe)  # It writes a file, which an unmapped user cannot.
+    control.send((problem or _isolate()).encode() or _ISOLATED)
+    if answer := control.recv(4):
+        uvloop.new_event_loop().run_until_complete(_serve(listener, control, tls, *struct.unpack("i", answer)))
+    return 0
+
+
+def _isolate() -> str:
+    """Returns the problem. The kernel creates both namespaces or neither."""
+    try:
+        kernel.unshare(kernel.USER | kernel.NET)
+    except OSError as error:
+        return seen.explain(str(error.strerror))
+    with socket.socket() as any_socket:
+        fcntl.ioctl(any_socket, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
+    return ""
+
+
+async def _serve(listener: socket.socket, control: socket.socket, tls: ssl.SSLContext, port: int) -> None:
+    loop, done = asyncio.get_running_loop(), asyncio.Event()
+
+    async def open_app(protocol: Callable[[], asyncio.Protocol]) -> asyncio.BaseTransport:
+        with contextlib.suppress(ConnectionRefusedError):
+            return (await loop.create_connection(protocol, "127.0.0.1", port))[0]
+        return (await loop.create_connection(protocol, "::1", port))[0]
+
+    async def connect(accepted: Pipe) -> None:
+        if accepted.transport.get_extra_info("ssl_object").selected_alpn_protocol() is not None:
+            (await open_app(asyncio.Protocol)).close()
+            accepted.transport.write(b"1")
+        else:
+            await open_app(lambda: Pipe(peer=accepted))
+
+    def send_socket() -> None:
+        if not (request := control.recv(4)):
+            return done.set()
+        try:
+            with socket.socket(*struct.unpack("i", request)) as private:
+                socket.send_fds(control, [b"!"], [private.fileno()])
+        except OSError:
+            control.send(b"?")
+        return None
+
+    loop.add_reader(control.fileno(), send_socket)
+    loop.set_exception_handler(lambda *_: None)  # Anyone can fail a handshake.
+    await loop.create_server(lambda: Pipe(connect=connect), sock=listener, ssl=tls, backlog=BACKLOG)
+    await done.wait()
