@@ -21,6 +21,9 @@ PYTHON = os.environ.get("INSTALL_TEST_PYTHON", "/usr/bin/python3")
 VENV, WHEELS = "/mnt/venv", "/mnt/wheels"
 EXTRAS = ("flyteplugins-slurm==2.12.1", "humanize==4.12.1")
 """The second is what the image under test installs."""
+LIBRARIES = ("flyteplugins-pytorch==2.12.1", "torch", "transformers", "fastapi", "uvicorn", "websockets")
+MODEL, MODELS = "HuggingFaceTB/SmolLM2-135M-Instruct", "/mnt/models"
+"""The second is a cache of the Hugging Face Hub."""
 USER_ID = 61001
 _numbers = itertools.count(1)
 
@@ -53,14 +56,34 @@ def prepare():
     return packages, software
 
 
+def prepare_libraries():
+    """As `prepare`, with `LIBRARIES` in the environment and `MODEL` downloaded."""
+    packages, plain = prepare()
+    folder = cached("slurm-libraries", plain.parent.name, *LIBRARIES, MODEL)
+    software = folder / "software"
+    with alone_in(folder):
+        if not (folder / "complete").exists():
+            shutil.rmtree(software, ignore_errors=True)
+            shutil.copytree(plain, software, symlinks=True)
+            install = [find_uv_bin(), "pip", "install", "-q", "--python", VENV, "--no-cache", "--link-mode=copy"]
+            with_software(software, *install, "--compile-bytecode", "-c", "/mnt/pins", *LIBRARIES)
+            download = f"snapshot_download({MODEL!r}, cache_dir={MODELS!r}, allow_patterns=['*.json', '*.safetensors'])"
+            download = f"from huggingface_hub import snapshot_download; {download}"
+            with_software(software, f"{VENV}/bin/python", "-c", download)
+            subprocess.run(["chmod", "-R", "a+rX", software / "models"], check=True)
+            (folder / "complete").touch()
+    return packages, software
+
+
 class Cluster:
     """`variables` are those of cluster.sh, without `CLUSTER_`. The hosts have this checkout installed in `VENV`."""
 
-    def __init__(self, **variables):
+    def __init__(self, *, libraries=False, **variables):
+        self._prepare = prepare_libraries if libraries else prepare
         self._variables = {f"CLUSTER_{name}": value for name, value in variables.items()}
 
     def __enter__(self):
-        packages, software = prepare()
+        packages, software = self._prepare()
         self.folder = Path(tempfile.mkdtemp(prefix="wingbeat-slurm-"))
         self._env = os.environ | self._variables | {"CLUSTER_DIR": str(self.folder), "CLUSTER_PACKAGES": str(packages)}
         try:

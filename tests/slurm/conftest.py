@@ -32,8 +32,10 @@ PROFILE = 'module() { export LOADED="${LOADED:+$LOADED }$2" PATH="/srv/modules/$
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     for item in items:
-        if {"cluster", "stale_cluster"} & {*item.fixturenames} and item.nodeid.startswith("tests/slurm/"):
-            for mark in (pytest.mark.slow, pytest.mark.slurm, pytest.mark.timeout(600)):
+        clusters = {"cluster", "stale_cluster", "ml_cluster"} & {*item.fixturenames}
+        if clusters and item.nodeid.startswith("tests/slurm/"):
+            stage = pytest.mark.slurm_ml if "ml_cluster" in clusters else pytest.mark.slurm
+            for mark in (pytest.mark.slow, stage, pytest.mark.timeout(600)):
                 item.add_marker(mark)
 
 
@@ -63,6 +65,13 @@ def cluster():
 def stale_cluster():
     """No accounting, and each host caches what it has seen of the shared folder for 30 seconds."""
     with Cluster(STALE="30", ACCOUNTING="0") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def ml_cluster():
+    """With PyTorch, Transformers, FastAPI and a small language model."""
+    with Cluster(libraries=True) as cluster:
         yield cluster
 
 

@@ -63,8 +63,6 @@ class JobReplica(Replica):
         return 0 if self.unreachable else host.connections_to_host(self.instance.host, self.instance.port)
 
     async def _rest(self) -> None:
-        self._is(
-            ReplicaState.ACTIVE, f"{self._placement}, which does not answer" if self.unreachable else self._placement
-        )
+        self._is(ReplicaState.ACTIVE, self._placement + ", which does not answer" * self.unreachable)
         if not await self._wait(HEARTBEAT_SECONDS):
             self.unreachable = not await probes.accepts(self.instance.port, self.instance.host)
