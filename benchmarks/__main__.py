@@ -46,6 +46,8 @@ PROGRAMS = (
     "namespaces",
     "cluster",
     "slurm",
+    "slurm_pending",
+    "slurm_apps",
     "peers",
 )
 OPTIONS = {

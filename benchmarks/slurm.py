@@ -2,68 +2,34 @@
 
 from __future__ import annotations
 
-import re
 import sys
-import time
 from collections import defaultdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from uv import find_uv_bin
 
 from benchmarks.table import Row
 
-if TYPE_CHECKING:
-    from tests.slurm.cluster import Cluster, LoginServer
-
 PROGRAMS = Path(__file__).with_name("programs") / "slurm"
 PEERS = ("snakemake", "snakemake-executor-plugin-slurm", "submitit", "parsl", "dask-jobqueue")
 PEERS_VENV = "/mnt/peers"
 SETTINGS = {"slurm_queues": {"cpu": "--partition=main --time=30"}, "slurm_default_queue": "cpu"}
-WINDOW = 65.0
-"""Seconds in which status requests are counted."""
 
 
-def status_requests(cluster: Cluster) -> int:
-    report = cluster.shell("sdiag", "root@head")
-    return sum(map(int, re.findall(r"REQUEST_JOB_(?:USER_)?INFO(?:_SINGLE)? +\( *\d+\) +count:(\d+)", report)))
+def find_test_cluster() -> None:
+    """Call it before importing `tests.slurm`."""
+    import tests  # noqa: F401 (first, because scripts/ has a module of that name)
 
-
-def requests_in_window(cluster: Cluster) -> int:
-    before = status_requests(cluster)
-    time.sleep(WINDOW)
-    return status_requests(cluster) - before
-
-
-def pending(server: LoginServer, counts: list[int]) -> tuple[int, float]:
-    """With a run of each size that cannot start: the status requests in a window, and the server's MiB."""
-    cluster = server.cluster
-    cluster.shell("scontrol update PartitionName=main State=DOWN", "root@head")
-    runs = [server.start("ours", "fan_out", "--count", str(count)) for count in counts]
-    for run, count in zip(runs, counts, strict=True):
-        server.until(run, lambda actions, count=count: len(actions) > count, timeout=300)
-    while len(cluster.jobs("PD")) < min(1000, sum(min(count, 256) for count in counts)):
-        time.sleep(1)
-    requests = requests_in_window(cluster)
-    memory = int(cluster.shell(f"awk '/^Pss:/ {{print $2}}' /proc/{server.pid}/smaps_rollup")) / 1024
-    for run in runs:
-        server.flyte("abort", "run", run, timeout=300)
-    while cluster.jobs():
-        time.sleep(1)
-    cluster.shell("scontrol update PartitionName=main State=UP", "root@head")
-    return requests, memory
+    sys.path.append(str(Path(__file__).parents[1] / "scripts"))
 
 
 def measure(*, quick: bool, install: bool, rounds: int) -> tuple[list[Row], list[str]]:
     """`install` adds the other tools."""
-    import tests  # noqa: F401 (first, because scripts/ has a module of that name)
-
-    sys.path.append(str(Path(__file__).parents[1] / "scripts"))
+    find_test_cluster()
     from tests.slurm.cluster import PYTHON, VENV, Cluster, LoginServer, with_software
 
     tasks, steps, warm = (16, 3, 200) if quick else (200, 10, 2000)
     seconds: dict[str, list[float]] = defaultdict(list)
-    peer_requests: list[float] = []
     with Cluster() as cluster:
         if install:
             with_software(cluster.software, find_uv_bin(), "venv", "-q", "-p", PYTHON, PEERS_VENV)
@@ -81,15 +47,12 @@ def measure(*, quick: bool, install: bool, rounds: int) -> tuple[list[Row], list
 
         def theirs(name: str, count: int, venv: str = PEERS_VENV) -> None:
             if install or venv == VENV:
-                before, command = status_requests(cluster), (f"{venv}/bin/python", "peers.py", name, count)
+                command = (f"{venv}/bin/python", "peers.py", name, count)
                 done = server.run(*command, timeout=3600, SDK_PYTHON=f"{VENV}/bin/python")
                 seconds[name].append(float(done.out.split()[-1]))
-                if name == "snakemake_fan_out":
-                    peer_requests.append((status_requests(cluster) - before) * WINDOW / seconds[name][-1])
 
         server.up()
         try:
-            idle = requests_in_window(cluster)
             for _ in range(rounds):
                 ours("fan-out", "fan_out", tasks)
                 theirs("array", tasks, VENV)
@@ -102,15 +65,16 @@ def measure(*, quick: bool, install: bool, rounds: int) -> tuple[list[Row], list
                 ours("local", "reusable", warm)
                 theirs("parsl_pilots", warm)
                 theirs("dask_jobqueue", warm)
-            (few, _), (many, memory) = pending(server, [10]), pending(server, [100 if quick else 1250] * 4)
         finally:
             server.stop()
+    return rows_of(seconds, tasks, steps, warm), [] if install else [f"NOT RUN: {', '.join(PEERS)}; add --install"]
 
+
+def rows_of(seconds: dict[str, list[float]], tasks: int, steps: int, warm: int) -> list[Row]:
     def rates(name: str) -> list[float]:
         return [warm / each for each in seconds[name]]
 
     fan_out, chain, reusable = f"{tasks} one-second tasks", f"chain of {steps}", f"{warm:,} empty reusable tasks"
-    jobs, waiting = ("400", "400") if quick else ("1,000", "5,000")
     compared = [
         Row(fan_out, "s", seconds["fan-out"], seconds["array"], "an array that imports the SDK", "<= 1.25"),
         Row(fan_out, "s", seconds["fan-out"], seconds["snakemake_fan_out"], "Snakemake", "< 1"),
@@ -120,12 +84,5 @@ def measure(*, quick: bool, install: bool, rounds: int) -> tuple[list[Row], list
         Row(reusable, "tasks/s", rates("pilots"), rates("local"), "workers on the server's node", ">= 0.7"),
         Row(reusable, "tasks/s", rates("pilots"), rates("parsl_pilots"), "Parsl"),
         Row(reusable, "tasks/s", rates("pilots"), rates("dask_jobqueue"), "dask-jobqueue"),
-        Row(f"status requests in {WINDOW:g} s, {jobs} jobs", "", [many], [few], "10 jobs"),
-        Row(f"status requests in {WINDOW:g} s, {jobs} jobs", "", [many], peer_requests, f"Snakemake, {tasks} jobs"),
     ]
-    rows = [
-        *(row for row in compared if row.theirs),
-        Row(f"status requests in {WINDOW:g} s, no jobs", "", [idle], target="0"),
-        Row(f"server memory, {waiting} pending tasks", "MiB", [memory], target="< 300 MiB"),
-    ]
-    return rows, [] if install else [f"NOT RUN: {', '.join(PEERS)}; add --install"]
+    return [row for row in compared if row.theirs]

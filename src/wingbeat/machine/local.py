@@ -30,7 +30,15 @@ from wingbeat.machine.pool.preloading import Preloading
 from wingbeat.machine.pool.sandboxes import Sandboxes
 from wingbeat.machine.pool.warm_pool import WarmPool
 from wingbeat.machine.pool.zygotes import Zygote, ZygoteError, Zygotes
-from wingbeat.machine.protocol import APP_TOKEN, LaunchError, LaunchSpec, ProcessState, ProcessStatus, impossible
+from wingbeat.machine.protocol import (
+    APP_TOKEN,
+    ChangeCallbacks,
+    LaunchError,
+    LaunchSpec,
+    ProcessState,
+    ProcessStatus,
+    impossible,
+)
 from wingbeat.machine.system import host, limits
 from wingbeat.machine.system.kill import Killer
 from wingbeat.machine.system.processes import ProcessTable, Root, boot_id, is_alive
@@ -87,10 +95,9 @@ class LocalMachine:
         self._zygote_idle = zygote_idle
         self._interpreter = interpreter
         self._log = logger or structlog.get_logger("wingbeat.machine")
+        self._changes = ChangeCallbacks()
         self._launches: dict[str, Handle] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._callbacks: list[Callable[[ActionId], None]] = []
-        self._changed: set[ActionId] = set()
         self._sockets = PrivateFolder(runtime_dir)
         self._scratch = Scratch(marker)
         self._memory = MemoryLimits(memory_limits, marker, self._log)
@@ -98,7 +105,7 @@ class LocalMachine:
             Budget(budget or BudgetSettings.of_this_computer()),
             lambda: self._free(),
             lambda handle, event: self._executor.send(handle, event),
-            self._notify,
+            self._changes.notify,
         )
         self.turns = self._admitter.slots
         self.evictor = self._admitter.evictor
@@ -136,7 +143,9 @@ class LocalMachine:
             lambda: self.confinement,
             sandboxes,
         )
-        self._executor: Executor = Executor(self._admitter, self._spawner, Killer(marker), self._notify, self._log)
+        self._executor: Executor = Executor(
+            self._admitter, self._spawner, Killer(marker), self._changes.notify, self._log
+        )
 
     @property
     def budget(self) -> Budget:
@@ -318,7 +327,7 @@ class LocalMachine:
         self._admitter.set_blocked(action, waiting)
 
     def on_change(self, callback: Callable[[ActionId], None]) -> None:
-        self._callbacks.append(callback)
+        self._changes.callbacks.append(callback)
 
     def _on_zygote_message(self, zygote: Zygote, message: dict[str, Any]) -> None:
         token = message["token"]
@@ -330,11 +339,11 @@ class LocalMachine:
             case "imports", Handle() as handle:
                 self._preloading.learn(handle, message["report"])
                 if handle.imports:
-                    self._notify(handle.spec.action)
+                    self._changes.notify(handle.spec.action)
                     if token.startswith(APP_TOKEN):
                         self._executor.background(self._executor.note(handle, handle.imports))
             case "listens", Handle() as handle:
-                self._notify(handle.spec.action)
+                self._changes.notify(handle.spec.action)
             case "bind_failed", Handle() as handle:
                 handle.conflict_checks += (self._executor.background(self._report_conflicts(handle, message["ports"])),)
             case "refused", Handle() as handle:
@@ -348,7 +357,7 @@ class LocalMachine:
         for warning in await asyncio.to_thread(port_conflicts, self._marker, handle.spec, ports, others):
             if warning not in handle.warnings:
                 handle.warnings += (warning,)
-                self._notify(handle.spec.action)
+                self._changes.notify(handle.spec.action)
                 await self._executor.note(handle, warning)
 
     async def _discover(self, zygote: Zygote, child: dict[str, Any]) -> None:
@@ -384,21 +393,6 @@ class LocalMachine:
                     self._executor.send(running[token], On.OUT_OF_MEMORY)
             except OSError as error:
                 self._log.warning("memory_watch_failed", error=str(error))
-
-    def _notify(self, action: ActionId) -> None:
-        """Call the `on_change` callbacks, once per action and iteration of the event loop."""
-        if not self._changed:
-            asyncio.get_running_loop().call_soon(self._run_callbacks)
-        self._changed.add(action)
-
-    def _run_callbacks(self) -> None:
-        changed, self._changed = self._changed, set()
-        for action in changed:
-            for callback in self._callbacks:
-                try:
-                    callback(action)
-                except Exception:
-                    self._log.exception("on_change_failed", action=str(action))
 
     def _live(self) -> list[Handle]:
         return [handle for handle in self._launches.values() if not handle.launch.terminal]

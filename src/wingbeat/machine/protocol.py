@@ -6,12 +6,14 @@ never started twice: `launch` of a known token does nothing, and `observe` answe
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 import enum
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
+import structlog
 
 from wingbeat.resources import ActionId, ErrorInfo
 from wingbeat.scheduling.budget import LaunchError as LaunchError
@@ -250,6 +252,28 @@ class Machine(Protocol):
     def on_change(self, callback: Callable[[ActionId], None]) -> None:
         """Call `callback(action)` on the event loop whenever the state of one of its processes changes, and when one
         begins to listen on a port that was redirected."""
+
+
+class ChangeCallbacks:
+    """For `Machine.on_change`: each is called once per action and iteration of the event loop."""
+
+    def __init__(self) -> None:
+        self.callbacks: list[Callable[[ActionId], None]] = []
+        self._changed: set[ActionId] = set()
+
+    def notify(self, action: ActionId) -> None:
+        if not self._changed:
+            asyncio.get_running_loop().call_soon(self._run)
+        self._changed.add(action)
+
+    def _run(self) -> None:
+        changed, self._changed = self._changed, set()
+        for action in changed:
+            for callback in self.callbacks:
+                try:
+                    callback(action)
+                except Exception:
+                    structlog.get_logger("wingbeat.machine").exception("on_change_failed", action=str(action))
 
 
 def impossible(argv: Sequence[str], env: Mapping[str, str]) -> str:

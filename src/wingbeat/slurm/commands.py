@@ -121,14 +121,17 @@ class Commands:
     async def _run(self, *command: str, text: str = "", timeout: float = 0.0) -> tuple[int, str, str]:
         pipe, timeout = asyncio.subprocess.PIPE, timeout or self._timeout
         try:
-            process = await asyncio.create_subprocess_exec(
-                *command, stdin=pipe, stdout=pipe, stderr=pipe, env=self._env, cwd=start_folder()
-            )
+            # Not a pipe: uvloop raises RuntimeError on a write to a command that has already exited.
+            with open(os.memfd_create("input"), "w+b", buffering=0) as stdin:
+                os.pwrite(stdin.fileno(), text.encode(), 0)
+                process = await asyncio.create_subprocess_exec(
+                    *command, stdin=stdin, stdout=pipe, stderr=pipe, env=self._env, cwd=start_folder()
+                )
         except OSError as error:
             raise Unreachable(f"{command[0]} cannot be run: {error.strerror}") from None
         try:
             async with asyncio.timeout(timeout):
-                output, errors = await process.communicate(text.encode())
+                output, errors = await process.communicate()
         except TimeoutError:
             raise Unreachable(f"{command[0]} timed out after {timeout:g} s") from None
         finally:

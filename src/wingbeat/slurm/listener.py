@@ -22,6 +22,7 @@ from wingbeat.machine import LaunchSpec
 from wingbeat.machine.forkserver.output import Log
 from wingbeat.machine.launch.spawner import secret_files_unsupported
 from wingbeat.plugins.process.results import SHUTDOWN
+from wingbeat.sdk.reusable.server import notice_silence
 from wingbeat.slurm.jobs import End, Job, refusal
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.protocol import Hello
@@ -73,7 +74,7 @@ class Listener:
                 if not hmac.compare_digest(await reader.readexactly(len(self._key)), self._key.encode()):
                     return
                 hello = msgspec.json.decode(await reader.readline(), type=Hello)
-            protocol.keep_alive(writer)
+            notice_silence(writer)
             job = self._table.submitted.get((hello.name, hello.index))
             if why := self._rejection(job, hello):
                 protocol.send(writer, op="exit", why=why)

@@ -162,7 +162,7 @@ class SlurmMachine:
         self._table.set_waiting(action, waiting)
 
     def on_change(self, callback: Callable[[ActionId], None]) -> None:
-        self._table.callbacks.append(callback)
+        self._table.changes.callbacks.append(callback)
 
     def usage(self) -> Iterator[tuple[Record, Point]]:
         """The measurements that have arrived since the last call."""

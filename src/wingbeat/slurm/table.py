@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from weakref import WeakValueDictionary
 
 import structlog
 
 from wingbeat.machine import LaunchSpec
+from wingbeat.machine.protocol import ChangeCallbacks
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, Capacity, Claim
 from wingbeat.scheduling.slots import ConcurrencySlots
@@ -38,13 +39,13 @@ class JobTable:
         self.waiting: set[ActionId] = set()
         self.outage = ""
         """Slurm's message, while its controller does not answer."""
+        self.changes = ChangeCallbacks()
+        self.notify = self.changes.notify
         self.budget = Budget(capacity)
         self.slots = ConcurrencySlots(self.budget, self.admit, self.notify)
-        self.callbacks: list[Callable[[ActionId], None]] = []
         self.wake_submitter, self.wake_poller = asyncio.Event(), asyncio.Event()
         self.last_end = 0.0
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._changed: set[ActionId] = set()
 
     async def load(self) -> None:
         for record in await asyncio.to_thread(self._records.load):
@@ -160,17 +161,6 @@ class JobTable:
         for job in self.jobs.values():
             if not job.record.claim:
                 self.notify(job.record.action)
-
-    def notify(self, action: ActionId) -> None:
-        if not self._changed:
-            asyncio.get_running_loop().call_soon(self._run_callbacks)
-        self._changed.add(action)
-
-    def _run_callbacks(self) -> None:
-        changed, self._changed = self._changed, set()
-        for action in changed:
-            for callback in self.callbacks:
-                callback(action)
 
 
 def _claim(record: Record, spec: LaunchSpec | None = None) -> Claim:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import datetime as dt
 from typing import Any
 
+import structlog
+
 from wingbeat.apps.backend import ReplicaState
 from wingbeat.apps.local import probes
 from wingbeat.apps.local.dataplane import Endpoint, NodeAddress
@@ -15,6 +17,7 @@ from wingbeat.machine.system import host
 
 HEARTBEAT_SECONDS = 1.0
 """Between two connections to its node. The kernel accepts them, so a busy node does not look like a failed one."""
+log = structlog.get_logger("wingbeat.apps")
 
 
 class JobReplica(Replica):
@@ -65,4 +68,6 @@ class JobReplica(Replica):
     async def _rest(self) -> None:
         self._is(ReplicaState.ACTIVE, self._placement + ", which does not answer" * self.unreachable)
         if not await self._wait(HEARTBEAT_SECONDS):
-            self.unreachable = not await probes.accepts(self.instance.port, self.instance.host)
+            was, self.unreachable = self.unreachable, not await probes.accepts(self.instance.port, self.instance.host)
+            if self.unreachable and not was:
+                log.warning("a replica does not answer, and gets no requests", replica=self.name, job=self._placement)

@@ -38,8 +38,7 @@ class Gateway:
 
     def __init__(self, host: str, certificate: str, *, port: int, private: bool, probe: str) -> None:
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        if too_old := redirect.why_not(socket.socket):
-            too_old = f"that needs Linux 5.9 and seccomp ({too_old})"
+        too_old = _kernel_problem()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         with theirs, socket.create_server((host, 0), family=family, backlog=BACKLOG) as listener:
             self.port: int = listener.getsockname()[1]
@@ -64,6 +63,22 @@ class Gateway:
         if not descriptors:
             raise OSError("the gateway has no socket")
         return socket.socket(fileno=descriptors[0])
+
+
+def isolation_problem() -> str:
+    """Why this node cannot isolate a port; empty if it can."""
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        if (pid := os.fork()) == 0:
+            exit_after(lambda: theirs.send((_kernel_problem() or _isolate()).encode()))
+        theirs.close()
+        os.waitpid(pid, 0)
+        return ours.recv(4096).decode()
+
+
+def _kernel_problem() -> str:
+    problem = redirect.why_not(socket.socket)
+    return problem and f"that needs Linux 5.9 and seccomp ({problem})"
 
 
 def _main(listener: socket.socket, control: socket.socket, certificate: str, probe: str, problem: str) -> int:

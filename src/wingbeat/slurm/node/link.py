@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat.sdk.reusable.server import notice_silence
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.protocol import Hello, Server
 
@@ -103,7 +104,7 @@ class Link:
                 server_hostname=protocol.SERVER_NAME,
                 limit=protocol.MAX_MESSAGE,
             )
-        protocol.keep_alive(writer)
+        notice_silence(writer)
         self.own_address = writer.get_extra_info("sockname")[0]
         writer.write(self.server.key.encode())
         protocol.send(writer, **msgspec.structs.asdict(msgspec.structs.replace(self._hello(), worker=worker)))

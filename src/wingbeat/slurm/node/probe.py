@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from wingbeat.machine.system import limits, seen
+from wingbeat.slurm.node.gateway import isolation_problem
 
 REQUEST_FILE = "probe.json"
 PREFIX = "wingbeat-probe: "
@@ -35,6 +36,7 @@ class Report(msgspec.Struct):
     limits_memory: bool
     gpus: str
     """Those that the job was given."""
+    app_ports: str = ""
 
 
 def report(folder: str) -> int:
@@ -46,6 +48,7 @@ def report(folder: str) -> int:
         folders=", ".join(each for each in request.folders if not os.access(each, os.W_OK)),
         namespaces=seen.mount_problem(seen.AT_THE_TOP, tempfile.gettempdir()),
         limits_memory="/step_" in str(limits.own_events()),
+        app_ports=isolation_problem(),
         gpus=os.environ.get("CUDA_VISIBLE_DEVICES", ""),
     )
     print(PREFIX + json.dumps(msgspec.to_builtins(found)), flush=True)

@@ -23,7 +23,6 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-import socket
 from typing import Any, NamedTuple
 
 import msgspec
@@ -36,7 +35,6 @@ TMP = "tmp"
 FORWARDED_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGINT, signal.SIGHUP, signal.SIGURG, signal.SIGXCPU)
 """They reach the task, for sbatch's --signal."""
 MAX_MESSAGE = 1 << 26
-_KEEP_ALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 60_000}
 
 
 class Server(NamedTuple):
@@ -79,11 +77,3 @@ class Hello(msgspec.Struct, kw_only=True):
 def send(writer: asyncio.StreamWriter, **message: Any) -> None:
     if not writer.is_closing():
         writer.write(json.dumps(message).encode() + b"\n")
-
-
-def keep_alive(writer: asyncio.StreamWriter) -> None:
-    """Notice within about a minute that the other host is gone."""
-    connection = writer.get_extra_info("socket")
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _KEEP_ALIVE.items():
-        connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
