@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import re
+import tempfile
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
@@ -122,7 +123,7 @@ class Commands:
         pipe, timeout = asyncio.subprocess.PIPE, timeout or self._timeout
         try:
             # Not a pipe: uvloop raises RuntimeError on a write to a command that has already exited.
-            with open(os.memfd_create("input"), "w+b", buffering=0) as stdin:
+            with tempfile.TemporaryFile() as stdin:
                 os.pwrite(stdin.fileno(), text.encode(), 0)
                 process = await asyncio.create_subprocess_exec(
                     *command, stdin=stdin, stdout=pipe, stderr=pipe, env=self._env, cwd=start_folder()
