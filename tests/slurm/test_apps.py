@@ -52,6 +52,7 @@ def test_two_replicas_share_a_node_and_only_the_ingress_and_our_own_jobs_reach_t
 
     apps.serve("front", resources={"cpu": 1}, env={"WINGBEAT_MAX_CONCURRENCY": "2"})
     assert apps.get("front", "/call?name=pair") == ["pair", "front"]
+    assert [apps.get("front", path)["name"] for path in ("/scheme", "/scheme?of=pair")] == ["https", "http"]
     assert apps.server.go("service", "from_both", "--name", "pair")["outputs"] == [["pair", "pair"]]
 
     for host in ("node1", "login"):
@@ -83,6 +84,22 @@ def test_a_time_limit_a_rollout_and_a_killed_server_lose_no_request(apps):
         assert apps.server.go("service", "from_both", "--name", "short")["outputs"] == [["short", "short"]]
     assert seen(answers, "failed") == [] and apps.jobs("short") == jobs
     assert "TIMEOUT" not in apps.server.cluster.shell(f"sacct -Xno State -j {seen(answers, 'job')[0]}")
+
+
+def test_requests_wait_for_a_successor_that_needs_the_gpus_of_the_old_replica(apps):
+    apps.serve("tight", queue="minute", resources={"cpu": 1, "memory": "400Mi", "gpu": "A100:2"})
+    with apps.steady("tight") as answers:
+        until(lambda: [job["reason"] for job in apps.jobs("tight", "PD")] == ["Resources"], 60, apps.status, interval=1)
+        until(lambda: len(seen(answers, "job")) == 2, 120, apps.status, interval=1)
+    assert seen(answers, "failed") == [] and seen(answers, "node") == ["node3"]
+    apps.server.cluster.shell("scontrol update PartitionName=gpu State=DOWN", "root@head")
+    try:
+        apps.server.cluster.shell(f"scancel {seen(answers, 'job')[1]}")
+        until(lambda: apps.jobs("tight", "PD"), 60, apps.status, interval=0.5)
+        apps.server.stop()
+        assert not apps.jobs("tight")
+    finally:
+        apps.server.cluster.shell("scontrol update PartitionName=gpu State=UP", "root@head")
 
 
 def test_an_idle_app_gives_its_job_back_and_a_pending_one_says_why(apps, ml_cluster):

@@ -1,16 +1,18 @@
 """Job options, Slurm's texts and the settings, without a cluster."""
 
+import asyncio
 import os
 from pathlib import Path
 
 import pytest
+import uvloop
 from click.testing import CliRunner
 
 from wingbeat.cli.config import config
 from wingbeat.machine import LaunchError
 from wingbeat.server.config.settings import SettingsError, load_settings
 from wingbeat.slurm import options as sbatch
-from wingbeat.slurm.commands import ArrayTooLarge, AtLimit, Refused, Row, Unreachable, classify, parse_rows
+from wingbeat.slurm.commands import ArrayTooLarge, AtLimit, Commands, Refused, Row, Unreachable, classify, parse_rows
 from wingbeat.slurm.site import Demand, Partition, Site
 from wingbeat.storage.stale import first_stale
 
@@ -159,3 +161,10 @@ def test_a_path_is_stale_only_while_it_is_listed_and_cannot_be_opened(tmp_path, 
     lexists = os.path.lexists
     monkeypatch.setattr(os.path, "lexists", lambda path: "run" not in Path(path).parts and lexists(path))
     assert first_stale(uris) == f"{tmp_path}/run"
+
+
+def test_a_command_that_exits_at_once_is_no_error():
+    async def many():
+        return await asyncio.gather(*(Commands()._run("true", text="script") for _ in range(100)))
+
+    assert set(uvloop.run(many())) == {(0, "", "")}

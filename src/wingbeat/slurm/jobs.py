@@ -126,7 +126,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
             started_at=_time(record.started_at),
             deadline=_time(record.deadline),
             address=record.address,
-            terminating=record.terminating or end is not None,
+            terminating=record.terminating or (end is not None and end.needs_cause),
         )
         if end is not None and self.ended.is_set():
             return msgspec.structs.replace(

@@ -93,6 +93,8 @@ class SlurmMachine:
         """Jobs always outlive the server: they may have waited for days to start."""
         self._listener.close()
         await cancel(*self._loops)
+        if self._table.to_cancel and not self._table.outage:
+            await self.poller.cancel_jobs()
 
     def batch_job(self, demand: Demand, label: str) -> BatchJob:
         """Raises LaunchError."""

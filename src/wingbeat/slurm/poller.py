@@ -65,7 +65,7 @@ class Poller:
                 await self._poll()
                 last = time.monotonic()
             elif table.to_cancel and not table.outage:
-                await self._cancel()
+                await self.cancel_jobs()
             elif table.exiting and not busy:
                 await self._wait(SOON_SECONDS)
                 await self._remove_files()
@@ -82,7 +82,7 @@ class Poller:
             return min(self._interval, SOON_SECONDS * 2.0 ** min(self._failures, 10))
         return min(self._interval, SOON_SECONDS) if any(job.record.end for job in live) else self._interval
 
-    async def _cancel(self) -> None:
+    async def cancel_jobs(self) -> None:
         ids = sorted(self._table.to_cancel)[:CANCEL_BATCH]
         try:
             await self._commands.cancel(ids)

@@ -149,3 +149,22 @@ def test_a_revision_that_never_worked_is_given_up_until_somebody_asks_for_it() -
     assert troubles.resting(101.0) and not troubles.resting(103.0)
     troubles.hope()
     assert troubles.held_back(1000.0) == frozenset()
+
+
+@pytest.mark.parametrize(
+    ("count", "successors", "start", "leave"),
+    [
+        (2, (), (1, 1), ()),
+        (2, (False, False), (), ()),
+        (2, (True, False), (), ("unreachable",)),
+        (2, (True, True), (), ("old", "unreachable")),
+        (0, (), (), ("old", "unreachable")),
+    ],
+)
+def test_expiring_replicas_leave_one_by_one_as_their_successors_become_ready(count, successors, start, leave):
+    expiring = [
+        Member(name=name, revision=1, ready=name == "old", born=0.0, expiring=True) for name in ("unreachable", "old")
+    ]
+    new = members(*((f"new{number}", 1, ready) for number, ready in enumerate(successors)))
+    view = View(wanted=1, serving=1, count=count, wanted_scale=BROAD, members=(*expiring, *new))
+    assert plan(view) == Plan(serving=1, count=count, start=start, leave=leave)

@@ -49,6 +49,11 @@ def call(name: str) -> list[str]:
     return [fetch(f"{internal(name)}/who"), fetch("http://localhost:8080/who")]
 
 
+@app.get("/scheme")
+def scheme(request: Request, of: str = "") -> dict:
+    return {"name": fetch(f"{internal(of)}/scheme") if of else request.url.scheme}
+
+
 @app.post("/echo")
 async def echo(request: Request) -> Response:
     return Response(await request.body())

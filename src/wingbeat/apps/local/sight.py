@@ -77,7 +77,7 @@ def _status(revision: Revision, sight: Sight) -> RevisionStatus:
     shared = revision.number in parts(0, sight.state.wanted)
     if shared and (not sight.state.count or any(x.state is ReplicaState.ACTIVE for x in there)):
         return status(RevisionPhase.READY)
-    waits_for = next((x.reason for x in there if x.reason), "")
+    waits_for = next((x.reason for x in there if x.reason and x.state is not ReplicaState.ACTIVE), "")
     starting = any(x.state is not ReplicaState.PENDING for x in there)
     return status(RevisionPhase.DEPLOYING if starting else RevisionPhase.PENDING, "", waits_for)
 

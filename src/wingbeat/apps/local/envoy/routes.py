@@ -62,6 +62,8 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
                     "routes": [*_guard(door, ingress, route), *_routes(door, ingress, route, revision, "/")],
                 }
             )
+    # Callers on the nodes use plain HTTP, and only their tunnel has TLS.
+    tunnelled = [_header("x-forwarded-proto", "http")] if ingress.nodes and not door.public else []
     return {
         "name": door.name,
         "virtual_hosts": [
@@ -73,7 +75,7 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
         "validate_clusters": False,
         "request_headers_to_remove": ["x-envoy-external-address", *([] if door.public else [CALLER_HEADER])],
         "response_headers_to_remove": [AGAIN_HEADER],
-        "request_headers_to_add": [_asker(door, ingress)],
+        "request_headers_to_add": [_asker(door, ingress), *tunnelled],
     }
 
 
