@@ -52,14 +52,17 @@ def listeners(path):
     """What each TCP listener of this host answers to a plain request, and to one with TLS."""
     rows = [row.split() for name in ("tcp", "tcp6") for row in Path("/proc/net", name).read_text().splitlines()[1:]]
     ports = {int(row[1][-4:], 16) for row in rows if row[3] == "0A" and row[7] == os.environ["OWNER"]}
-    answers = []
-    for url in (
-        f"{s}://{h}:{p}" for p in {8080, *ports} for s in ("http", "https") for h in ("127.0.0.1", os.uname()[1])
-    ):
+    origins = [f"{scheme}://{host}" for scheme in ("http", "https") for host in ("127.0.0.1", os.uname()[1])]
+    trusting = httpx.Client(verify=False, timeout=5)
+
+    def answer(url):
         try:
-            answers.append(httpx.get(url + path, verify=False, timeout=2).text)
+            return trusting.get(url).text
         except httpx.HTTPError as error:
-            answers.append(repr(error))
+            return repr(error)
+
+    with ThreadPoolExecutor(32) as threads:
+        answers = list(threads.map(answer, [f"{origin}:{port}{path}" for origin in origins for port in {8080, *ports}]))
     return {"ports": sorted(ports), "answers": answers}
 
 
