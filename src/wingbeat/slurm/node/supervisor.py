@@ -8,11 +8,10 @@ import functools
 import math
 import os
 import signal
-import socket
 import sys
 import tempfile
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -23,13 +22,11 @@ from wingbeat.machine.system.kill import Killer
 from wingbeat.machine.system.processes import Root
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm.node import protocol, tunnel
-from wingbeat.slurm.node.link import Link
+from wingbeat.slurm.node.client import JobClient
 from wingbeat.slurm.node.task import Task
 
 TICK_SECONDS = 0.25
 USAGE_SECONDS = 5.0
-DELIVERY_SECONDS = 10.0
-"""How long a finished job keeps its allocation for the server. Then it leaves its result in a file."""
 ORPHAN_SECONDS = 600.0
 """An idle reusable worker exits after this long without a server."""
 UNROUTE_SECONDS = 2.0
@@ -38,26 +35,12 @@ _LONGEST_FOLDER = 80
 """Bytes. It may hold a Unix socket."""
 
 
-class JobSupervisor:
+class JobSupervisor(JobClient):
     def __init__(self, jobs: Path, name: str, index: int, folder: str, elapsed: float) -> None:
-        array = os.environ.get("SLURM_ARRAY_JOB_ID")
-        self._hello = protocol.Hello(
-            name=name,
-            index=index,
-            claim=os.urandom(16).hex(),
-            id=f"{array}_{index}" if array else os.environ.get("SLURM_JOB_ID", ""),
-            host=os.environ.get("SLURMD_NODENAME") or socket.gethostname(),
-            folder=folder,
-        )
-        self._result = jobs / f"{name}.{index}{protocol.RESULT}"
-        self._began = time.monotonic() - elapsed
-        self._link = Link(jobs, self._greeting, self._handle)
+        super().__init__(jobs, name, index, folder, elapsed)
         self._task = Task(self._link, lambda _: self._done.set())
-        self._request: dict[str, Any] = {}
         self._child: Child | None = None
-        self._done = asyncio.Event()
-        self._background: set[asyncio.Task[None]] = set()
-        self._terminated = self._dismissed = self._out_of_memory = False
+        self._out_of_memory = False
         # Without a cgroup of the job's own, the counter would include other jobs.
         events = limits.own_events()
         self._memory_events = events if events and "/step_" in str(events) else None
@@ -81,38 +64,8 @@ class JobSupervisor:
             child.log.close()
             facts = {"out_of_memory": self._had_memory_kill(), "terminated": self._terminated}
             self._link.post(event="exit", exit=child.exit | facts)
-        if self._link.undelivered() and not self._dismissed:
-            await self._deliver()
+        await self._deliver()
         return 1 if child is None or child.exit is None or child.exit["code"] != 0 else 0
-
-    async def _deliver(self) -> None:
-        if self._terminated and self._link.seconds_alone:  # SIGKILL follows soon.
-            return self._link.save(self._result)
-        try:
-            await asyncio.wait_for(self._link.delivered.wait(), DELIVERY_SECONDS)
-        except TimeoutError:
-            self._link.save(self._result)
-        return None
-
-    def _greeting(self) -> protocol.Hello:
-        hello, started = self._hello, bool(self._request)
-        text = {name: value for name, value in os.environ.items() if _is_utf8(name + value)}
-        hello.started, hello.elapsed, hello.environ = started, time.monotonic() - self._began, {} if started else text
-        return hello
-
-    def _handle(self, message: dict[str, Any]) -> None:
-        if message["op"] == "launch" and not self._request and not self._done.is_set():
-            self._request = message["request"]
-            try:
-                self._launch(self._request)
-            except Exception as error:
-                self._give_up(f"the task cannot be started: {error!r}")
-        elif message["op"] == "terminate":
-            self._terminate(f"terminating: {message['why']}", message["grace"])
-        elif message["op"] == "exit":
-            self._dismissed = True
-            self._link.delivered.set()
-            self._give_up(message["why"])
 
     def _launch(self, request: dict[str, Any]) -> None:
         root, folder = self._hello.folder, Path(request["folder"])
@@ -216,11 +169,7 @@ class JobSupervisor:
             now, child = time.monotonic(), self._child
             if child is None:
                 measured = now
-                if link.seconds_alone > link.server.connect_timeout and not self._request:
-                    self._give_up(
-                        f"{self._hello.host} cannot reach the server at {link.server.address}:{link.server.port}: "
-                        f"{link.problem}. Set slurm_address and slurm_port to what the nodes can reach"
-                    )
+                self._check_contact()
                 continue
             child.log.flush(now)
             self._had_memory_kill()
@@ -254,13 +203,15 @@ class JobSupervisor:
                 writer.write(data)
                 await writer.drain()
 
-    def _spawn(self, work: Coroutine[Any, Any, Any]) -> None:
-        task = asyncio.create_task(work)
-        self._background.add(task)
-        task.add_done_callback(self._background.discard)
 
-
-def supervise(jobs: str, name: str, elapsed: float, *, shared_folder: bool) -> int:
+def supervise(
+    jobs: str,
+    name: str,
+    elapsed: float,
+    *,
+    shared_folder: bool,
+    kind: Callable[[Path, str, int, str, float], JobClient] = JobSupervisor,
+) -> int:
     index = int(os.environ.get("SLURM_ARRAY_TASK_ID", "0"))
     if shared_folder:
         work = Path(jobs, f"{name}.{index}{protocol.WORK}")
@@ -271,13 +222,9 @@ def supervise(jobs: str, name: str, elapsed: float, *, shared_folder: bool) -> i
     folder = tempfile.mkdtemp(prefix="wb-", dir=parent)
 
     async def main() -> int:
-        return await JobSupervisor(Path(jobs), name, index, folder, elapsed).run()
+        return await kind(Path(jobs), name, index, folder, elapsed).run()
 
     try:
         return asyncio.run(main())
     finally:
         remove_tree(folder)
-
-
-def _is_utf8(text: str) -> bool:
-    return not any("\ud800" <= character <= "\udfff" for character in text)
