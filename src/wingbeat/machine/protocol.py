@@ -77,6 +77,8 @@ class BatchJob(msgspec.Struct, frozen=True, kw_only=True):
     """For the job step that runs the launch. None if the launch starts steps of its own, on any of the job's nodes."""
     minutes: int = 0
     """Its time limit; 0 if that is unknown."""
+    nodes: int = 0
+    """If not 0, the launch runs once on each of so many nodes, and fails if it does on any."""
 
 
 class Service(msgspec.Struct, frozen=True, kw_only=True):

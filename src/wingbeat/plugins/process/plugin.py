@@ -17,7 +17,7 @@ from wingbeat.plugins.attempt.pods import pod_of, with_container
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import editor
-from wingbeat.plugins.process.frameworks import TASK_TYPES, local_job
+from wingbeat.plugins.process.frameworks import TASK_TYPES, LocalJob, local_job
 from wingbeat.plugins.process.places import Pending
 from wingbeat.plugins.process.results import SHUTDOWN, Results, ended, exit_of
 from wingbeat.plugins.process.specs import ProcessSettings, Specs, check_command
@@ -60,7 +60,7 @@ class ProcessPlugin:
     async def handle(self, context: TaskExecutionContext) -> Transition:
         token = _token_of(context.state)
         if not token:
-            unknown = self._unknown_type(context)
+            unknown, allocated = self._unknown_type(context), self._settings.allocates
             port = self._editor_port(context)
             check_command(context, editor=bool(port))
             if context.generation:
@@ -72,7 +72,7 @@ class ProcessPlugin:
                 state={"v": STATE_VERSION, "token": launch_token(context), "boot": boot_id()}
                 | ({"editor": port} if port else {}),
                 again=True,
-                reasons=unknown + differences(context, frameworks=bool(self.fallback_types)),
+                reasons=unknown + differences(context, frameworks=bool(self.fallback_types), allocated=allocated),
             )
         status = await self._machine.observe(token)
         said: tuple[Reason, ...] = ()
@@ -133,10 +133,13 @@ class ProcessPlugin:
             return 0
         return self._settings.free_port() if self._specs.arguments(context)[:1] == ("a0",) else 0
 
+    def _job(self, context: TaskExecutionContext) -> LocalJob | None:
+        return local_job(context.template, allocated=self._settings.allocates) if self.fallback_types else None
+
     def _unknown_type(self, context: TaskExecutionContext) -> tuple[Reason, ...]:
         """The warning for a type that no plugin serves. Raises PermanentPluginError if it cannot be a plain task."""
         kind = context.template.type
-        if "*" not in self.fallback_types or kind in (*self.task_types, *self.fallback_types):
+        if "*" not in self.fallback_types or kind in (*self.task_types, *self.fallback_types) or self._job(context):
             return ()
         problem, container = f"no plugin or connector handles task type {kind!r}", pod_of(context.template).container
         has_job = "meta" in (context.state or {})  # created by a connector that is no longer configured
@@ -165,7 +168,7 @@ class ProcessPlugin:
                 )
             case ProcessState.UNKNOWN:
                 return Transition(phase=PluginPhase.QUEUED, reason="launching", check_after=1.0)
-        return await self._results.transition(context, status)
+        return await self._results.transition(context, status, job=self._job(context))
 
     async def abort(self, context: TaskExecutionContext) -> None:
         token = _token_of(context.state)
@@ -194,16 +197,19 @@ class ProcessPlugin:
         return len(stale)
 
 
-def differences(context: TaskExecutionContext, *, frameworks: bool = False) -> tuple[Reason, ...]:
+def differences(
+    context: TaskExecutionContext, *, frameworks: bool = False, allocated: bool = False
+) -> tuple[Reason, ...]:
     """Events that say how this attempt differs from one on a cluster."""
-    job = local_job(context.template) if frameworks else None
+    job = local_job(context.template, allocated=allocated) if frameworks else None
+    where = "in a batch job" if job and job.nodes else "on one machine"
     events = [Reason(job.summary, context.now)] if job else []
     for what, ignored in (
         ("pod template", pod_of(context.template).ignored),
         ("plugin configuration", job.ignored if job else []),
     ):
         if ignored:
-            message = f"{what}: ignored on one machine: {', '.join(dict.fromkeys(ignored))}"
+            message = f"{what}: ignored {where}: {', '.join(dict.fromkeys(ignored))}"
             events.append(Reason(message, context.now, warning=True))
     return tuple(events)
 

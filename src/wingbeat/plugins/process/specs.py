@@ -48,6 +48,8 @@ class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     """For the port and the password of a debug session's editor."""
     adapt: Callable[[TaskExecutionContext, LaunchSpec], Awaitable[LaunchSpec]] | None = None
     """Adds what another `Machine` needs to know of a launch. Raises PermanentPluginError."""
+    allocates: bool = False
+    """Its `Machine` is a batch scheduler, which gives a framework's task the nodes and workers that it declares."""
 
 
 class Specs:
@@ -102,7 +104,7 @@ class Specs:
             spec = msgspec.structs.replace(spec, mounts=(*spec.mounts, *mounts))
         if editor_port and (key := self._settings.editor_key):
             spec = with_editor(spec, key(), editor_port, in_container=bool(place.within))
-        if self._frameworks and (job := local_job(context.template)):
+        if self._frameworks and (job := local_job(context.template, allocated=self._settings.allocates)):
             spec = job.launch(spec, "python" if place.within else place.interpreter)
         spec = place.within(spec) if place.within else spec
         return await self._settings.adapt(context, spec) if self._settings.adapt else spec
