@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from wingbeat.machine.launch.spawner import launch_defaults, process_environment
 from wingbeat.machine.launch.variables import DEFAULT_PATH
 from wingbeat.machine.protocol import PROBE_PROTOCOL
 from wingbeat.machine.system import gpus
+from wingbeat.plugins.process.frameworks.ranks import REPORT_VARIABLE
 from wingbeat.sdk.roots import LAUNCHES_VARIABLE
 from wingbeat.slurm.node.protocol import TMP, AppsRoute, Hello
 
@@ -32,6 +34,10 @@ def launch_request(
 ) -> dict[str, Any]:
     """A zygote's `launch` request. Variables come from the server, then the job on its node, then the task."""
     assert spec.job is not None
+    if hello.nodes:
+        each = (msgspec.structs.replace(hello, folder=folder, environ=own, nodes=[]) for folder, own in hello.nodes)
+        request = partial(launch_request, spec, of_server=of_server, credential=credential, marker=marker, apps=apps)
+        return {"nodes": [request(node) for node in each]}
     root, node = Path(hello.folder), hello.environ
     defaults = {name: value for name, value in of_server.items() if not name.startswith(_OF_THE_NODE)}
     defaults |= {name: value for name, value in node.items() if name not in _OF_THE_SHELL}
@@ -45,6 +51,8 @@ def launch_request(
             own[name] = ":".join(filter(None, (own[name].removesuffix(DEFAULT_PATH).rstrip(":"), node[name])))
     if spec.job.step_options is not None:
         defaults["SLURM_OVERLAP"] = "1"  # An srun of the task would wait for the resources of the task's own step.
+    if rank_socket := str(root / "ranks.sock") if spec.job.nodes else "":
+        own[REPORT_VARIABLE] = rank_socket
     if spec.private_tmp:
         defaults["TMPDIR"] = str(root / TMP)
     threads = spec.threads or _number(node.get("SLURM_CPUS_ON_NODE", "")) * (spec.job.step_options is not None)
@@ -68,6 +76,7 @@ def launch_request(
         "view": spec.view,
         "files": spec.files,
         "socket": socket,
+        "rank_socket": rank_socket,
         "marker": marker,
         "apps": apps,
         "service": spec.service and msgspec.structs.asdict(spec.service) | {"probe": PROBE_PROTOCOL},

@@ -65,16 +65,22 @@ class JobFiles:
         index = "%a" if count > 1 else "0"
         output = f"{str(self.folder).replace('%', '%%')}/{name}.{index}{protocol.OUTPUT}"
         options = (*job.options, f"--job-name={name}", f"--output={output}", f"--chdir={start_folder()}")
+        step = after = ""
+        # Only a step gets the grace period of a preemption. Since Slurm 22.05 it does not inherit --cpus-per-task.
+        srun = "srun --export=ALL --mpi=none ${SLURM_CPUS_PER_TASK:+--cpus-per-task=$SLURM_CPUS_PER_TASK}"
         if job.step_options is None:
-            step, role = "", "run-shared"
+            role = "run-shared"
+        elif job.nodes:
+            # With --wait, a site could limit how long the other nodes outlive the first that ends.
+            spread = f"--nodes={job.nodes} --ntasks={job.nodes} --ntasks-per-node=1 --kill-on-bad-exit=1 --wait=0"
+            role, after = "coordinate", f" {srun} {spread} {shlex.join(job.step_options)}"
         else:
-            # Only a step gets the grace period of a preemption. Since Slurm 22.05 it does not inherit --cpus-per-task.
-            cpus = "${SLURM_CPUS_PER_TASK:+--cpus-per-task=$SLURM_CPUS_PER_TASK}"
-            step = f"srun --export=ALL --nodes=1 --ntasks=1 --mpi=none {cpus} {shlex.join(job.step_options)} "
+            step = f"{srun} --nodes=1 --ntasks=1 {shlex.join(job.step_options)} "
+        command = shlex.join([sys.executable, "-I", str(ENTRY), role, str(self.folder), name])
         lines = (
             *(("#!/bin/bash -l", "set -e", job.setup, "set +eu") if job.setup else ("#!/bin/bash",)),
             f'PATH="$PATH":{shlex.quote(str(Path(shutil.which("srun") or "/usr/bin/srun").parent))}',
-            f'exec {step}{shlex.join([sys.executable, "-I", str(ENTRY), role, str(self.folder), name])} "$SECONDS"',
+            f'exec {step}{command} "$SECONDS"{after}',
         )
         return (*options, *([f"--array=0-{count - 1}"] if count > 1 else ())), "\n".join(lines) + "\n"
 

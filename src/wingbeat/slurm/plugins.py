@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any
@@ -14,7 +15,9 @@ from wingbeat.engine import task_facts
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.images.resolve import BUILDER
 from wingbeat.machine import LaunchError, LaunchSpec
+from wingbeat.machine.protocol import BatchJob
 from wingbeat.plugins.attempt.pods import Pod, pod_of
+from wingbeat.plugins.process.frameworks import LocalJob, local_job
 from wingbeat.plugins.protocol import PermanentPluginError, Plugin, Transition
 from wingbeat.resources import Reason, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
@@ -26,6 +29,8 @@ from wingbeat.storage import Storage
 
 _PLACEMENT = "slurm"
 """Marks a plugin state as this back end's. Its value is the job and node that an event has named."""
+_TOO_LARGE = re.compile(r"node configuration is not available|can not be satisfied|PartitionConfig|More processors")
+"""What Slurm says of a job that no node can hold."""
 
 
 class OnSlurm:
@@ -51,7 +56,7 @@ class OnSlurm:
         return pod.container.image != BUILDER and (pod.requests_resources or not unknown)
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
-        transition = await self._inner.handle(with_command(context))
+        transition = _explain_size(context, await self._inner.handle(with_command(context)))
         before, reasons = context.state or {}, transition.reasons
         if context.state is None and (config := config_of(context.template)) and (ignored := config.ignored()):
             message = f"ignored, because the job runs in the image's environment and not in a container: {ignored}"
@@ -80,22 +85,31 @@ async def as_job(
     """For `ProcessSettings.adapt`."""
     template, config = context.template, config_of(context.template)
     reusable, interruptible = template.type == "actor", context.action.spec.interruptible
+    framework = local_job(template, allocated=True)
+    cpus, memory = spec.threads, spec.memory and max(spec.memory, spec.memory_limit)  # Slurm's one figure is both.
+    if framework:
+        cpus, memory = framework.allocation(cpus, memory)
+        spec = msgspec.structs.replace(spec, threads=max(1, cpus // framework.processes))
     demand = Demand(
         queue=context.queue,
-        cpus=spec.threads,
-        memory=spec.memory and max(spec.memory, spec.memory_limit),  # Slurm's one figure is both.
+        cpus=cpus,
+        memory=memory,
         gpus=spec.gpus,
         device=template.extended_resources.gpu_accelerator.device,
         interruptible=template.metadata.interruptible if interruptible is None else interruptible,
         timeout=0.0 if reusable else task_facts(context.action.spec.task_template).max_runtime,
         own=config.options() if config else None,
+        nodes=framework.nodes if framework else 0,
     )
     try:
         job = machine.batch_job(demand, template.id.name.partition(".")[0] if reusable else template.id.name)
     except LaunchError as error:
         raise PermanentPluginError(error.code, error.message) from None
+    if framework and not framework.nodes:
+        _check_one_node(context, framework, job)
     job = msgspec.structs.replace(
         job,
+        nodes=demand.nodes,
         setup="\n".join(filter(None, [job.setup, *(config.setup if config else ())])),
         step_options=None if template.type == BATCH_SCRIPT else config.step_options if config else (),
     )
@@ -103,6 +117,31 @@ async def as_job(
         spec = msgspec.structs.replace(spec, env=spec.env | {name: text_of(x) for name, x in config.env.items()})
         spec = await script_launch(storage, context, config, spec) if template.type == BATCH_SCRIPT else spec
     return msgspec.structs.replace(spec, job=job)
+
+
+def _explain_size(context: TaskExecutionContext, transition: Transition) -> Transition:
+    error = transition.error
+    if not (error and error.code in ("SlurmRefused", "JobCannotStart") and _TOO_LARGE.search(error.message)):
+        return transition
+    if not (framework := local_job(context.template, allocated=True)) or not framework.workers:
+        return transition
+    message = (
+        f"{framework.framework.capitalize()} cannot run across nodes on Slurm, and no node of the queue holds task "
+        f"{context.template.id.name} with all its workers. Declare fewer or smaller workers, or use a queue with "
+        f"larger nodes. {error.message}"
+    )
+    return msgspec.structs.replace(transition, error=msgspec.structs.replace(error, message=message))
+
+
+def _check_one_node(context: TaskExecutionContext, framework: LocalJob, job: BatchJob) -> None:
+    """Raises PermanentPluginError."""
+    for option in job.options:
+        if framework.framework != "pytorch" and option.startswith("--nodes=") and option != "--nodes=1":
+            raise PermanentPluginError(
+                "BadTaskSpecification",
+                f"{framework.framework.capitalize()} cannot run across nodes on Slurm, but the queue of task "
+                f"{context.template.id.name} has {option}. Use a queue with one node: all workers run there",
+            )
 
 
 @lru_cache(maxsize=512)

@@ -43,6 +43,8 @@ class Demand(msgspec.Struct, frozen=True, kw_only=True):
     timeout: float = 0.0
     own: Options | None = None
     """The options of a task that describes its own allocation."""
+    nodes: int = 0
+    """If not 0, it needs so many nodes, and the other amounts are those of each."""
 
 
 class Site(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +76,9 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
             self.interruptible if demand.interruptible else {},
         )
         options = sbatch.merge(*(sbatch.fill(layer, amounts) for layer in layers), demand.own or {})
+        if demand.nodes:
+            options = {"gpus-per-node" if name == "gpus" else name: value for name, value in options.items()}
+            options |= {"nodes": str(demand.nodes), "ntasks": str(demand.nodes), "ntasks-per-node": "1"}
         known = [partitions.get(name, Partition()) for name in (options.get("partition") or "").split(",")]
         limits = min(known, key=lambda each: each.max_minutes or math.inf)
         if (time := options.get("time")) == "":

@@ -1,10 +1,12 @@
-"""The command of every job: `python -I main.py ROLE FOLDER NAME SECONDS`. Pending jobs name this file by its path."""
+"""The command of every job: `python -I main.py ROLE FOLDER NAME SECONDS ...`. Pending jobs name it by its path."""
 
 import importlib.util
+import os
 import sys
+from functools import partial
 
 
-def main(role: str, folder: str, name: str, elapsed: str) -> int:
+def main(role: str, folder: str, name: str, elapsed: str, *more: str) -> int:
     if role == "probe":
         from wingbeat.slurm.node.probe import report
 
@@ -15,6 +17,16 @@ def main(role: str, folder: str, name: str, elapsed: str) -> int:
     sys.modules[spec.name] = importlib.util.module_from_spec(spec)
     from wingbeat.slurm.node.supervisor import supervise
 
+    if role == "coordinate":  # `more` is srun with its options.
+        from wingbeat.slurm.node.coordinator import Coordinator
+
+        step = (*more, sys.executable, "-I", __file__, "member", folder, name, elapsed)
+        return supervise(folder, name, float(elapsed), shared_folder=False, kind=partial(Coordinator, step=step))
+    if role == "member":
+        from wingbeat.slurm.node.member import Member
+
+        member = partial(Member, address=os.environ["SLURM_LAUNCH_NODE_IPADDR"], port=int(more[0]), authority=more[1])
+        return supervise(folder, name, float(elapsed), shared_folder=False, kind=member)
     return supervise(folder, name, float(elapsed), shared_folder=role == "run-shared")
 
 
