@@ -203,7 +203,7 @@ class SlurmBackend:
         machine, apps = self.machine, local.contract.apps_address if self.machine.apps_route else ""
         contract = msgspec.structs.replace(local.contract, endpoint=self._endpoint, apps_address=apps)
         adapt = partial(as_job, machine, storage)
-        settings = msgspec.structs.replace(local, contract=contract, adapt=adapt, free_port=None)
+        settings = msgspec.structs.replace(local, contract=contract, adapt=adapt, free_port=None, allocates=True)
         self._tasks = ProcessPlugin(machine, storage, secrets, settings)
         self._tasks.task_types += (FUNCTION, BATCH_SCRIPT)
         remote = Remote(PILOT_PREFIX, machine.connect_worker)

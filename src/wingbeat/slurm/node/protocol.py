@@ -72,6 +72,8 @@ class Hello(msgspec.Struct, kw_only=True):
     started: bool = False
     worker: bool = False
     environ: dict[str, str] = {}
+    nodes: list[tuple[str, dict[str, str]]] = []
+    """From a coordinator: `folder` and `environ` of each node. Its request has one for each, as `nodes`."""
 
 
 def send(writer: asyncio.StreamWriter, **message: Any) -> None:
