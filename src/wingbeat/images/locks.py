@@ -28,18 +28,21 @@ def locked(path: Path, waiting: Callable[[], None] | None = None, *, block: bool
         os.close(descriptor)
 
 
-def write_durably(path: Path, data: bytes) -> None:
-    """Whole or not at all, and on the disk."""
+def write_durably(path: Path, data: bytes, *, mode: int = 0o666, sync: bool = True) -> None:
+    """Whole or not at all and, with `sync`, on the disk."""
     part = path.with_name(f".{path.name}.{uuid.uuid4().hex}")
     try:
-        with open(part, "wb") as file:
+        with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
             file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
+            if sync:
+                file.flush()
+                os.fsync(file.fileno())
         part.replace(path)
     except BaseException:
         part.unlink(missing_ok=True)
         raise
+    if not sync:
+        return
     descriptor = os.open(path.parent, os.O_RDONLY)
     try:
         os.fsync(descriptor)

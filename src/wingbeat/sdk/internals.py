@@ -83,6 +83,15 @@ FEATURES = {
         required=True,
         plugin="flyteplugins-pytorch",
     ),
+    "training across nodes": Feature(
+        (
+            "flyteplugins.pytorch.task:elastic_launch",
+            "flyte._internal.runtime.convert:convert_from_native_to_error",
+            "flyte._internal.runtime.taskrunner:convert_from_native_to_error",
+        ),
+        "PyTorch tasks with several nodes fail on Slurm",
+        plugin="flyteplugins-pytorch",
+    ),
     "apps acting as their caller": Feature(
         ("flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
         "`flyte.init_passthrough()` cannot reach the server",

@@ -27,6 +27,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from wingbeat.images.locks import write_durably
 from wingbeat.machine.protocol import BatchJob
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm.commands import start_folder
@@ -85,7 +86,7 @@ class JobFiles:
         return (*options, *([f"--array=0-{count - 1}"] if count > 1 else ())), "\n".join(lines) + "\n"
 
     def announce(self, server: dict[str, Any]) -> None:
-        _write(self.folder / protocol.SERVER_FILE, json.dumps(server).encode(), durable=True)
+        write_durably(self.folder / protocol.SERVER_FILE, json.dumps(server).encode(), mode=0o600)
 
     def listing(self) -> set[str]:
         """Readers consult it first, because a network file system would remember a failed lookup."""
@@ -121,7 +122,7 @@ class Records:
         self.identity = msgspec.json.decode(self._identity.read_bytes(), type=Identity)
 
     def save_identity(self, identity: Identity) -> None:
-        _write(self._identity, msgspec.json.encode(identity), durable=True)
+        write_durably(self._identity, msgspec.json.encode(identity), mode=0o600)
 
     def load(self) -> list[Record]:
         records = []
@@ -138,26 +139,7 @@ class Records:
     def save(self, *records: Record) -> None:
         """Only a claim must survive a power failure. The job of any other lost record is refused when it starts."""
         for record in records:
-            _write(self._folder / f"{record.token}.json", msgspec.json.encode(record), durable=bool(record.claim))
+            write_durably(self._folder / f"{record.token}.json", msgspec.json.encode(record), sync=bool(record.claim))
 
     def remove(self, token: str) -> None:
         (self._folder / f"{token}.json").unlink(missing_ok=True)
-
-
-def _write(path: Path, data: bytes, *, durable: bool) -> None:
-    part = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
-    try:
-        with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            file.write(data)
-            if durable:
-                file.flush()
-                os.fsync(file.fileno())
-        part.replace(path)
-    finally:
-        part.unlink(missing_ok=True)
-    if durable:
-        folder = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)

@@ -28,10 +28,12 @@ class Pod(msgspec.Struct):
     """The primary container, as a `core.Container`."""
     ignored: list[str] = []
     refused: list[str] = []
+    replicated: bool = False
+    """Its task asks for several nodes."""
 
     @property
     def requests_resources(self) -> bool:
-        return bool(self.container.resources.requests or self.container.resources.limits)
+        return bool(self.container.resources.requests or self.container.resources.limits or self.replicated)
 
     def check(self, task: str) -> None:
         """Raises PermanentPluginError if the pod needs a cluster."""
@@ -45,11 +47,13 @@ class Pod(msgspec.Struct):
 
 def pod_of(template: Any) -> Pod:
     """The pod of any task template, with or without a pod template."""
-    if not template.HasField("k8s_pod"):
+    if template.HasField("k8s_pod"):
+        pod = read_pod(MessageToDict(template.k8s_pod), template.config.get("primary_container_name", ""))
+        pod.container.data_config.CopyFrom(template.k8s_pod.data_config)
+    else:
         name = template.metadata.pod_template_name
-        return Pod(template.container, [f"the cluster's PodTemplate {name!r}"] if name else [])
-    pod = read_pod(MessageToDict(template.k8s_pod), template.config.get("primary_container_name", ""))
-    pod.container.data_config.CopyFrom(template.k8s_pod.data_config)
+        pod = Pod(template.container, [f"the cluster's PodTemplate {name!r}"] if name else [])
+    pod.replicated = template.type in ("pytorch", "clustered-task")
     return pod
 
 

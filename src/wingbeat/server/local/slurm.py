@@ -40,9 +40,9 @@ from wingbeat.server.config.slurm import parse_table
 from wingbeat.server.console.samples import UsageProbe
 from wingbeat.server.local.apps import REPLICAS
 from wingbeat.server.local.confinement import credential_check
+from wingbeat.server.local.slurm_apps import SlurmApps
 from wingbeat.server.web.gate import seen_from_here
 from wingbeat.slurm import options as sbatch
-from wingbeat.slurm.apps import SlurmApps
 from wingbeat.slurm.checks import WrongSetting, check_site
 from wingbeat.slurm.commands import REQUIRED, Unreachable
 from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, FUNCTION
