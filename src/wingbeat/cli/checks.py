@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 import os
 import platform
@@ -306,6 +307,25 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
         yield Finding("mount namespaces", Level.OK, "available")
 
 
+def _apptainer(settings: Settings) -> Iterator[Finding]:
+    if "apptainer" not in (settings.images, settings.containers):
+        return
+    from wingbeat.machine.system import seen
+    from wingbeat.plugins.container import INSTALL, apptainer, works
+
+    level = Level.WARN if settings.slurm_folder else Level.FAIL  # A login node may only have to pull.
+    if problem := asyncio.run(works("apptainer")):
+        yield Finding("apptainer", Level.FAIL, problem, f"load its module, or: {INSTALL['apptainer']}")
+    elif apptainer.has_hanging_fuse():
+        yield Finding("apptainer", Level.WARN, "its libfuse 3.18 can make tasks hang", INSTALL["apptainer"])
+    elif not os.access("/dev/fuse", os.R_OK | os.W_OK):
+        yield Finding("apptainer", level, "this user cannot open /dev/fuse to mount images", "sudo chmod 666 /dev/fuse")
+    elif problem := seen.mount_problem(seen.AT_THE_TOP, tempfile.gettempdir()):
+        yield Finding("apptainer", level, "its containers need user namespaces", problem)
+    else:
+        yield Finding("apptainer", Level.OK, "installed, with FUSE and user namespaces")
+
+
 def _isolation(settings: Settings) -> Iterator[Finding]:
     from wingbeat.server.local.isolation import sandbox_obstacle, wants_sandbox
     from wingbeat.server.local.sandbox_credentials import sandbox_access
@@ -426,6 +446,7 @@ CHECKS: tuple[Callable[[Settings], Iterator[Finding]], ...] = (
     _python,
     _environments,
     _tools,
+    _apptainer,
     _limits,
     _memory_limits,
     _budget,

@@ -4,6 +4,7 @@
     rebuild    an environment that was removed, from the recipe that was kept of it
     base       one with a Python and the SDK, and nothing else
     overlay    one with the SDK, which takes all other packages from another interpreter
+    pull       a prebuilt image, with Apptainer
 
 All but `build` write the failure into the file `--result`, as JSON; without one they have succeeded.
 """
@@ -34,6 +35,7 @@ from wingbeat.images.failures import BuildFailed
 from wingbeat.images.inherited import for_tools
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits
+from wingbeat.images.pull import pull
 from wingbeat.images.pythons import Python, choose, describe
 from wingbeat.images.recipe import PackagesOf, Recipe, read_spec
 from wingbeat.images.resolve import reference
@@ -62,9 +64,12 @@ def _arguments(argv: list[str]) -> argparse.Namespace:
     overlay = commands.add_parser("overlay")
     overlay.add_argument("--interpreter", required=True)
     overlay.add_argument("--name", required=True)
-    for command in (rebuild, base, overlay):
+    prebuilt = commands.add_parser("pull")
+    prebuilt.add_argument("--source", required=True)
+    prebuilt.add_argument("--program", required=True)
+    for command in (rebuild, base, overlay, prebuilt):
         command.add_argument("--result", required=True, type=Path)
-    for command in (build, rebuild, base, overlay):
+    for command in (build, rebuild, base, overlay, prebuilt):
         command.add_argument("--root", required=True, type=Path)
         command.add_argument("--sdk", required=True)
         command.add_argument("--hidden", action="append", type=Path, default=[])
@@ -138,6 +143,9 @@ class Session:
         self.store.set_name(self.given.name, environment.digest)
         return environment
 
+    def pull(self) -> Environment:
+        return pull(self.given.source, self.given.program, self.store, self.log, self.limits, os.environ)
+
     def _describe(self, interpreter: str) -> tuple[Python, tuple[str, ...]]:
         directory = Path(interpreter).parent.parent
         if self._isolation is None or directory.parent != self.store.root / "envs":
@@ -196,7 +204,7 @@ def main(argv: list[str]) -> int:
     session = Session(given)
     if given.command == "build":
         return asyncio.run(_run_of_build(session))
-    return _own(session, {"rebuild": session.rebuild, "base": session.base, "overlay": session.overlay}[given.command])
+    return _own(session, getattr(session, given.command))
 
 
 if __name__ == "__main__":

@@ -30,13 +30,15 @@ from wingbeat.images.running import Log
 from wingbeat.images.steps import lines_of
 from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.images.tools import NEXT, NO_ROOM, code_text, tail
-from wingbeat.machine import DATA_VARIABLE, SECRETS_FOLDER, TOKEN_VARIABLE, LaunchSpec
+from wingbeat.machine import DATA_VARIABLE, SCRIPT, SECRETS_FOLDER, TOKEN_VARIABLE, LaunchSpec
+from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.variables import FOR_CONTAINERS
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.container import client_variables, ending
-from wingbeat.plugins.container.engines import NO_SELINUX_LABEL
+from wingbeat.plugins.container.engines import NO_SELINUX_LABEL, literal_variables
 from wingbeat.plugins.process import Place
 from wingbeat.plugins.process.frameworks import DRIVER
+from wingbeat.sdk import worker
 from wingbeat.storage import COPYING_SCRIPT
 
 _SETTINGS = re.compile(
@@ -48,7 +50,12 @@ _ABOUT = (
     "import platform; from importlib.metadata import version; print('is', platform.python_version(), version('flyte'))"
 )
 _MOUNTS = {str(COPYING_SCRIPT.parent): "/run/wingbeat/sdk", str(DRIVER): "/run/wingbeat/driver.py"}
-_SCRIPTS = {**_MOUNTS, str(COPYING_SCRIPT): "/run/wingbeat/sdk/adapter.py"}
+_SCRIPTS = {
+    **_MOUNTS,
+    str(COPYING_SCRIPT): "/run/wingbeat/sdk/adapter.py",
+    worker.__file__: "/run/wingbeat/sdk/worker.py",
+}
+_OF_THE_MACHINE = ("PYTHONUNBUFFERED", TOKEN_VARIABLE, DATA_VARIABLE, CREDENTIAL_VARIABLE)
 
 
 def prepare_build(
@@ -166,6 +173,34 @@ class ContainerBuilder:
         )
 
 
+class Contents(msgspec.Struct, frozen=True):
+    """What any engine puts into the container of a Python task."""
+
+    argv: list[str]
+    env: dict[str, str]
+    """For the engine's client."""
+    names: list[str]
+    """The client's variables that the container gets."""
+    literal: dict[str, str]
+    volumes: list[str]
+
+
+def contents(spec: LaunchSpec, storage: str) -> Contents:
+    """`storage` is the folder of all data, or a URI."""
+    own = literal_variables(spec.env)
+    env = {name: value for name, value in spec.env.items() if name not in own}
+    names = sorted({*env, *spec.secret_env, *FOR_CONTAINERS, *_OF_THE_MACHINE})
+    command, *arguments = spec.argv
+    volumes = [] if "://" in storage else [f"{storage}:{storage}"]
+    volumes += [f"{SECRETS_FOLDER}:{SECRETS_FOLDER}:ro"] if spec.secret_files else []
+    if command == "a0":
+        command, arguments = "python", [str(COPYING_SCRIPT), *spec.argv]
+    if str(COPYING_SCRIPT) in arguments:
+        volumes += [f"{outside}:{inside}:ro" for outside, inside in _MOUNTS.items()]
+        arguments = [_SCRIPTS.get(word, word) for word in arguments]
+    return Contents(["python" if command == SCRIPT else command, *arguments], env, names, own, volumes)
+
+
 class Containers:
     """Where tasks run that have an image of an engine."""
 
@@ -173,7 +208,7 @@ class Containers:
         """`interpreter` starts the engine's client; `storage` is the folder of all data, or a URI."""
         self.engine = engine
         self._interpreter = interpreter
-        self._folders = () if "://" in storage else (storage,)
+        self._storage = storage
 
     def place(self, image: str, reason: str) -> Place:
         return Place(interpreter=self._interpreter, reason=reason, within=lambda spec: self._within(image, spec))
@@ -193,29 +228,19 @@ class Containers:
                 f"the task requests a GPU, which Python tasks do not get under --images {self.engine}; "
                 "start the server without that option to run it as a process",
             )
-        # These the client needs for itself.
-        own = {name: value for name, value in spec.env.items() if name in ("PATH", "HOME")}
-        env = {name: value for name, value in spec.env.items() if name not in own}
-        names = sorted({*env, *spec.secret_env, *FOR_CONTAINERS, "PYTHONUNBUFFERED", TOKEN_VARIABLE, DATA_VARIABLE})
-        command, *arguments = spec.argv
-        volumes = [f"{folder}:{folder}" for folder in self._folders]
-        volumes += [f"{SECRETS_FOLDER}:{SECRETS_FOLDER}:ro"] if spec.secret_files else []
-        if command == "a0":
-            command, arguments = "python", [str(COPYING_SCRIPT), *spec.argv]
-        if str(COPYING_SCRIPT) in arguments:
-            volumes += [f"{outside}:{inside}:ro" for outside, inside in _MOUNTS.items()]
-            arguments = [_SCRIPTS.get(word, word) for word in arguments]
+        inside = contents(spec, self._storage)
+        command, *arguments = inside.argv
         # Who it is for the server and its files: podman's root is whoever started it, docker's is the real one.
         user = "0:0" if self.engine == "podman" else f"{os.getuid()}:{os.getgid()}"
         argv = [
             *(self.engine, "run", "--rm", f"--name={spec.token}", "--network=host", f"--user={user}", NO_SELINUX_LABEL),
-            *(f"--env={name}" for name in names),
-            *(f"--env={name}={value}" for name, value in own.items()),
-            *(f"--volume={volume}" for volume in volumes),
+            *(f"--env={name}" for name in inside.names),
+            *(f"--env={name}={value}" for name, value in inside.literal.items()),
+            *(f"--volume={volume}" for volume in inside.volumes),
             *(f"--entrypoint={command}", image, *arguments),
         ]
         return msgspec.structs.replace(
-            spec, argv=tuple(argv), env={**client_variables(), **env}, memory_elsewhere=True, private_tmp=False
+            spec, argv=tuple(argv), env={**client_variables(), **inside.env}, memory_elsewhere=True, private_tmp=False
         )
 
     async def remove(self, token: str) -> None:

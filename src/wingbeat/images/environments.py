@@ -52,7 +52,7 @@ from wingbeat.machine.launch.variables import DEFAULT_PATH, user_home
 from wingbeat.machine.sandbox.layout import HOME as SANDBOX_HOME
 from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.attempt.pods import pod_of
-from wingbeat.plugins.process import Pending, Place
+from wingbeat.plugins.process import Pending, Place, Places
 from wingbeat.resources import ActionId
 
 RETRY_OVERLAY_SECONDS = 600.0
@@ -107,9 +107,11 @@ class Environments:
         isolation: BuildIsolation | None = None,
         compiler: Compiler | None = None,
         home: str = "",
+        prebuilt: Places | None = None,
     ) -> None:
         """`private` are the variables that builds get and no launch writes down. With `containers` tasks run in those
-        of their images. `home` replaces the user's as HOME of launches."""
+        of their images. `home` replaces the user's as HOME of launches. `prebuilt` is for `Here.prebuilt`."""
+        self._prebuilt = prebuilt
         self._user_home = home or user_home()
         self._containers = containers
         self._compiler = compiler
@@ -180,6 +182,8 @@ class Environments:
             return await self._with_sdk(own, here.python, here.sdk, rule.sdk, id, token, required=required)
         if isinstance(rule, Refused):
             raise PermanentPluginError("ImageRefused", rule.message)
+        if isinstance(rule, Foreign) and self._prebuilt is not None:
+            return await self._prebuilt.find(id, template, token)
         if isinstance(rule, Foreign):
             assert self._containers is not None
             return self._containers.place(image, f"image {image}: in a {self._engine} container")
@@ -194,10 +198,10 @@ class Environments:
         if job is None:
             assert isinstance(rule, Named)
             raise PermanentPluginError("ImageNotFound", _unknown(template, rule))
-        self._check_build(job, id)
+        self._builds.check(job, id)
         if isinstance(rule, Base) and (problem := await asyncio.to_thread(self._jobs.python_problem, rule)):
             raise PermanentPluginError("PythonNotFound", problem)
-        return self._build(job, id)
+        return self._builds.pending(job, id)
 
     def _needs_only_sdk(self, rule: Rule) -> bool:
         """Whether it is a default image that would run in the server's own Python, but for its SDK."""
@@ -220,10 +224,10 @@ class Environments:
             )
         job = await asyncio.to_thread(self._jobs.overlay, overlay)
         if required:
-            self._check_build(job, id)
+            self._builds.check(job, id)
         failure, age = self._builds.last_failure(job.key)
         if required or not failure:
-            return self._build(job, id)
+            return self._builds.pending(job, id)
         if age > RETRY_OVERLAY_SECONDS:
             self._builds.start(job, None)
         return msgspec.structs.replace(
@@ -232,17 +236,6 @@ class Environments:
             f"{self._builds.log_path(job.key)}",
         )
 
-    def _check_build(self, job: Job, id: ActionId) -> None:
-        if failure := self._builds.failure(job.key, id):
-            raise PermanentPluginError(
-                "ImageBuildFailed",
-                f"{job.title} could not be built: {failure}\nFull log: {self._builds.log_path(job.key)}",
-            )
-
-    def _build(self, job: Job, id: ActionId) -> Pending:
-        self._builds.start(job, id)
-        return Pending(f"{job.title} is being built; its log: {self._builds.log_path(job.key)}")
-
     async def release(self, token: str) -> None:
         if self._store.leased:
             await asyncio.to_thread(self._release, token)
@@ -250,7 +243,7 @@ class Environments:
             await self._containers.remove(token)
 
     async def held(self) -> list[str]:
-        return await asyncio.to_thread(self._held)
+        return await asyncio.to_thread(self._store.holders)
 
     # -- in threads --------------------------------------------------------------------------------------------------
 
@@ -281,9 +274,6 @@ class Environments:
                 if self._store.home(digest).is_dir() and locks.enter_context(self._store.lock_home(digest, token)):
                     self._merged_home(digest).update(idle=True)
             self._store.release(token)
-
-    def _held(self) -> list[str]:
-        return sorted({token for info in self._store.list(measure=False) for token in info.leases})
 
     def _known(self, rule: Named | Base | Overlay) -> Environment | None:
         """The ready environment of a rule. A name stands for what the image says, so another digest of the same name

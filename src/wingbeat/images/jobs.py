@@ -91,6 +91,11 @@ class BuildCommands:
         key = f"{self._engine}{digest}-{wanted.project}".rstrip("-")
         return self._job(key, f"image {wanted.name}", words, self._common)
 
+    def pull(self, source: str, digest: str, program: str) -> Job:
+        words = ("pull", f"--source={source}", f"--program={program}")
+        job = self._job(f"pull-{digest}", f"image {source}", words, self._common)
+        return msgspec.structs.replace(job, verb="pulled", code="ImagePullFailed", private=matching(["APPTAINER_*"]))
+
     def _job(self, key: str, title: str, words: tuple[str, ...], common: tuple[str, ...]) -> Job:
         result = self._store.root / "results" / f"{key}-{uuid.uuid4().hex[:8]}.json"
         result.parent.mkdir(mode=0o700, exist_ok=True)

@@ -17,6 +17,8 @@ import msgspec
 import structlog
 
 from wingbeat.machine import LaunchError, LaunchSpec, Mount, ProcessStatus
+from wingbeat.plugins import PermanentPluginError
+from wingbeat.plugins.process import Pending
 from wingbeat.resources import ActionId
 
 log = structlog.get_logger("wingbeat.images")
@@ -45,6 +47,11 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     argv: tuple[str, ...]
     failure: Callable[[ProcessStatus], Awaitable[str]]
     """After its end: what went wrong, in words; empty when nothing did. Called once."""
+    verb: str = "built"
+    code: str = "ImageBuildFailed"
+    """Of the error of the actions that waited in vain."""
+    private: dict[str, str] = {}
+    """Variables besides those of every build."""
 
 
 class OnDemand:
@@ -95,6 +102,17 @@ class OnDemand:
         message, at = self._last_failures.get(key, ("", 0.0))
         return message, time.monotonic() - at
 
+    def check(self, job: Job, waiter: ActionId) -> None:
+        """Raises PermanentPluginError if the build that this action waited for has failed."""
+        if failure := self.failure(job.key, waiter):
+            message = f"{job.title} could not be {job.verb}: {failure}\nFull log: {self.log_path(job.key)}"
+            raise PermanentPluginError(job.code, message)
+
+    def pending(self, job: Job, waiter: ActionId) -> Pending:
+        """`start`, and what the action shows meanwhile."""
+        self.start(job, waiter)
+        return Pending(f"{job.title} is being {job.verb}; its log: {self.log_path(job.key)}")
+
     def start(self, job: Job, waiter: ActionId | None) -> None:
         """Build, unless it is being built already; the waiter is woken at the end."""
         if waiter is not None:
@@ -144,7 +162,7 @@ class OnDemand:
                     cpus=1.0,
                     memory_limit=self._memory_limit,
                     log_path=str(path),
-                    secret_env=self._private,
+                    secret_env=self._private | job.private,
                     private_tmp=False,
                     mounts=self._mounts,
                 )

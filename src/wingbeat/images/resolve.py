@@ -5,6 +5,7 @@
   `Image._get_default_image_for`) is the server's own Python where version and SDK fit, else an environment of them.
 - Anything else (`Image.from_base`) cannot be had without containers: the server's own Python, or a refusal.
 - With containers, every image that is not ours is what it says: one of a registry, or of this computer.
+- With Apptainer, so is every image that is neither ours nor the SDK's default.
 
 Where the result has another minor version of the SDK than the task, environments.py puts an `Overlay` on it.
 """
@@ -43,6 +44,8 @@ class Here(msgspec.Struct, frozen=True, kw_only=True):
     unknown: Unknown = "own"
     containers: bool = False
     """Whether tasks run in containers of their images."""
+    prebuilt: bool = False
+    """Whether only those do whose image cannot be an environment."""
 
 
 class Own(msgspec.Struct, frozen=True):
@@ -107,9 +110,9 @@ def resolve(image: str, here: Here) -> Rule:
                 "client's cache: flyte delete local-cache, then flyte run ..."
             )
         return Named(match["name"], match["digest"] or "")
-    if here.containers and image:
-        return Foreign(image)
     default = _DEFAULT.search(image)
+    if image and (here.containers or (here.prebuilt and (default is None or "://" in image))):
+        return Foreign(image)
     if default is not None:
         python, sdk = default["python"], default["sdk"] or here.sdk
         if here.python in ("", python) and same_minor(sdk, here.sdk):

@@ -16,6 +16,7 @@ Everything is synchronous and safe against other processes: a file lock guards l
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import datetime as dt
 import hashlib
@@ -40,6 +41,8 @@ from wingbeat.sdk.removal import remove_tree
 READY = "ready.json"
 SETTLED = "settled"
 """A file beside it: all that it vouches for is on the disk, not only on its way there."""
+APPTAINER, SIF = "apptainer", "image.sif"
+"""The engine of a pulled image, and its file beside ready.json."""
 _DIGEST = re.compile(r"[0-9a-f]{24}")
 _TRASH = ".trash-"
 _FRESH_SECONDS = 600.0
@@ -75,7 +78,7 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     build_run: str = ""
     """`org/project/domain/run`"""
     engine: str = ""
-    """`podman` or `docker` where it is an image of theirs and nothing of it is here."""
+    """`podman` or `docker` where it is an image of theirs and nothing of it is here; or `APPTAINER`."""
     container: str = ""
     """The name of that image."""
     project: str = ""
@@ -309,6 +312,10 @@ class EnvironmentStore:
         """The digests that a launch holds."""
         return [folder.name for folder in (self.root / "leases").iterdir() if (folder / token).exists()]
 
+    def holders(self) -> builtins.list[str]:
+        """The tokens of all leases."""
+        return sorted({token for info in self.list(measure=False) for token in info.leases})
+
     def home(self, digest: str) -> Path:
         return self.root / "homes" / _checked(digest)
 
@@ -375,7 +382,7 @@ class EnvironmentStore:
         except BlockingIOError:
             return False  # a build stands on it, or is making it
         remove_tree(trash)
-        if environment is not None and environment.engine:
+        if environment is not None and environment.container:
             _done([environment.engine, "rmi", environment.container])
         return True
 
@@ -421,6 +428,10 @@ class EnvironmentStore:
                         f"environment {folder.name}: the machine stopped before it was fully written to disk"
                     )
                     self._clear(folder.name)
+                elif environment.engine == APPTAINER:
+                    if not (folder / SIF).is_file():
+                        problems.append(f"pulled image {folder.name}: its file is missing")
+                        self._clear(folder.name)
                 elif environment.engine:
                     if not _done([environment.engine, "image", "inspect", environment.container]):
                         problems.append(f"image {environment.container} no longer exists in {environment.engine}")

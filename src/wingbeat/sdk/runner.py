@@ -34,8 +34,10 @@ INLINE_BYTES = 10 << 20
 TOO_LARGE = f"it is larger than {INLINE_BYTES >> 20} MiB; make it a flyte.io.File"
 LISTENS, LAID_OUT = "listens", "laid-out"
 """Files by which the two beside a container know of each other."""
+ENGINES = ("podman", "docker", "apptainer")
+"""Those that use the image."""
 ENGINE_FAILED = 125
-"""Exit code of podman and docker when the container did not start."""
+"""Their exit code when the container did not start."""
 
 
 class Failure(Exception):
@@ -397,14 +399,14 @@ async def run(request: dict[str, Any]) -> int:
     try:
         if request["data"]:
             await lay_out_inputs(request, inputs)
-        if request["engine"] not in ("podman", "docker") and not request.get("image_used"):
+        if request["engine"] not in ENGINES and not request.get("image_used"):
             print(
                 f"wingbeat: running directly on this machine; the image {request['image']} is not used", file=sys.stderr
             )
         code = execute(request, inputs, outputs)
         check_memory(request)
         check_said(outputs)
-        if code == ENGINE_FAILED and request["engine"] in ("podman", "docker"):
+        if code == ENGINE_FAILED and request["engine"] in ENGINES:
             raise Failure(
                 "ContainerNotStarted",
                 f"{request['engine']} could not start a container from the image {request['image']}; see the task's "

@@ -35,9 +35,11 @@ class Confined(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the server uses `--isolation sandbox`."""
     network: bool
     """Whether `flyte.sandbox` code may use the network. Without `--auth`, it would reach all data through the API."""
+    built_images: bool = False
+    """Whether every task with a built image is confined, because the engine cannot run an environment."""
 
     def applies_to(self, template: Any) -> bool:
-        return self.sandboxed or is_code_sandbox(template)
+        return self.sandboxed or is_code_sandbox(template) or (self.built_images and has_built_image(template))
 
 
 def is_code_sandbox(template: Any) -> bool:

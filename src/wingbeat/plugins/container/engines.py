@@ -1,11 +1,11 @@
-"""What runs a container's command here: podman, docker, a sandbox around it, or nothing but the command itself."""
+"""What runs a container's command here: podman, docker, Apptainer, a sandbox, or nothing but the command itself."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Literal
 
@@ -16,7 +16,7 @@ from wingbeat.machine.sandbox import bubblewrap
 from wingbeat.machine.sandbox.bubblewrap import Entry
 from wingbeat.machine.system.seen import explain
 
-Choice = Literal["auto", "podman", "docker", "sandbox", "host"]
+Choice = Literal["auto", "podman", "docker", "apptainer", "sandbox", "host"]
 NO_SELINUX_LABEL = "--security-opt=label=disable"
 """SELinux denies labelled containers their volumes. Relabelling would permanently change the storage folder."""
 TRIALS = {
@@ -24,7 +24,11 @@ TRIALS = {
     "podman": ("podman", "run", "--rm", "--network=host", NO_SELINUX_LABEL, "--rootfs", "/:O", "true"),
     "docker": ("docker", "version", "--format", "{{.Server.Version}}"),
     "sandbox": ("bwrap", "--ro-bind", "/", "/", "--dev", "/dev", "true"),
+    # No container, because a login node may only pull.
+    "apptainer": ("apptainer", "version"),
 }
+AUTOMATIC = ("podman", "docker", "sandbox")
+"""What `auto` tries. A host that has Apptainer beside bubblewrap must not start to pull images after an upgrade."""
 INPUTS, OUTPUTS, SCRATCH = "\0inputs", "\0outputs", "\0scratch"
 """Placeholders, see runner.py."""
 GPU = "\0gpu{}\0"
@@ -36,6 +40,7 @@ INSTALL = {
     "podman": "apt-get install podman",
     "docker": "apt-get install docker.io",
     "sandbox": "apt-get install bubblewrap",
+    "apptainer": "conda install -c conda-forge apptainer fuse-overlayfs=1.15",
 }
 _applies_cpu_limits: dict[str, bool] = {}
 """By engine, as `choose` found it. Rootless Podman refuses `--cpus` unless it is delegated the cpu controller."""
@@ -90,7 +95,7 @@ async def choose(choice: Choice) -> str:
     """The engine to use. Raises NoEngine."""
     if choice == "host":
         return choice
-    wanted = [choice] if choice != "auto" else list(TRIALS)
+    wanted = [choice] if choice != "auto" else list(AUTOMATIC)
     problems = []
     for engine in wanted:
         why = await works(engine)
@@ -134,6 +139,11 @@ def words(engine: str, container: Container) -> list[str]:
 def client_variables() -> dict[str, str]:
     """What an engine's client needs of this process's own variables."""
     return {name: value for name, value in os.environ.items() if name.startswith((*CLIENT_VARIABLES, "PATH"))}
+
+
+def literal_variables(env: Mapping[str, str]) -> dict[str, str]:
+    """A task's variables that the engine's client needs for itself, so that they go on its command line."""
+    return {name: value for name, value in env.items() if name in ("PATH", "HOME")}
 
 
 def ending(engine: str, name: str) -> list[str]:

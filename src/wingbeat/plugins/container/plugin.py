@@ -21,6 +21,7 @@ from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.variables import FOR_CONTAINERS
 from wingbeat.plugins.attempt.outcome import Exit, exit_outcome
 from wingbeat.plugins.common.secrets import Secrets
+from wingbeat.plugins.container import apptainer
 from wingbeat.plugins.container.confined import (
     Confined,
     ContainerPlaces,
@@ -37,6 +38,7 @@ from wingbeat.plugins.container.engines import (
     choose,
     client_variables,
     ending,
+    literal_variables,
     memory_check,
     words,
     works,
@@ -62,8 +64,10 @@ class ContainerSpecs(Specs):
         choice: Choice,
         hidden: Sequence[str],
         confined: Confined | None = None,
+        files: apptainer.ImageFiles | None = None,
     ) -> None:
         super().__init__(settings, secrets)
+        self._files = files
         self._confined = confined
         self._bubblewrap_works = False
         self._storage = storage
@@ -89,12 +93,18 @@ class ContainerSpecs(Specs):
         confined, template = self._confined, context.template
         if confined is None or not confined.applies_to(template):
             return None
-        if not is_code_sandbox(template):
+        if confined.sandboxed and not is_code_sandbox(template):
             return confined if await self.engine(context) == "sandbox" else None
         with contextlib.suppress(PermanentPluginError):
-            if not has_built_image(template) and await self.engine(context) in ("podman", "docker"):
+            if not has_built_image(template) and await self.engine(context) in runner.ENGINES:
                 return None
         if not self._bubblewrap_works and (problem := await works("sandbox")):
+            if not is_code_sandbox(template):
+                raise PermanentPluginError(
+                    "SandboxUnavailable",
+                    f"the image of {context.id} is built as an environment, in which a container task needs "
+                    f"bubblewrap: {problem}. Install it, or name a prebuilt image",
+                )
             raise PermanentPluginError(
                 "SandboxUnavailable",
                 f"the flyte.sandbox code of {context.id} is not run without isolation: {problem}. It needs bubblewrap "
@@ -142,7 +152,7 @@ class ContainerSpecs(Specs):
             **told,
             "engine": engine,
             "image": template.image,
-            "command": [] if confined else words(engine, container),
+            "command": [] if confined else self._words(engine, container, spec),
             "end": ending(engine, token),
             "data": data.enabled,
             "withheld": sorted(self._settings.storage_access),
@@ -167,7 +177,22 @@ class ContainerSpecs(Specs):
                 files = tuple((source, "scratch") for source, _ in place.launch.get("files", ()))
                 spec = msgspec.structs.replace(spec, files=files, mounts=(Mount(os.path.realpath(folder), folder),))
         argv = (SCRIPT, str(RUNNER), json.dumps(request))
-        return msgspec.structs.replace(spec, argv=argv, env={**client_variables(), **spec.env}, private_tmp=False)
+        env = {**client_variables(), **spec.env}
+        return msgspec.structs.replace(spec, argv=argv, env=env, private_tmp=engine == "apptainer")
+
+    def _words(self, engine: str, container: Container, spec: LaunchSpec) -> list[str]:
+        if engine != "apptainer":
+            return words(engine, container)
+        assert self._files is not None
+        return apptainer.words(
+            spec.interpreter,
+            self._files.path(container.image),
+            (*container.command, *container.args),
+            variables=container.variables,
+            literal=literal_variables(spec.env),
+            volumes=(f"{placeholder}:{path}" for placeholder, path in container.mounts),
+            entrypoint=not container.command,
+        )
 
 
 class ContainerPlugin(ProcessPlugin):
@@ -184,11 +209,15 @@ class ContainerPlugin(ProcessPlugin):
         choice: Choice = "auto",
         hidden: Sequence[str] = (),
         confined: Confined | None = None,
+        files: apptainer.ImageFiles | None = None,
     ) -> None:
-        """`choice` is the engine that runs commands. What runs on this computer itself does not see `hidden`."""
+        """`choice` is the engine that runs commands; Apptainer needs `files`. What runs on this computer itself does
+        not see `hidden`."""
         places = ContainerPlaces(settings.places, confined) if confined else settings.places
+        if choice == "apptainer" and files:
+            places = apptainer.AfterPull(places, files)
         super().__init__(machine, storage, secrets, msgspec.structs.replace(settings, places=places))
-        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined)
+        self._specs: ContainerSpecs = ContainerSpecs(settings, secrets, storage, choice, hidden, confined, files)
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         token = str((context.state or {}).get("token", ""))

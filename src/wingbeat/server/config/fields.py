@@ -244,10 +244,10 @@ class MachineFields:
     memory_limits: Literal["auto", "cgroup", "watchdog", "off"] = Field(
         "auto", description="How a task's memory limit is enforced. auto: with cgroups where available."
     )
-    containers: Literal["auto", "podman", "docker", "sandbox", "host"] = Field(
+    containers: Literal["auto", "podman", "docker", "apptainer", "sandbox", "host"] = Field(
         "auto",
-        description="Runtime for container tasks. auto: the first that works; host: run the command directly, without "
-        "isolation.",
+        description="Runtime for container tasks. auto: apptainer with `images: apptainer`, else the first of podman, "
+        "docker and sandbox that works; host: run the command directly, without isolation.",
     )
     preload: Names = Field(
         (), description="Modules to import in every zygote. They must not start threads. See also `auto_preload`."
@@ -267,10 +267,10 @@ class MachineFields:
         description="Extra environment variables of the server to pass to tasks, apps and image builds. `NAME` or a "
         "pattern such as `HF_*`.",
     )
-    images: Literal["environments", "podman", "docker"] = Field(
+    images: Literal["environments", "podman", "docker", "apptainer"] = Field(
         "environments",
         description="How images are built: as virtual environments on this machine, or as podman or docker images, "
-        "with tasks running in containers.",
+        "with tasks running in containers. apptainer: as virtual environments, but prebuilt images run in Apptainer.",
     )
     unknown_images: Literal["own", "refuse"] = Field(
         "own",

@@ -32,6 +32,7 @@ from wingbeat.server.config.slurm import parse_table, slurm_defaults
 from wingbeat.text import read_text
 
 if TYPE_CHECKING:
+    from wingbeat.plugins.container.engines import Choice
     from wingbeat.plugins.pod import PodSettings
     from wingbeat.server.config.flyte import Imported
 
@@ -164,6 +165,10 @@ class Settings(AllFields, BaseSettings):
                 f"{CONFIG_NAME}"
             )
 
+    @property
+    def container_engine(self) -> Choice:
+        return "apptainer" if (self.containers, self.images) == ("auto", "apptainer") else self.containers
+
     def check_slurm(self) -> None:
         """Raises SettingsError for settings that cannot work with Slurm, or without it."""
         if self.slurm_folder is None:
@@ -186,12 +191,12 @@ class Settings(AllFields, BaseSettings):
             raise SettingsError(
                 f"slurm_default_queue is {default!r}, but slurm_queues has {', '.join(queues) or 'none'}"
             )
-        for name, value, reason in (
-            ("auth", True, "other users share the nodes"),
-            ("isolation", "host", "jobs do not run in sandboxes"),
-            ("images", "environments", "the nodes cannot use this machine's container images"),
+        for name, values, reason in (
+            ("auth", [True], "other users share the nodes"),
+            ("isolation", ["host"], "jobs do not run in sandboxes"),
+            ("images", ["environments", "apptainer"], "the nodes cannot use this machine's container images"),
         ):
-            if getattr(self, name) not in (value, "auto"):
+            if getattr(self, name) not in (*values, "auto"):
                 raise SettingsError(f"{name} (from {self.origins[name]}) cannot be changed with Slurm: {reason}")
 
     def check_auth(self) -> None:

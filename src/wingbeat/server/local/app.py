@@ -29,6 +29,7 @@ from wingbeat.engine.admission import Backend
 from wingbeat.execution import Contract
 from wingbeat.images import BuildCommands, Containers, Environments, EnvironmentStore, Here, OnDemand, secret_variable
 from wingbeat.images.compiler import Compiler
+from wingbeat.images.prebuilt import PrebuiltImages
 from wingbeat.logs.folder import LogFolder
 from wingbeat.machine import BudgetSettings, LocalMachine, Machine
 from wingbeat.machine.launch.variables import host_variables
@@ -165,7 +166,7 @@ class Server(Assembly):
         processes = ProcessSettings(
             contract=self._contract,
             storage_access=task_storage_variables(settings),
-            places=self._places,
+            places=self._task_places if settings.images == "apptainer" else self._places,
             log_path=logs.path,
             log_tail=logs.tail,
             log_limit=settings.log_limit,
@@ -186,9 +187,10 @@ class Server(Assembly):
                 storage,
                 secrets,
                 msgspec.structs.replace(common, places=OnePlace(str(settings.python))),
-                choice=settings.containers,
+                choice=settings.container_engine,
                 hidden=tuple(map(str, hidden or (data, self.folder.runtime_dir))),
                 confined=confined_containers(settings, self.folder, self._places),
+                files=self._prebuilt,
             )
 
         self.reusable = ReusablePlugin(self.machine, storage, secrets, processes, self.folder.runtime_dir)
@@ -283,7 +285,7 @@ class Server(Assembly):
             pass_env=settings.pass_env,
             provided=settings.provided_packages,
         )
-        engine = "" if settings.images == "environments" else settings.images
+        engine = settings.images if settings.images in ("podman", "docker") else ""
         commands, of_tasks = common(), common(engine=engine)
         builds = OnDemand(
             self.machine,
@@ -315,9 +317,14 @@ class Server(Assembly):
         compiler = Compiler(images)
         self._stack.push_async_callback(asyncio.to_thread, compiler.close)
         home = host_variables(settings.pass_env).get("HOME", "")
-        environments = Environments(
-            images, here, builds, commands, private=private, isolation=isolation, compiler=compiler, home=home
+        options: dict[str, Any] = {"private": private, "isolation": isolation, "compiler": compiler, "home": home}
+        environments = Environments(images, here, builds, commands, **options)
+        self._prebuilt = PrebuiltImages(
+            images, builds, commands, interpreter=str(settings.python), storage=settings.storage_uri
         )
+        if settings.images == "apptainer":
+            here = msgspec.structs.replace(here, prebuilt=True)
+            return environments, Environments(images, here, builds, commands, prebuilt=self._prebuilt, **options)
         if not engine:
             return environments, environments
         containers = Containers(engine, interpreter=str(settings.python), storage=settings.storage_uri)

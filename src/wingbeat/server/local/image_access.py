@@ -85,4 +85,5 @@ def confined_containers(settings: Settings, folder: DataFolder, images: Places) 
         hidden=tuple(os.path.realpath(path) for path in hidden),
         sandboxed=sandboxed,
         network=sandboxed and settings.auth,
+        built_images=settings.container_engine == "apptainer",
     )
