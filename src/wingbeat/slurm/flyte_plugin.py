@@ -14,7 +14,9 @@ from flyteidl2.task.common_pb2 import Inputs
 from google.protobuf.json_format import MessageToDict
 
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.images.resolve import Foreign, Here, resolve
 from wingbeat.machine import SCRIPT, LaunchSpec
+from wingbeat.plugins.container.apptainer import OPTIONS, source_of
 from wingbeat.plugins.container.requests import MOST_INPUT_BYTES, data_request
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.sdk import runner
@@ -35,6 +37,7 @@ class _Container(msgspec.Struct):
     mounts: list[str] = []
     workdir: str | None = None
     srun_args: list[str] = []
+    runtime: str = "pyxis"
 
 
 class Config(msgspec.Struct):
@@ -73,6 +76,15 @@ class Config(msgspec.Struct):
     def step_options(self) -> tuple[str, ...]:
         return tuple(word for word in self.container.srun_args if "container" not in word.partition("=")[0])
 
+    @property
+    def apptainer_options(self) -> list[str]:
+        container = self.container
+        return [
+            *(f"--bind={mount}" for mount in container.mounts),
+            *([f"--pwd={container.workdir}"] if container.workdir else []),
+            *(container.args if container.runtime == "apptainer" else []),
+        ]
+
     def ignored(self) -> list[str]:
         """What only a container would honour. A mount at its own path needs none."""
         container = self.container
@@ -80,8 +92,12 @@ class Config(msgspec.Struct):
         return [
             *(f"container_{name}" for name in ("image", "args", "workdir") if getattr(container, name)),
             *(f"the mount {mount}" for mount in moved),
-            *(word for word in container.srun_args if word not in self.step_options),
+            *self.pyxis_options,
         ]
+
+    @property
+    def pyxis_options(self) -> list[str]:
+        return [word for word in self.container.srun_args if word not in self.step_options]
 
 
 def config_of(template: Any) -> Config | None:
@@ -96,6 +112,34 @@ def config_of(template: Any) -> Config | None:
     except (msgspec.ValidationError, ValueError) as error:
         raise _invalid(template, str(error)) from None
     return config
+
+
+def with_apptainer(context: TaskExecutionContext) -> TaskExecutionContext:
+    """A function task with `container_image` as its image and, if that is prebuilt, with its container's options."""
+    if context.template.type != FUNCTION or (config := config_of(context.template)) is None:
+        return context
+    template = TaskTemplate()
+    template.CopyFrom(context.template)
+    if image := config.container.image:
+        template.container.image = source_of(image if image.startswith("/") else image.replace("#", "/"))  # Enroot's
+    if not isinstance(resolve(template.container.image, Here(interpreter="", prebuilt=True)), Foreign):
+        return context
+    template.config[OPTIONS] = json.dumps(config.apptainer_options)
+    for name, value in config.env.items():  # A container gets only the variables that its task names.
+        template.container.env.add(key=name, value=text_of(value))
+    return msgspec.structs.replace(context, template=template)
+
+
+def ignored_warning(template: Any) -> str:
+    """Names the container settings that have no effect, if any. Raises PermanentPluginError."""
+    if (config := config_of(template)) is None:
+        return ""
+    if OPTIONS in template.config:
+        for_pyxis = config.container.args if config.container.runtime != "apptainer" else []
+        why, ignored = "in Apptainer and not in Pyxis", [*for_pyxis, *config.pyxis_options]
+    else:
+        why, ignored = "in the image's environment and not in a container", config.ignored()
+    return f"ignored, because the job runs {why}: {ignored}" if ignored else ""
 
 
 def with_command(context: TaskExecutionContext) -> TaskExecutionContext:
