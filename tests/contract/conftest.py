@@ -17,6 +17,8 @@ BACK_ENDS = {
     "Reusable worker": ("host", True, [SLOW]),
     "Sandbox": ("sandbox", False, [SLOW, pytest.mark.needs("sandboxes")]),
     "Podman": ("podman", False, [pytest.mark.podman]),
+    "Apptainer": ("apptainer", False, [SLOW, pytest.mark.apptainer]),
+    "Reusable Apptainer": ("apptainer", True, [SLOW, pytest.mark.apptainer]),
     "Pod": ("pod", False, [NODE]),
     "Reusable pod": ("pod", True, [NODE]),
     "Slurm job": ("slurm", False, [SLOW, pytest.mark.slurm]),
@@ -86,6 +88,16 @@ def podman(tmp_path_factory):
         server.run("podman", "load", "--quiet", "--input", image_archive(), timeout=300)
         with running(server):
             yield server
+
+
+@pytest.fixture(scope="session")
+def apptainer(tmp_path_factory):
+    from tests.support.apptainer import equip, registry
+
+    server = equip(new_server(tmp_path_factory, "--images", "apptainer"))
+    with registry(tmp_path_factory.mktemp("registry")) as images, running(server):
+        server.env["CONTRACT_IMAGE"] = f"{images.address}/flyte:1"
+        yield server
 
 
 @pytest.fixture(scope="session")

@@ -14,6 +14,8 @@ DIFFERENCES = {
     "Reusable worker": ("visible", "not enforced", "masked"),
     "Sandbox": ("gone", "not enforced", "masked"),
     "Podman": ("gone", "not enforced", "masked"),
+    "Apptainer": ("gone", "not enforced", "masked"),
+    "Reusable Apptainer": ("visible", "not enforced", "masked"),
     "Pod": ("gone", "DiskLimitExceeded", "readable"),
     "Reusable pod": ("visible", "DiskLimitExceeded", "readable"),
     "Slurm job": ("visible", "not enforced", "masked"),

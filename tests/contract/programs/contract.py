@@ -1,4 +1,5 @@
-"""What every back end runs. With CONTRACT_REUSABLE, the Python tasks under test are in reusable environments."""
+"""What every back end runs. With CONTRACT_REUSABLE, the Python tasks under test are in reusable environments.
+CONTRACT_IMAGE is a prebuilt image for all tasks."""
 
 import asyncio
 import ctypes
@@ -13,16 +14,19 @@ from flyte.extras import ContainerTask
 from flyte.io import File
 from texts import ARGUMENTS, INPUTS, VARIABLES
 
-MODE = {"CONTRACT_REUSABLE": os.environ.get("CONTRACT_REUSABLE", "")}
+MODE = {name: os.environ.get(name, "") for name in ("CONTRACT_REUSABLE", "CONTRACT_IMAGE")}
 SMALL = flyte.Resources(cpu="100m", memory="300Mi")
 ALLOCATE = "import time; data = b'x' * (500 << 20); time.sleep(3)"
-IMAGE = "localhost/wingbeat-tiny:latest"
+IMAGE = MODE["CONTRACT_IMAGE"] or "localhost/wingbeat-tiny:latest"
+PYTHON = flyte.Image.from_base(IMAGE) if MODE["CONTRACT_IMAGE"] else "auto"
 
 
 def environment(name, resources=SMALL, variables=(), **options):
     reusable = flyte.ReusePolicy(replicas=1, idle_ttl=30) if MODE["CONTRACT_REUSABLE"] else None
     env_vars = MODE | dict(variables)
-    return flyte.TaskEnvironment(name, resources=resources, env_vars=env_vars, reusable=reusable, **options)
+    return flyte.TaskEnvironment(
+        name, image=PYTHON, resources=resources, env_vars=env_vars, reusable=reusable, **options
+    )
 
 
 plain = environment("plain")
@@ -47,7 +51,7 @@ swells = ContainerTask(
 )
 containers = flyte.TaskEnvironment.from_task("containers", echoes, swells)
 parents = flyte.TaskEnvironment(
-    "parents", resources=SMALL, env_vars=MODE, depends_on=[plain, worded, growing, cramped, containers]
+    "parents", image=PYTHON, resources=SMALL, env_vars=MODE, depends_on=[plain, worded, growing, cramped, containers]
 )
 
 

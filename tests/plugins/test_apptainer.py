@@ -1,0 +1,120 @@
+"""What needs no Apptainer: references, settings, and what the launcher makes of a launch."""
+
+import json
+import subprocess
+import sys
+
+import msgspec
+import pytest
+from flyteidl2.core.tasks_pb2 import TaskTemplate
+
+from wingbeat.images.resolve import Foreign, Here, Named, Own, resolve
+from wingbeat.plugins import PermanentPluginError
+from wingbeat.plugins.container import apptainer, apptainer_launcher, engines
+from wingbeat.slurm import flyte_plugin
+
+DIGEST = "sha256:" + "a" * 64
+DEFAULT = "ghcr.io/flyteorg/flyte:py3.12-v2.12.1"
+
+
+@pytest.mark.parametrize(
+    ("image", "source"),
+    [
+        ("alpine:3", "docker://alpine:3"),
+        ("oras://host:5000/tool.sif", "oras://host:5000/tool.sif"),
+        (f"host:5000/a/b:v1@{DIGEST}", f"docker://host:5000/a/b@{DIGEST}"),
+        (f"host:5000/a@{DIGEST}", f"docker://host:5000/a@{DIGEST}"),
+        ("/images/a b.sif", "/images/a b.sif"),
+        ("file:///images/a.sif", "/images/a.sif"),
+    ],
+)
+def test_an_image_is_a_uri_or_a_path(image, source):
+    assert apptainer.source_of(image) == source == apptainer.source_of(source)
+
+
+@pytest.mark.parametrize("image", ["", "--help", "a b", "tool.sif", "./tool", "~/a.sif", "https://host/a", "docker://"])
+def test_other_names_are_refused(image):
+    with pytest.raises(PermanentPluginError, match=r"absolute path of a \.sif file"):
+        apptainer.source_of(image)
+
+
+@pytest.mark.parametrize(
+    ("image", "rule"),
+    [("alpine:3", Foreign), (f"docker://{DEFAULT}", Foreign), (DEFAULT, Own), ("", Own), ("env:flyte:1", Named)],
+)
+def test_only_prebuilt_images_run_in_containers(image, rule):
+    assert isinstance(resolve(image, Here(interpreter="python", prebuilt=True)), rule)
+
+
+async def test_auto_never_takes_apptainer(monkeypatch):
+    async def works(engine):
+        return "" if engine == "apptainer" else f"{engine} is not installed"
+
+    monkeypatch.setattr(engines, "works", works)
+    assert await engines.choose("apptainer") == "apptainer"
+    with pytest.raises(engines.NoEngine):
+        await engines.choose("auto")
+
+
+def words(file="/a.sif", **more):
+    given = {"variables": ["SECRET", "UNSET"], "literal": {}, "volumes": []} | more
+    return apptainer.words(sys.executable, file, ["tool", "--", "--env=x"], **given)
+
+
+def invoke(environ, config=(), **more):
+    return apptainer_launcher.invocation(apptainer_launcher.parse(words(**more)[3:]), dict(config), environ, "/w")
+
+
+def test_the_container_gets_only_named_variables_and_no_command_line_has_their_values():
+    command, env = invoke({"SECRET": "$(x)", "OF_HOST": "1", "SLURM_JOB_ID": "7"}, literal={"PATH": "/a=b"})
+    inside = {name.removeprefix("APPTAINERENV_"): env[name] for name in env if name.startswith("APPTAINERENV_")}
+    assert inside == {"SECRET": "$(x)", "SLURM_JOB_ID": "7", "PATH": "/a=b"}
+    assert command[-4:] == ["/a.sif", "tool", "--", "--env=x"] and "$(x)" not in " ".join(command)
+
+
+@pytest.mark.parametrize(("devices", "options", "nv"), [("0,1", [], True), ("", [], False), ("0", ["--rocm"], False)])
+def test_a_launch_with_gpus_gets_the_driver(devices, options, nv):
+    command, env = invoke({"CUDA_VISIBLE_DEVICES": devices}, options=options)
+    assert ("--nv" in command, env["APPTAINERENV_CUDA_VISIBLE_DEVICES"]) == (nv, devices)
+
+
+@pytest.mark.parametrize(
+    ("config", "literal", "home"),
+    [
+        ({"Env": None}, {}, "/root"),
+        ({"User": "flyte:users"}, {}, "/home/flyte"),
+        ({"User": "flyte", "Env": ["HOME=/app"]}, {}, "/app"),
+        ({"Env": ["HOME=/app"]}, {"HOME": "/own"}, "/own"),
+    ],
+)
+def test_home_is_the_tasks_or_the_images(config, literal, home):
+    assert f"--home=/w:{home}" in invoke({"HOME": "/home/server"}, config, literal=literal)[0]
+
+
+@pytest.mark.parametrize(("name", "problem"), [("a.sif", "load it in slurm_setup"), ("b.sif", "b.sif cannot be read")])
+def test_a_host_without_apptainer_or_the_image_says_so(tmp_path, monkeypatch, name, problem):
+    monkeypatch.setattr(apptainer, "program", lambda: "/nowhere/apptainer")
+    (tmp_path / "a.sif").write_bytes(b"not a SIF file" * 20)
+    done = subprocess.run(words(tmp_path / name), cwd=tmp_path, env={}, capture_output=True, text=True)
+    assert done.returncode == 125 and problem in done.stderr
+
+
+class Context(msgspec.Struct):
+    template: TaskTemplate
+
+
+def slurm_template(image=DEFAULT, **container):
+    template = TaskTemplate(type="slurm", container={"image": image})
+    template.custom.update({"container": container})
+    return flyte_plugin.with_apptainer(Context(template)).template
+
+
+def test_options_for_pyxis_are_named_as_ignored():
+    template = slurm_template("alpine:3", workdir="/w", args=["--container-writable"])
+    assert json.loads(template.config[apptainer.OPTIONS]) == ["--pwd=/w"]
+    assert flyte_plugin.ignored_warning(template).endswith("not in Pyxis: ['--container-writable']")
+
+
+def test_a_job_in_an_environment_still_ignores_mounts():
+    warning = flyte_plugin.ignored_warning(slurm_template(mounts=["/a:/b", "/c:/c"]))
+    assert warning.endswith("not in a container: ['the mount /a:/b']")
