@@ -48,25 +48,25 @@ def last_line(text: str) -> str:
     return text.strip().rpartition("\n")[2]
 
 
-def conda_create(prefix: Path, package: str) -> Path:
+def conda_create(prefix: Path, package: str, *pins: str) -> Path:
     """Install a conda-forge package into a new environment; returns its `bin`. Raises CannotBuild."""
     client = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
     if client is None:
         raise CannotBuild(f"{package} comes from conda-forge: install micromamba, mamba or conda")
     command = [client, "create", "-q", "-y", "-p", str(prefix), "--override-channels", "-c", "conda-forge", package]
-    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    result = subprocess.run([*command, *pins], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if result.returncode:
         raise CannotBuild(f"cannot install {package} from conda-forge: {last_line(result.stdout)}")
     return prefix / "bin"
 
 
-def conda_program(package: str, name: str) -> Path:
+def conda_program(package: str, name: str, *pins: str) -> Path:
     """The program `name` of a conda-forge package, installed on first use. Raises CannotBuild."""
-    folder = cached(package.partition("=")[0], package)
+    folder = cached(package.partition("=")[0], package, *pins)
     with alone_in(folder):
         if not (folder / "complete").exists():
             shutil.rmtree(folder / "env", ignore_errors=True)
-            conda_create(folder / "env", package)
+            conda_create(folder / "env", package, *pins)
             (folder / "complete").touch()
     return folder / "env" / "bin" / name
 

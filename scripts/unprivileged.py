@@ -1,7 +1,7 @@
 """`unprivileged.py COMMAND...` runs a command as `nobody` if this user is root, and otherwise as it is.
 
-A private mount namespace gives that user what a normal host does: a usable /dev/net/tun, and a way to this checkout
-and its Python, even below /root. Its home is in the tool cache, so that downloads are kept.
+A private mount namespace gives that user what a normal host does: a usable /dev/net/tun and /dev/fuse, and a way to
+this checkout and its Python, even below /root. Its home is in the tool cache, so that downloads are kept.
 """
 
 from __future__ import annotations
@@ -50,6 +50,10 @@ def become_nobody() -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", tun.parent], check=True)
     os.mknod(tun, stat.S_IFCHR, device)
     tun.chmod(0o666)
+    if Path("/dev/fuse").exists():
+        os.mknod(fuse := tun.with_name("fuse"), stat.S_IFCHR, Path("/dev/fuse").stat().st_rdev)
+        fuse.chmod(0o666)
+        kernel.mount(str(fuse), "/dev/fuse")
     os.setgroups([])
     os.setgid(nobody.pw_gid)
     os.setuid(nobody.pw_uid)

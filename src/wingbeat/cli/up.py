@@ -169,7 +169,7 @@ def _check_images(settings: Settings) -> None:
     from wingbeat.plugins.container import INSTALL, works
 
     if why := asyncio.run(works(settings.images)):
-        start = {"docker": "sudo systemctl start docker", "podman": "wingbeat up"}
+        start = {"docker": "sudo systemctl start docker", "podman": "wingbeat up", "apptainer": "apptainer version"}
         raise CliError(
             f"{settings.images} cannot build or run images on this machine: {why}. Omit --images to build images as "
             "virtual environments",

@@ -21,7 +21,15 @@ from wingbeat.plugins.process.frameworks import LocalJob, local_job
 from wingbeat.plugins.protocol import PermanentPluginError, Plugin, Transition
 from wingbeat.resources import Reason, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE
-from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, config_of, script_launch, text_of, with_command
+from wingbeat.slurm.flyte_plugin import (
+    BATCH_SCRIPT,
+    config_of,
+    ignored_warning,
+    script_launch,
+    text_of,
+    with_apptainer,
+    with_command,
+)
 from wingbeat.slurm.jobs import SUSPENDED
 from wingbeat.slurm.machine import SlurmMachine
 from wingbeat.slurm.site import Demand
@@ -38,11 +46,13 @@ class OnSlurm:
 
     lookahead = 256
 
-    def __init__(self, inner: Plugin, machine: SlurmMachine, task_types: Iterable[str] = ()) -> None:
+    def __init__(
+        self, inner: Plugin, machine: SlurmMachine, task_types: Iterable[str] = (), *, apptainer: bool = False
+    ) -> None:
         self.id, self.alternative_to = f"slurm-{inner.id}", inner.id
         self.state_version = inner.state_version
         self.task_types = tuple(task_types)
-        self._inner, self._machine = inner, machine
+        self._inner, self._machine, self._apptainer = inner, machine, apptainer
 
     def accepts(self, action: TaskAction, state: dict[str, Any] | None) -> bool:
         if state is not None:
@@ -56,10 +66,10 @@ class OnSlurm:
         return pod.container.image != BUILDER and (pod.requests_resources or not unknown)
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
+        context = with_apptainer(context) if self._apptainer else context
         transition = _explain_size(context, await self._inner.handle(with_command(context)))
         before, reasons = context.state or {}, transition.reasons
-        if context.state is None and (config := config_of(context.template)) and (ignored := config.ignored()):
-            message = f"ignored, because the job runs in the image's environment and not in a container: {ignored}"
+        if context.state is None and (message := ignored_warning(context.template)):
             reasons += (Reason(message, context.now, warning=True),)
         if not (state := before if transition.state is None else transition.state):
             return transition

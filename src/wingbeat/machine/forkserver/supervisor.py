@@ -138,7 +138,7 @@ class Supervisor(ChildMonitor):
 
     def open_log(self, request: dict[str, Any], plain: type[Log] = Log, shared: type[SharedLog] = SharedLog) -> Log:
         path, limit, masker = request["log_path"], request["log_limit"], masker_of(request)
-        if request["argv"][0] == SCRIPT:
+        if request["argv"][0] == SCRIPT or request.get("log_folder", "/") != "/":  # or a worker in a container
             return shared(path, limit, request["token"], masker, request.get("log_folder", "/"))
         return plain(path, limit, masker)
 

@@ -169,7 +169,9 @@ class Replicas(WarmProcesses[End]):
                 if isinstance(place, Pending):
                     await self._drop(pool, token)
                     return place.reason
-                spec = await self._specs.spec(context, token, place)
+                # The container goes around the worker's command, not the task's.
+                bare = msgspec.structs.replace(place, within=place.within and (lambda spec: spec))
+                spec = await self._specs.spec(context, token, bare)
                 pool.capacity = self._reservations.capacity(spec.memory, spec.gpus, context.id.project)
                 if not sized and len(pool.replicas) > pool.capacity:
                     await self._drop(pool, token)
@@ -182,19 +184,18 @@ class Replicas(WarmProcesses[End]):
                     str(pool.policy.concurrency),
                     str(COPYING_SCRIPT),
                 )
-                await self._machine.launch(
-                    msgspec.structs.replace(
-                        spec,
-                        action=id,
-                        attempt=1,
-                        argv=argv,
-                        env=env,
-                        log_path=self._settings.log_path(id, 1),
-                        shared=True,
-                        socket=str(self._socket(token)),
-                        log_folder=self._log_folder(context.id),
-                    )
+                spec = msgspec.structs.replace(
+                    spec,
+                    action=id,
+                    attempt=1,
+                    argv=argv,
+                    env=env,
+                    log_path=self._settings.log_path(id, 1),
+                    shared=True,
+                    socket=str(self._socket(token)),
+                    log_folder=self._log_folder(context.id),
                 )
+                await self._machine.launch(place.within(spec) if place.within else spec)
             except BaseException as error:
                 await self._drop(pool, token)
                 if isinstance(error, LaunchError):

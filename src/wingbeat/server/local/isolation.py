@@ -53,7 +53,7 @@ def wants_sandbox(settings: Settings, folder: DataFolder) -> bool:
 def sandbox_obstacle(settings: Settings) -> str:
     """Why there can be no sandboxes with these settings on this host, and what to do; empty if there can."""
     for name in ("images", "containers"):
-        if (engine := getattr(settings, name)) in ("podman", "docker"):
+        if (engine := getattr(settings, name)) in ("podman", "docker", "apptainer"):
             return f"containers of {engine} would run outside the sandbox; leave out --{name} {engine}"
     return _host_obstacle()
 

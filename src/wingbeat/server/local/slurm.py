@@ -209,7 +209,7 @@ class SlurmBackend:
         remote = Remote(PILOT_PREFIX, machine.connect_worker)
         self.reusable = ReusablePlugin(machine, storage, secrets, settings, runtime_dir, remote)
         return [
-            OnSlurm(self._tasks, machine, (FUNCTION, BATCH_SCRIPT)),
+            OnSlurm(self._tasks, machine, (FUNCTION, BATCH_SCRIPT), apptainer=self._settings.images == "apptainer"),
             OnSlurm(self.reusable, machine),
             OnSlurm(containers(machine, settings, machine.site.folder), machine),
         ]
