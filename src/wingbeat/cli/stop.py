@@ -46,8 +46,10 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
         raise CliError(
             f"the server (pid {info.pid}) is still running after {timeout:g} s", command("kill", "-9", str(info.pid))
         )
+    from wingbeat.server.config.slurm import JOB_RECORDS
+
     kept = " Its tasks keep running; `wingbeat up` adopts them." if keep_tasks else ""
-    if jobs := len(list(folder.path.glob("slurm/launches/*.json"))):
+    if jobs := len(list(folder.path.glob(JOB_RECORDS))):
         kept += f" Slurm jobs keep running ({jobs}); `wingbeat up` adopts them."
     click.echo(f"Stopped the server (pid {info.pid}).{kept}")
 

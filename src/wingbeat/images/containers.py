@@ -37,7 +37,7 @@ from wingbeat.plugins import PermanentPluginError
 from wingbeat.plugins.container import client_variables, ending
 from wingbeat.plugins.container.engines import NO_SELINUX_LABEL, literal_variables
 from wingbeat.plugins.process import Place
-from wingbeat.plugins.process.frameworks import DRIVER
+from wingbeat.plugins.process.frameworks import DRIVER, ranks
 from wingbeat.sdk import worker
 from wingbeat.storage import COPYING_SCRIPT
 
@@ -49,7 +49,11 @@ _SETTINGS = re.compile(
 _ABOUT = (
     "import platform; from importlib.metadata import version; print('is', platform.python_version(), version('flyte'))"
 )
-_MOUNTS = {str(COPYING_SCRIPT.parent): "/run/wingbeat/sdk", str(DRIVER): "/run/wingbeat/driver.py"}
+_MOUNTS = {
+    str(COPYING_SCRIPT.parent): "/run/wingbeat/sdk",
+    str(DRIVER): "/run/wingbeat/driver.py",
+    ranks.__file__: "/run/wingbeat/ranks.py",
+}
 _SCRIPTS = {
     **_MOUNTS,
     str(COPYING_SCRIPT): "/run/wingbeat/sdk/adapter.py",

@@ -17,6 +17,7 @@ from wingbeat.machine import LaunchSpec
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.container import apptainer
 from wingbeat.plugins.process import Pending, Place
+from wingbeat.plugins.process.frameworks.ranks import REPORT_VARIABLE
 from wingbeat.resources import ActionId
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ class PrebuiltImages:
             literal=inside.literal,
             volumes=inside.volumes,
             options=options,
-            socket=spec.socket,
+            socket=f"${REPORT_VARIABLE}" if REPORT_VARIABLE in spec.env else spec.socket,
         )
         return msgspec.structs.replace(spec, argv=tuple(argv), env=inside.env)
 

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 import flyte
+from flyte.clustered import ClusteredTaskEnvironment
 from flyte.extras import ContainerTask
 
 REGISTRY, SMALL = os.environ["REGISTRY"], flyte.Resources(cpu=1, memory="500Mi")
@@ -40,6 +41,9 @@ pilots = flyte.TaskEnvironment(
     resources=SMALL,
     reusable=flyte.ReusePolicy(replicas=1, idle_ttl=30),
 )
+ranks = ClusteredTaskEnvironment(
+    name="ranks", replicas=2, nproc_per_node=1, image=flyte.Image.from_base(IMAGE), env_vars=MODE
+)
 driver = flyte.TaskEnvironment("driver", env_vars=MODE, depends_on=[containers, native, pilots])
 
 
@@ -53,6 +57,13 @@ async def configured() -> str:
 async def reused() -> str:
     print("printed in the pilot")
     return f"{os.environ['OF_IMAGE']} {os.environ['SLURM_JOB_ID']}"
+
+
+@ranks.task
+async def last_rank_fails() -> None:
+    if flyte.ctx().rank == 0:
+        await asyncio.sleep(300)
+    raise ValueError(f"{os.environ['OF_IMAGE']} in a world of {flyte.ctx().world_size}")
 
 
 @driver.task

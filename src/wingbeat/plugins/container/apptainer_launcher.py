@@ -60,7 +60,7 @@ def parse(argv: list[str]) -> argparse.Namespace:
     parser.add_argument("--program", required=True, help="Apptainer on the server's node")
     parser.add_argument("--env", action="append", default=[], metavar="NAME[=VALUE]")
     parser.add_argument("--option", action="append", default=[], help="for Apptainer")
-    parser.add_argument("--socket", help="one that the command creates for the host")
+    parser.add_argument("--socket", metavar="PATH|$NAME", help="one that the command shares with the host")
     return parser.parse_args(argv[:end], argparse.Namespace(command=argv[end + 1 :]))
 
 
@@ -83,7 +83,8 @@ def invocation(
     if environ.get("CUDA_VISIBLE_DEVICES") and "--rocm" not in given.option:
         options.append("--nv")
     if given.socket:
-        options.append(f"--bind={given.socket.rpartition('/')[0]}")
+        socket = environ[given.socket[1:]] if given.socket.startswith("$") else given.socket
+        options.append(f"--bind={socket.rpartition('/')[0]}")
     return ["apptainer", "--quiet", given.action, *options, *given.option, given.image, *given.command], env
 
 

@@ -28,7 +28,7 @@ from wingbeat.server.config.fields import default_data_dir as default_data_dir
 from wingbeat.server.config.limits import RunLimit, parse_kueue, parse_run_limits
 from wingbeat.server.config.quantities import describe_duration, parse_links, parse_queues
 from wingbeat.server.config.settings_yaml import load_yaml, normalize
-from wingbeat.server.config.slurm import parse_table, slurm_defaults
+from wingbeat.server.config.slurm import JOB_RECORDS, parse_table, slurm_defaults
 from wingbeat.text import read_text
 
 if TYPE_CHECKING:
@@ -157,7 +157,7 @@ class Settings(AllFields, BaseSettings):
 
     def check_auth_not_forgotten(self) -> None:
         """Raises SettingsError if a restart without the flag would silently open a shared server."""
-        if self.slurm_folder is None and any(self.data_dir.glob("slurm/launches/*")):
+        if self.slurm_folder is None and any(self.data_dir.glob(JOB_RECORDS)):
             raise SettingsError(f"{self.data_dir} has Slurm jobs; set slurm_folder until their runs have ended")
         if "auth" not in self.model_fields_set and (self.data_dir / "auth").is_dir():
             raise SettingsError(

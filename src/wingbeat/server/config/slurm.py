@@ -12,6 +12,8 @@ from pydantic_settings import NoDecode
 
 from wingbeat.server.config.field_types import Port, Resolved, Seconds, checked, matching
 
+JOB_RECORDS = "slurm/launches/*.json"
+"""In the data folder: one file for each job that the server tracks."""
 _LOGIN_NODE_BUDGET = {"cpus": 2, "memory": "4GiB", "gpus": 0, "auto_preload": False, "apps_workers": 1}
 
 
