@@ -21,6 +21,7 @@ options=(); while [[ $1 == -* ]]; do options+=("$1"); shift; done
 forbid='echo 0 > /proc/sys/user/max_user_namespaces && exec "$@"'
 exec /usr/bin/srun "${options[@]}" unshare --map-current-user --keep-caps sh -c "$forbid" sh "$@"
 """
+ASTRAY = 'import flyte.app\nenv = flyte.app.AppEnvironment("astray", command="python -m http.server 9123")\n'
 
 
 @pytest.fixture
@@ -83,7 +84,7 @@ def test_a_time_limit_a_rollout_and_a_killed_server_lose_no_request(apps):
         until(lambda: re.search(r"short +running", apps.status()), 60, apps.status, interval=1)
         assert apps.server.go("service", "from_both", "--name", "short")["outputs"] == [["short", "short"]]
     assert seen(answers, "failed") == [] and apps.jobs("short") == jobs
-    assert "TIMEOUT" not in apps.server.cluster.shell(f"sacct -Xno State -j {seen(answers, 'job')[0]}")
+    assert "COMPLETED" in apps.server.cluster.shell(f"sacct -Xno State -j {seen(answers, 'job')[0]}")
 
 
 def test_requests_wait_for_a_successor_that_needs_the_gpus_of_the_old_replica(apps):
@@ -103,7 +104,7 @@ def test_requests_wait_for_a_successor_that_needs_the_gpus_of_the_old_replica(ap
 
 
 def test_an_idle_app_gives_its_job_back_and_a_pending_one_says_why(apps, ml_cluster):
-    apps.serve("idle", replicas=(0, 1), idle=5, timeout=20)
+    apps.serve("idle", queue="cpu", replicas=(0, 1), idle=5, timeout=20)
     until(lambda: not apps.jobs("idle"), 120, apps.status, interval=1)
     ml_cluster.shell("scontrol update PartitionName=main State=DOWN", "root@head")
     try:
@@ -111,14 +112,16 @@ def test_an_idle_app_gives_its_job_back_and_a_pending_one_says_why(apps, ml_clus
         assert refused["status"] == 503 and int(refused["headers"]["retry-after"]) > 0, refused
         (pending,) = apps.jobs("idle")
         why = f"Slurm job {pending['id']} is pending: PartitionDown"
+        assert "ignored" not in apps.status()
         assert why in apps.status() and why in apps.server.wingbeat("apps", "logs", "idle").flat
         apps.server.kill()
         apps.server.up()
         until(lambda: why in apps.status(), 60, apps.status, interval=1)
     finally:
         ml_cluster.shell("scontrol update PartitionName=main State=UP", "root@head")
-    until(lambda: re.search(r"idle +running", apps.status()), 120, apps.status, interval=0.5)
-    assert apps.get("idle")["job"] == pending["id"]
+    started = f"in Slurm job {pending['id']} on node"
+    until(lambda: started in apps.server.wingbeat("apps", "logs", "idle").flat, 120, apps.status, interval=0.5)
+    assert apps.get("idle")["name"] == "idle"
 
 
 def test_a_preempted_replica_drains_and_is_replaced(apps, ml_cluster):
@@ -137,6 +140,7 @@ def test_a_failed_node_leaves_the_routing_before_slurm_notices(apps, ml_cluster)
         ml_cluster.control("crash", lost)
         try:
             until(lambda: "does not answer" in apps.server.log(), 30, apps.server.log_tail)
+            assert re.search(r"spread +running +1 ", apps.status())
             assert lost in [job["node"] for job in apps.jobs("spread", "R")]
             until(lambda: len(seen(answers, "node")) == 3, 180, apps.status, interval=1)
         finally:
@@ -161,3 +165,9 @@ def test_an_app_that_needs_authentication_is_refused_where_its_port_would_be_ope
         apps.serve("closed", queue="cpu", replicas=(2, 2))
         assert apps.get("closed", "/call?name=closed") == ["closed", "closed"]
         assert "other users of this node can reach" in server.wingbeat("apps", "logs", "closed").flat
+
+
+def test_an_app_that_listens_on_another_port_shows_it(apps):
+    apps.server.cluster.write(f"{apps.server.project}/astray.py", ASTRAY)
+    apps.server.flyte("deploy", "astray.py", "env")
+    until(lambda: "it listens on port 9123 but declares 8080" in apps.status(), 60, apps.status, interval=1)

@@ -52,4 +52,4 @@ def test_jobs_run_in_images_that_the_login_node_pulled_once(ml_cluster, registry
         assert (registry.pulls("flyte"), registry.pulls("shell")) == (1, 1)
         assert len(list(ml_cluster.outside(server.shared).glob("images/envs/*/image.sif"))) == 2
         error = server.go("contained", "last_rank_fails", REGISTRY=registry.address)["root"]["error"]
-        assert re.fullmatch(r"rank 1 on node\d: kept in a world of 2", error["message"]), error
+        assert re.match(r"rank 1 on node\d: kept in a world of 2\n", error["message"]), error

@@ -103,4 +103,6 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def mode(self) -> Mode:
-        return Mode.MACHINE if self.cluster is None else Mode.KNATIVE
+        if self.cluster is not None:
+            return Mode.KNATIVE
+        return Mode.MACHINE | Mode.SLURM if self.place else Mode.MACHINE

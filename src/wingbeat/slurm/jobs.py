@@ -95,6 +95,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
     received: int = 0
     """The number of the supervisor's last message."""
     usage: Point | None = None
+    ports: list[int] = []
 
     @property
     def title(self) -> str:

@@ -151,6 +151,9 @@ class Listener:
         if message["event"] == "usage":
             job.usage = Point(round(time.time() * 1000), message["cpus"], message["memory"])
             return
+        if message["event"] == "ports":
+            job.ports = message["ports"]
+            return
         if message["event"] == "listens":
             self._table.notify(job.record.action)
             return

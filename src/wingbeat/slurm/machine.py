@@ -158,7 +158,8 @@ class SlurmMachine:
         return "jobs have no port redirection"
 
     async def listening(self, token: str) -> list[int]:
-        return []
+        job = self._table.jobs.get(token)
+        return job.ports if job else []
 
     def set_waiting(self, action: ActionId, waiting: bool) -> None:
         self._table.set_waiting(action, waiting)

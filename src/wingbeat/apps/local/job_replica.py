@@ -66,8 +66,12 @@ class JobReplica(Replica):
         return 0 if self.unreachable else host.connections_to_host(self.instance.host, self.instance.port)
 
     async def _rest(self) -> None:
-        self._is(ReplicaState.ACTIVE, self._placement + ", which does not answer" * self.unreachable)
+        if self.unreachable:
+            self._is(ReplicaState.PENDING, f"the replica {self._placement} does not answer")
+        else:
+            self._is(ReplicaState.ACTIVE, self._placement)
         if not await self._wait(HEARTBEAT_SECONDS):
             was, self.unreachable = self.unreachable, not await probes.accepts(self.instance.port, self.instance.host)
             if self.unreachable and not was:
+                self._on_change()
                 log.warning("a replica does not answer, and gets no requests", replica=self.name, job=self._placement)

@@ -86,7 +86,9 @@ def _hindrance(there: list[Replica], trouble: Trouble | None, sight: Sight) -> s
     """Why a revision that works has no replica now, though it shall have one."""
     if not sight.state.count or any(x.state is ReplicaState.ACTIVE for x in there):
         return ""
-    return next((x.reason for x in there if x.reason), "") or (trouble.message if trouble else "")
+    lost = [x.reason for x in there if x.unreachable]
+    waits_for = next((x.reason for x in there if x.reason and not x.unreachable), "")
+    return "; ".join(filter(None, (*lost, waits_for))) or (trouble.message if trouble else "")
 
 
 def _but(revision: Revision, sight: Sight) -> str:

@@ -89,7 +89,7 @@ RULES = (
     *_namespace("app.Spec.k8s_metadata", 17),
     *_namespace("settings.SecuritySettings.kubernetes_namespace", 2, _has_text),
     Rule("task.RunSpec.cluster_pool", 16, "cluster pool {}", _ONE_CLUSTER, when=_NAMED_POOL),
-    Rule("app.Spec.cluster_pool", 6, "cluster pool {}", _ONE_CLUSTER, when=_NAMED_POOL),
+    Rule("app.Spec.cluster_pool", 6, "cluster pool {}", _ONE_CLUSTER, when=_NAMED_POOL, unless=Mode.SLURM),
     Rule("app.Spec.cluster", 16, "cluster {}", _ONE_CLUSTER),
     Rule(
         "common.ClusterPoolIdentifier.name",

@@ -36,7 +36,7 @@ class JobClient:
         self._request: dict[str, Any] = {}
         self._done = asyncio.Event()
         self._background: set[asyncio.Task[None]] = set()
-        self._terminated = self._dismissed = False
+        self._terminated = self._dismissed = self._asked_to_end = False
 
     async def run(self) -> int:
         """Returns the exit code."""
@@ -65,6 +65,7 @@ class JobClient:
             except Exception as error:
                 self._give_up(f"the task cannot be started: {error!r}")
         elif message["op"] == "terminate":
+            self._asked_to_end = True
             self._terminate(f"terminating: {message['why']}", message["grace"])
         elif message["op"] == "exit":
             self._dismissed = True

@@ -19,7 +19,7 @@ from wingbeat.machine.forkserver.child import SECRETS_FOLDER
 from wingbeat.machine.forkserver.monitor import Child
 from wingbeat.machine.system import host, limits, seen
 from wingbeat.machine.system.kill import Killer
-from wingbeat.machine.system.processes import Root
+from wingbeat.machine.system.processes import ProcessTable, Root
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm.node import protocol, tunnel
 from wingbeat.slurm.node.client import JobClient
@@ -65,6 +65,8 @@ class JobSupervisor(JobClient):
             facts = {"out_of_memory": self._had_memory_kill(), "terminated": self._terminated}
             self._link.post(event="exit", exit=child.exit | facts)
         await self._deliver()
+        if self._task.gateway and self._asked_to_end:
+            return 0  # That is how a replica ends; sacct should not show a failure.
         return 1 if child is None or child.exit is None or child.exit["code"] != 0 else 0
 
     def _launch(self, request: dict[str, Any]) -> None:
@@ -181,7 +183,13 @@ class JobSupervisor(JobClient):
                 for usage in (await asyncio.to_thread(measure, self._request["marker"], [self._root()])).values():
                     cpus, spent = max(usage.cpu_seconds - spent, 0) / (now - measured), usage.cpu_seconds
                     link.tell(event="usage", cpus=cpus, memory=usage.memory)
+                if self._task.gateway:
+                    link.tell(event="ports", ports=await asyncio.to_thread(self._listening_ports))
                 measured = now
+
+    def _listening_ports(self) -> list[int]:
+        tree = ProcessTable.read(self._request["marker"]).tree(self._root())
+        return host.listening_ports(process.pid for process in tree)
 
     async def _relay_worker(self, path: str) -> None:
         """Connect the reusable worker's socket to the server, again whenever that breaks."""
