@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from . import links, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
-from .modules import LOADERS, PROGRAMS
+from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
 from .needs import resolve as resolve
 from .needs import unmet
 from .reusable.execution import NEEDS
@@ -86,8 +86,7 @@ FEATURES = {
     "training across nodes": Feature(
         (
             "flyteplugins.pytorch.task:elastic_launch",
-            "flyte._internal.runtime.convert:convert_from_native_to_error",
-            "flyte._internal.runtime.taskrunner:convert_from_native_to_error",
+            *(f"{module}:convert_from_native_to_error" for module in ERROR_CONVERTERS),
         ),
         "PyTorch tasks with several nodes fail on Slurm",
         plugin="flyteplugins-pytorch",

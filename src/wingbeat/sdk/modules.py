@@ -7,6 +7,8 @@ LOADERS = {
     "fserve": ("flyte._bin.serve", ("load_app_env", "load_pkl_app_env")),
 }
 """The SDK's functions that import the user's file, and that unpickle a notebook's code."""
+ERROR_CONVERTERS = ("flyte._internal.runtime.convert", "flyte._internal.runtime.taskrunner")
+"""The module that defines `convert_from_native_to_error`, and one that imports it by name."""
 PRELOAD = (
     "flyte",
     "flyte.errors",

@@ -42,11 +42,11 @@ def _report(**failure: Any) -> None:
         connection.recv(1)
 
 
-def _report_errors(rank: int | None) -> Callable[[BaseException], Any]:
+def _report_errors(adapter: str, rank: int | None) -> Callable[[BaseException], Any]:
     """Patch the SDK, which stores the error of rank 0 only. Returns its conversion of an error, which now reports."""
-    convert: Any = import_module("flyte._internal.runtime.convert")
-    runner: Any = import_module("flyte._internal.runtime.taskrunner")
-    original = convert.convert_from_native_to_error
+    names = runpy.run_path(adapter)["load"]("sdk.modules").ERROR_CONVERTERS
+    modules: list[Any] = [import_module(name) for name in names]
+    original = modules[0].convert_from_native_to_error
 
     def reporting(error: BaseException) -> Any:
         converted = original(error)
@@ -62,7 +62,8 @@ def _report_errors(rank: int | None) -> Callable[[BaseException], Any]:
         _report(rank=rank, error=described)
         return converted
 
-    convert.convert_from_native_to_error = runner.convert_from_native_to_error = reporting
+    for module in modules:
+        module.convert_from_native_to_error = reporting
     return reporting
 
 
@@ -124,7 +125,7 @@ def _exit(code: int) -> NoReturn:
     os._exit(code)
 
 
-def _elastic_rank(result: Path, entrypoint: Callable[..., Any], args: tuple[Any, ...]) -> None:
+def _elastic_rank(adapter: str, result: Path, entrypoint: Callable[..., Any], args: tuple[Any, ...]) -> None:
     rank = int(os.environ["RANK"])
     try:
         value = entrypoint(*args)
@@ -134,14 +135,14 @@ def _elastic_rank(result: Path, entrypoint: Callable[..., Any], args: tuple[Any,
         traceback.print_exc()
         errors = import_module("flyte.errors")
         known = isinstance(error, errors.BaseRuntimeError)
-        _report_errors(rank)(error if known else errors.CustomError.from_exception(error))
+        _report_errors(adapter, rank)(error if known else errors.CustomError.from_exception(error))
         sys.exit(1)
 
 
-def _elastic_launch(entrypoint: Callable[..., Any], *args: Any) -> dict[int, Any]:
+def _elastic_launch(adapter: str, entrypoint: Callable[..., Any], *args: Any) -> dict[int, Any]:
     with tempfile.TemporaryDirectory() as folder:
         result = Path(folder, "result")
-        if not _run_ranks(_elastic_rank, result, entrypoint, args):
+        if not _run_ranks(_elastic_rank, adapter, result, entrypoint, args):
             _exit(1)
         if os.environ["NODE_RANK"] != "0" or not result.exists():
             _exit(0)
@@ -154,14 +155,14 @@ def _pytorch(adapter: str, argv: list[str]) -> None:
         plugin: Any = import_module("flyteplugins.pytorch.task")
     except ModuleNotFoundError as error:
         sys.exit(f"wingbeat: {error}. Add it to the task's image: .with_pip_packages('flyteplugins-pytorch')")
-    plugin.elastic_launch = lambda config, entrypoint: functools.partial(_elastic_launch, entrypoint)
-    _report_errors(None)
+    plugin.elastic_launch = lambda config, entrypoint: functools.partial(_elastic_launch, adapter, entrypoint)
+    _report_errors(adapter, None)
     runpy.run_path(adapter)["main"](argv)
 
 
 def _clustered_rank(adapter: str, argv: list[str]) -> None:
     multiprocessing.set_start_method(None, force=True)  # torchrun's ranks have the default.
-    _report_errors(int(os.environ["RANK"]))
+    _report_errors(adapter, int(os.environ["RANK"]))
     runpy.run_path(adapter)["main"](argv)
 
 
