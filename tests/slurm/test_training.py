@@ -59,7 +59,8 @@ def test_training_goes_on_from_the_checkpoint_after_the_second_node_is_lost(serv
     lose(ml_cluster, node)
     (server.home / "lost").touch()
     done = server.finish(run, 200)
-    assert succeeded(done) == [weights, ["node1", "node2"], 10] and done["root"]["attempts"] == 1
+    history = f"{events(done)}\n{server.logs(run)}"
+    assert succeeded(done) == [weights, ["node1", "node2"], 10] and done["root"]["attempts"] == 1, history
     assert "system failure 1: [NodeFailure]" in events(done)
 
 
