@@ -174,8 +174,8 @@ boot() {
         exec setsid unshare --mount --uts --ipc --net --pid --cgroup --fork --mount-proc bash "$SELF" _init "$host"
     ) </dev/null &>>"$STATE/log/init-$host.log" &
     parent=$!
-    retry "$host" pgrep -P $parent
-    pid=$(pgrep -P $parent)
+    retry "$host" pgrep -P $parent -f _init  # Before that, its child may be mkdir.
+    pid=$(pgrep -P $parent -f _init)
     identity "$pid" >"$STATE/pid/$host"
     if [[ $host != head ]]; then
         on root@head ip link delete "$host" 2>/dev/null || true
