@@ -174,8 +174,9 @@ boot() {
         exec setsid unshare --mount --uts --ipc --net --pid --cgroup --fork --mount-proc bash "$SELF" _init "$host"
     ) </dev/null &>>"$STATE/log/init-$host.log" &
     parent=$!
-    retry "$host" pgrep -P $parent -f _init  # Before that, its child may be mkdir.
-    pid=$(pgrep -P $parent -f _init)
+    retry "$host" grep -x unshare "/proc/$parent/comm"  # Before that, its child may be mkdir.
+    retry "$host" pgrep -P $parent
+    pid=$(pgrep -P $parent)
     identity "$pid" >"$STATE/pid/$host"
     if [[ $host != head ]]; then
         on root@head ip link delete "$host" 2>/dev/null || true

@@ -122,7 +122,8 @@ def test_a_refusal_fails_only_its_action_at_once_with_the_reason(server, cluster
     assert memory.startswith("SlurmRefused") and "Memory specification can not be satisfied" in memory
     assert cpus.startswith("JobCannotStart") and "PartitionConfig" in cpus
     assert gpu.startswith("GpuTypeNotMapped") and "mapped: A100" in gpu
-    assert all(each.startswith("JobCannotStart") and "PartitionTimeLimit" in each for each in (overlong, pilot)), done
+    for each in (overlong, pilot):  # Slurm gives either reason for the same job.
+        assert re.match(r"JobCannotStart: .*Partition(TimeLimit|Config)\n.*--time=02:00:00", each), each
     assert fine == "10" and {each["attempts"] for each in done["actions"].values()} == {1}
     until(lambda: not cluster.jobs(), 30, cluster.jobs)
 
