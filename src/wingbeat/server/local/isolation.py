@@ -10,6 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from wingbeat.sdk.runner import ENGINES
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.config.shares import parse_paths
 from wingbeat.server.local.folder import DataFolder
@@ -53,7 +54,7 @@ def wants_sandbox(settings: Settings, folder: DataFolder) -> bool:
 def sandbox_obstacle(settings: Settings) -> str:
     """Why there can be no sandboxes with these settings on this host, and what to do; empty if there can."""
     for name in ("images", "containers"):
-        if (engine := getattr(settings, name)) in ("podman", "docker", "apptainer"):
+        if (engine := getattr(settings, name)) in ENGINES:
             return f"containers of {engine} would run outside the sandbox; leave out --{name} {engine}"
     return _host_obstacle()
 

@@ -6,6 +6,7 @@ import asyncio
 import os
 import socket
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ DELIVERY_SECONDS = 10.0
 """How long a finished job keeps its allocation for the server. Then it leaves its result in a file."""
 
 
-class JobClient:
+class JobClient(ABC):
     """`jobs` has the file that names the server. `folder` is private."""
 
     def __init__(self, jobs: Path, name: str, index: int, folder: str, elapsed: float) -> None:
@@ -38,18 +39,18 @@ class JobClient:
         self._background: set[asyncio.Task[None]] = set()
         self._terminated = self._dismissed = self._asked_to_end = False
 
+    @abstractmethod
     async def run(self) -> int:
         """Returns the exit code."""
-        raise NotImplementedError
 
-    def _launch(self, request: dict[str, Any]) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def _launch(self, request: dict[str, Any]) -> None: ...
 
-    def _terminate(self, note: str, grace: float) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def _terminate(self, note: str, grace: float) -> None: ...
 
-    def _give_up(self, why: str) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def _give_up(self, why: str) -> None: ...
 
     def _greeting(self) -> protocol.Hello:
         hello, started = self._hello, bool(self._request)

@@ -149,8 +149,7 @@ class Coordinator(JobClient):
                 self._take(node, message)
                 if number:
                     protocol.send(writer, op="received", number=number)
-                while self._link.busy:  # noqa: ASYNC110 (either an answer or a lost connection ends it)
-                    await asyncio.sleep(0.01)
+                await self._link.drain()
         if node is not None:
             self._lose(node)
         return None

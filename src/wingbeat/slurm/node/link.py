@@ -48,10 +48,10 @@ class Link:
     def seconds_alone(self) -> float:
         return 0.0 if self._writer else time.monotonic() - self._lost_at
 
-    @property
-    def busy(self) -> bool:
-        """The server is there, but behind."""
-        return self._writer is not None and self._bytes > BUSY_BYTES
+    async def drain(self) -> None:
+        """Wait while the server is there, but behind. Either its answer or a lost connection ends that."""
+        while self._writer is not None and self._bytes > BUSY_BYTES:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
     def undelivered(self) -> list[dict[str, Any]]:
         return [*sorted(self._gaps.values(), key=lambda message: message["number"]), *self._backlog]

@@ -161,8 +161,7 @@ class JobSupervisor(JobClient):
             loop.remove_reader(descriptor)
             readable.clear()
             self._task.poll()
-            while self._link.busy:  # noqa: ASYNC110 (either an answer or a lost connection ends it)
-                await asyncio.sleep(0.01)
+            await self._link.drain()
 
     async def _watch(self) -> None:
         link, measured, spent = self._link, time.monotonic(), 0.0
