@@ -127,6 +127,11 @@ class Client:
             )
         return self._sessions[lease]
 
+    async def apply(self, path: str, body: Mapping[str, Any], *, query: Mapping[str, str] | None = None) -> bytes:
+        """Server-side apply, which takes over fields that others have set. Raises ApiError and Unreachable."""
+        options = {"fieldManager": "wingbeat", "force": "true", "fieldValidation": "Strict", **(query or {})}
+        return await self.request("PATCH", path, query=options, body=body, content_type="application/apply-patch+yaml")
+
     async def request(
         self,
         method: str,

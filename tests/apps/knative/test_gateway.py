@@ -47,13 +47,13 @@ async def serving(start):
 @pytest.fixture
 def gateway_to(serving, tmp_path):
     @contextlib.asynccontextmanager
-    async def run(upstream, login=None):
+    async def run(upstream, login=None, drain=10):
         apps, port = serving.serving, free_port()
         check = admission.Admission(serving.db, apps.keys, apps.settings, login, f"127.0.0.1:{upstream}")
         server = HttpServer(Application([Authorization(check.check)]))
         try:
             async with (
-                gateway.running(tmp_path / "gateway", "127.0.0.1", port, (await server.start())[1]),
+                gateway.running(tmp_path / "gateway", "127.0.0.1", port, (await server.start())[1], drain),
                 httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}", headers={"host": HOST}, **AS_KOURIER) as client,
             ):
                 yield client
@@ -184,6 +184,32 @@ async def test_known_apps_are_served_and_stay_protected_while_the_database_is_do
             patch.setattr(serving.db, "read", unavailable)
             responses = [await client.get("/", headers=each) for each in (key, {}, {"host": "other.example.org"})]
         assert [each.status_code for each in responses] == [200, 401, 503]
+
+
+@pytest.mark.parametrize(("drain", "finishes"), [(60, True), (0.1, False)])
+async def test_a_stopping_gateway_finishes_its_requests_up_to_a_limit(serving, make, gateway_to, drain, finishes):
+    arrived, respond = asyncio.Event(), asyncio.Event()
+
+    async def app(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        arrived.set()
+        await respond.wait()
+        writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+        writer.close()
+
+    await serving.deploy("web", make.spec(security_context=ANONYMOUS))
+    async with (
+        await asyncio.start_server(app, "127.0.0.1", 0) as upstream,
+        httpx.AsyncClient(headers={"host": HOST}, **AS_KOURIER) as caller,
+    ):
+        async with gateway_to(upstream.sockets[0].getsockname()[1], drain=drain) as client:
+            call = asyncio.create_task(caller.get(client.base_url))
+            await arrived.wait()
+            if finishes:
+                asyncio.get_running_loop().call_later(1, respond.set)
+        respond.set()
+        (result,) = await asyncio.gather(call, return_exceptions=True)
+    assert (getattr(result, "status_code", None) == 200) is finishes
 
 
 async def test_an_address_outlasts_its_dns_server(monkeypatch):

@@ -35,8 +35,11 @@ _STRIPPED = f"{RESERVED}|{PROTOCOL}|x-envoy-.*"
 
 
 @contextlib.asynccontextmanager
-async def running(folder: Path, host: str, port: int, check_port: int) -> AsyncIterator[None]:
-    """Serve `host:port`, with the check on the loopback port `check_port`. Raises DataPlaneUnavailable."""
+async def running(
+    folder: Path, host: str, port: int, check_port: int, drain_seconds: float = DRAIN_SECONDS
+) -> AsyncIterator[None]:
+    """Serve `host:port`, with the check on the loopback port `check_port`. At the end, requests in progress get
+    `drain_seconds` to finish. Raises DataPlaneUnavailable."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     address = str((await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM))[0][4][0])
     with tempfile.TemporaryDirectory(prefix="wingbeat-") as sockets:
@@ -51,16 +54,25 @@ async def running(folder: Path, host: str, port: int, check_port: int) -> AsyncI
                 yield
             finally:
                 await cancel(keeper)
-                await _drain(envoy)
+                await _drain(envoy, drain_seconds)
         finally:
             await envoy.end()
 
 
-async def _drain(envoy: EnvoyProcess) -> None:
-    with contextlib.suppress(AdminError, TimeoutError):
-        async with asyncio.timeout(DRAIN_SECONDS):
-            while (await envoy.admin.statistics()).get(f"http.gateway.{_ACTIVE}", "0") != "0":  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
+async def _drain(envoy: EnvoyProcess, seconds: float) -> None:
+    async def active() -> int:
+        return int((await envoy.admin.statistics()).get(f"http.gateway.{_ACTIVE}", "0"))
+
+    with contextlib.suppress(AdminError):
+        if left := await active():
+            log.info("waiting for requests to apps", requests=left, seconds=seconds)
+        try:
+            async with asyncio.timeout(seconds):
+                while left := await active():  # noqa: ASYNC110
+                    await asyncio.sleep(0.1)
+        except TimeoutError:
+            if left:
+                log.warning("closing requests to apps that outlasted --apps-drain-timeout", requests=left)
 
 
 def bootstrap(address: str, port: int, check_port: int, admin: Path) -> Json:

@@ -15,13 +15,14 @@ import msgspec
 
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.knative import objects
+from wingbeat.apps.knative.certificates import INGRESSES as INGRESSES
+from wingbeat.apps.knative.certificates import copy_name
 from wingbeat.apps.knative.objects import KOURIER, SERVICES, Object
 from wingbeat.apps.knative.template import Json
 from wingbeat.control.rpc.errors import InvalidRequest
-from wingbeat.kubernetes import ApiError, Client, ObjectCache, Resource, Unreachable
+from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
 from wingbeat.kubernetes.client import MERGE
 
-INGRESSES = Resource("networking.internal.knative.dev", "v1alpha1", "ingresses")
 LABEL = "wingbeat.dev/ingress-of"
 """The name of the app's Service."""
 PREFIX = "app."
@@ -35,7 +36,7 @@ CONFLICT_RETRIES = 8
 class Gateway(msgspec.Struct, frozen=True):
     base_domain: str
     tls_secret: str = ""
-    """With a certificate, Kourier terminates TLS and redirects plain HTTP."""
+    """With a certificate, Kourier terminates TLS and redirects plain HTTP. `CertificateCopies` must run."""
     namespace: str = ""
     """The gateway's own, if the apps are in another. Knative wants an Ingress beside its backend."""
     alias_key: bytes = b""
@@ -62,7 +63,7 @@ class Gateway(msgspec.Struct, frozen=True):
 
     def spec(self, host: str, namespace: str) -> Json:
         backend = {"serviceName": GATEWAY_SERVICE, "serviceNamespace": namespace, "servicePort": 80, "percent": 100}
-        tls = [{"hosts": [host], "secretName": self.tls_secret, "secretNamespace": namespace}]
+        tls = [{"hosts": [host], "secretName": copy_name(host), "secretNamespace": namespace}]
         path = {"splits": [backend], **({"appendHeaders": {MOVED: "true"}} if self.namespace else {})}
         return {
             "rules": [{"hosts": [host], "visibility": "ExternalIP", "http": {"paths": [path]}}],

@@ -398,6 +398,9 @@ class ServeFields:
         0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."
     )
     apps_tls_secret: str = Field("", description="TLS Secret with which Kourier serves the gateway's host names.")
+    apps_drain_timeout: Seconds = Field(
+        10.0, description="Time that a stopping server gives the gateway's requests and streams to finish."
+    )
     apps_upstream: str = Field(
         "", description="HOST:PORT of Kourier's internal listener. Default: each app's cluster-local name."
     )

@@ -63,10 +63,10 @@ async def app_listeners(
             check = HttpServer(Application([Authorization(admission.check)]))
             _, check_port = await check.start()
             stack.push_async_callback(check.stop)
-            folder = settings.data_dir / "apps" / "gateway"
+            folder, drain = settings.data_dir / "apps" / "gateway", settings.apps_drain_timeout
             try:
                 await stack.enter_async_context(
-                    gateway.running(folder, settings.host, settings.apps_gateway_port, check_port)
+                    gateway.running(folder, settings.host, settings.apps_gateway_port, check_port, drain)
                 )
             except DataPlaneUnavailable as error:
                 raise NotInstalled(f"the app gateway cannot serve port {settings.apps_gateway_port}: {error}") from None

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from functools import partial
 from typing import Any
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.editors import editor_key
+from wingbeat.apps.knative.certificates import CertificateCopies
 from wingbeat.apps.knative.editors import expose
 from wingbeat.apps.knative.ingress import Gateway
 from wingbeat.apps.service import AppServing
@@ -65,6 +67,8 @@ class _OnKubernetes(Assembly):
             await ensure_keys(self.client, self.settings.namespace, self.settings.data_dir, auth=self.settings.auth)
             self.settings.check_auth_not_forgotten()
         await self.open_data()
+        # The gateway may drain for minutes. Everything else that works in the background stops before it.
+        self._app_listeners = await self._stack.enter_async_context(contextlib.AsyncExitStack())
         self.run_logs = self.job_logs = JobLogs(self.storage)
 
     async def _refuse_conflict(self, *, wait: bool) -> None:
@@ -110,12 +114,16 @@ class _OnKubernetes(Assembly):
             signing_key=self.signing_key,
             projects=self.projects,
         )
-        await self._stack.enter_async_context(
+        await self._app_listeners.enter_async_context(
             app_listeners(self.settings, self.database, apps, self.access, self.editors)
         )
         if self.settings.apps_gateway_port:
             gateway = Gateway(apps.settings.addresses.base_domain, self.settings.apps_tls_secret)
             self.expose_editor = partial(expose, self.client, self.settings.namespace, gateway)
+        if secret := self.settings.apps_tls_secret:
+            copies = CertificateCopies(self.client, self.settings.namespace, secret, lambda: self.supervisor.leading)
+            self.background("Knative watch", copies.ingresses.run)
+            self.background("certificate copies", copies.run)
         return apps
 
     async def wait(self, stop: asyncio.Event) -> None:

@@ -1,0 +1,64 @@
+"""Each host name behind the gateway has its own copy of the apps' certificate."""
+
+import asyncio
+import base64
+import json
+
+import pytest
+
+from wingbeat.apps.knative import certificates
+from wingbeat.apps.knative.certificates import INGRESSES, SECRETS, CertificateCopies
+from wingbeat.apps.knative.ingress import Gateway
+from wingbeat.kubernetes import ApiError
+from wingbeat.kubernetes.client import MERGE
+from wingbeat.supervisor import cancel
+
+pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(120)]
+HOSTS = ("web.apps.test", "shop.example.org", f"{'a' * 63}.{'b' * 63}.{'c' * 63}.{'d' * 50}.test")
+
+
+def pair(text):
+    return dict.fromkeys(("tls.crt", "tls.key"), base64.b64encode(text.encode()).decode())
+
+
+async def test_copies_follow_their_ingresses_and_a_renewal(knative_resources, client, namespace, monkeypatch):
+    monkeypatch.setattr(certificates, "RENEWAL_SECONDS", 0.1)
+    monkeypatch.setattr(certificates, "RETRY_SECONDS", 0.1)
+    gateway, owners = Gateway("apps.test", "apps-tls"), {}
+    for host in HOSTS:
+        body = {"apiVersion": INGRESSES.api_version, "kind": "Ingress", "metadata": {"name": f"app.{host}"}}
+        spec = gateway.spec(host, namespace)
+        created = json.loads(await client.request("POST", INGRESSES.path(namespace), body=body | {"spec": spec}))
+        owners[spec["tls"][0]["secretName"]] = created["metadata"]["uid"]
+    assert len(owners) == len(HOSTS), "Kourier would merge the hosts of one Secret into one filter chain"
+
+    async def copied(name, text):
+        while True:
+            try:
+                found = json.loads(await client.request("GET", SECRETS.path(namespace, name)))
+                if found["data"] == pair(text):
+                    return found["metadata"]["ownerReferences"][0]["uid"]
+            except ApiError as error:
+                assert error.status == 404
+            await asyncio.sleep(0.05)
+
+    copies = CertificateCopies(client, namespace, "apps-tls", lambda: True)
+    tasks = [asyncio.create_task(copies.ingresses.run()), asyncio.create_task(copies.run())]
+    try:
+        await copies.ingresses.synced.wait()
+        original = {"metadata": {"name": "apps-tls"}, "type": "kubernetes.io/tls", "data": pair("first")}
+        await client.request("POST", SECRETS.path(namespace), body=original)
+        assert {name: await copied(name, "first") for name in owners} == owners
+        path = SECRETS.path(namespace, "apps-tls")
+        await client.request("PATCH", path, body={"data": pair("renewed")}, content_type=MERGE)
+        assert {name: await copied(name, "renewed") for name in owners} == owners
+
+        name = next(iter(owners))
+        await client.request("DELETE", SECRETS.path(namespace, name))
+        status = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+        await client.request(
+            "PATCH", INGRESSES.path(namespace, f"app.{HOSTS[0]}/status"), body=status, content_type=MERGE
+        )
+        assert await copied(name, "renewed") == owners[name]
+    finally:
+        await cancel(*tasks)
