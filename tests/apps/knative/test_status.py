@@ -1,11 +1,14 @@
 """The status of a new revision while Knative has not given up on it."""
 
+import datetime as dt
 import json
 
 import pytest
 
-from wingbeat.apps.backend import AppId, RevisionPhase
+from wingbeat.apps.backend import AppId, ReplicaState, RevisionPhase
+from wingbeat.apps.conditions import extend, judge
 from wingbeat.apps.knative import objects, sight
+from wingbeat.apps.overview import state_of
 from wingbeat.plugins.pod import decode_pod
 
 CRASH = {"terminated": {"exitCode": 1, "message": "No module named 'pandas'\n"}}
@@ -43,3 +46,26 @@ def test_a_running_replica_that_is_not_ready_points_at_its_port():
 def test_waiting_for_a_node_is_no_failure():
     found = status(ready="False", reason="Unschedulable", message="Insufficient cpu")
     assert found == (RevisionPhase.DEPLOYING, "Insufficient cpu")
+
+
+@pytest.mark.parametrize(("healthy", "state"), [(0, "starting"), (1, "running")])
+def test_a_replica_on_a_lost_node_is_not_counted_and_its_node_is_named(healthy, state):
+    def decoded(decode, **body):
+        return decode(json.dumps({"metadata": NUMBERED, **body}).encode())
+
+    def replica(ready):
+        containers = [{"name": "app", "ready": True, "state": {"running": {}}}]
+        status = {
+            "phase": "Running",
+            "containerStatuses": containers,
+            "conditions": [{"type": "Ready", "status": ready}],
+        }
+        return decoded(decode_pod, spec={"nodeName": "node2"}, status=status)
+
+    conditions = [{"type": each, "status": "True"} for each in ("Ready", "RoutesReady", "ConfigurationsReady")]
+    ready = decoded(objects.decode, status={"conditions": conditions})
+    app = AppId("local", "shop", "development", "web")
+    seen = sight.see(app, ready, [ready], [replica("False"), *[replica("True")] * healthy])
+    assert sum(each.state is ReplicaState.ACTIVE for each in seen.replicas) == healthy
+    (last,) = extend([], judge(app, True, 1, seen), dt.datetime.now(dt.UTC), revision=1, deployment_id="")
+    assert (state_of(last), last.note) == (state, "node node2 of pod web is unreachable")

@@ -341,7 +341,8 @@ class KnativeBackend:
         waiting, notes = self.addresses.problems(app, name)
         if notes and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
             phase = RevisionPhase.DEPLOYING if waiting else RevisionPhase.READY
-            newest = msgspec.structs.replace(seen.revisions[-1], phase=phase, message="; ".join(notes))
+            message = "; ".join(filter(None, (seen.revisions[-1].message, *notes)))
+            newest = msgspec.structs.replace(seen.revisions[-1], phase=phase, message=message)
             seen = msgspec.structs.replace(seen, revisions=(*seen.revisions[:-1], newest))
         if refused is not None:
             others = tuple(each for each in seen.revisions if each.number != refused.number)

@@ -14,6 +14,7 @@ from wingbeat.apps.backend import (
 )
 from wingbeat.apps.knative.objects import NUMBER, VISIBILITY, Object
 from wingbeat.plugins.pod import Condition, Pod
+from wingbeat.plugins.pod.nodes import node_lost, unreachable
 
 PROXY = "queue-proxy"
 """Knative's own container in each pod."""
@@ -63,7 +64,10 @@ def _newest(service: Object, revision: Object, pods: list[Pod]) -> RevisionStatu
         # It has to be reached too.
         route = service.status.condition("RoutesReady")
         if service.settled and route.status == "True":
-            return RevisionStatus(number=number, phase=RevisionPhase.READY)
+            lost = "; ".join(unreachable(pod) for pod in pods if node_lost(pod) and not pod.metadata.deletion_timestamp)
+            down = lost and all(_state(pod)[0] is not ReplicaState.ACTIVE for pod in pods)
+            phase = RevisionPhase.DEPLOYING if down else RevisionPhase.READY
+            return RevisionStatus(number=number, phase=phase, message=lost)
         failed = service.settled and route.status == "False"
         phase = RevisionPhase.FAILED if failed else RevisionPhase.DEPLOYING
         return RevisionStatus(number=number, phase=phase, reason=route.reason, message=route.message)
@@ -126,6 +130,8 @@ def _state(pod: Pod) -> tuple[ReplicaState, str]:
     own = [each for each in status.container_statuses if each.name != PROXY]
     if pod.metadata.deletion_timestamp is not None:
         return ReplicaState.DRAINING, ""
+    if node_lost(pod):  # Only its kubelet would update the containers' status.
+        return ReplicaState.FAILED, unreachable(pod)
     if status.phase == "Succeeded":
         return ReplicaState.STOPPED, "its containers have terminated"
     if status.phase == "Failed":
