@@ -60,7 +60,7 @@ spec:
           type: RuntimeDefault
         runAsUser: 65532
         fsGroup: 65532
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 40
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
@@ -105,6 +105,8 @@ spec:
           value: 'true'
         - name: WINGBEAT_APPS_GATEWAY_PORT
           value: '8093'
+        - name: WINGBEAT_APPS_DRAIN_TIMEOUT
+          value: '10'
         - name: WINGBEAT_APPS_AUTH_PORT
           value: '8092'
         - name: WINGBEAT_DATABASE

@@ -26,7 +26,13 @@ CASES = {
     "builds": {
         "registry": "r.example/w",
         "registrySecret": "login",
-        "builds": {"image": "b:1", "existingNamespace": "default"},
+        "builds": {
+            "image": "b:1",
+            "existingNamespace": "default",
+            "podLabels": {"azure.workload.identity/use": "true"},
+            "securityContext": {"capabilities": {"drop": ["MKNOD"]}, "seccompProfile": {"type": "RuntimeDefault"}},
+        },
+        "pods": {"Default-CPUs": "1", "gpu-resource-name": "a/b", "send-object-events": True},
     },
     "projects": {
         "appsUrl": "https://apps.example.com",
@@ -38,6 +44,7 @@ CASES = {
             "overrides": {"ml": {"namespace": "ml"}},
         },
     },
+    "flyte's file": {"pods": {"plugins": {"k8s": {"default-cpus": 1}}, "other": {}}, "appsDrainSeconds": 0},
     "own namespaces": {"projects": {"enabled": True, "create": False}},
     "default": {},
     "open": {"auth": False, "crd": True, "databaseActions": False, "networkPolicy": {"enabled": False}, "replicas": 0},
@@ -127,6 +134,7 @@ def test_helm_and_the_cli_print_the_same_valid_objects(case, tmp_path, api_serve
         ({"ingress": {"enabled": True}}, "ingress.host"),
         ({"publicUrl": "http://a.test"}, "https://"),
         ({"settings": {"keep_run": "1d"}}, "keep_run"),
+        ({"pods": {"default-cpu": "500m"}}, "default-cpu"),
         ({"settings": {"allow_host": "a"}}, "allow_host"),
     ],
 )
@@ -158,6 +166,29 @@ def test_helm_refuses_an_upgrade_that_kourier_would_turn_into_an_outage(api_serv
         upgrade(f"wingbeat.{namespace}")
     assert "wingbeat-apps" in upgrade(f"wingbeat.{namespace}", allow="true")
     assert "wingbeat-apps" in upgrade(f"wingbeat.{namespace}-other")
+
+
+@pytest.mark.parametrize(
+    ("values", "seconds"),
+    [({}, 10), ({"databaseSecret": "db"}, 600), ({"databaseSecret": "db", "appsDrainSeconds": 0}, 0)],
+)
+def test_a_pod_outlives_the_drain_of_its_gateway(values, seconds):
+    found = objects(helm("template", values=BASE | {"appsUrl": "https://apps.test"} | values))
+    pod = found["Deployment", "wingbeat"]["spec"]["template"]["spec"]
+    assert {"name": "WINGBEAT_APPS_DRAIN_TIMEOUT", "value": str(seconds)} in pod["containers"][0]["env"]
+    assert pod["terminationGracePeriodSeconds"] == seconds + 30
+
+
+@pytest.mark.parametrize(
+    ("given", "added"), [({}, ["SETFCAP"]), ({"capabilities": {"add": ["SYS_ADMIN"]}}, ["SYS_ADMIN"])]
+)
+def test_build_pods_have_what_cri_o_omits_and_can_be_adapted(given, added):
+    builds = {"image": "b:1", "securityContext": given, "podLabels": {"a": "b"}}
+    found = objects(helm("template", values=BASE | {"registry": "r.example/w", "builds": builds}))
+    template = found["PodTemplate", "wingbeat-builder"]["template"]
+    context = template["spec"]["containers"][0]["securityContext"]
+    assert (context["capabilities"], context["runAsUser"]) == ({"add": added}, 0)
+    assert context["seccompProfile"] == {"type": "Unconfined"} and template["metadata"]["labels"] == {"a": "b"}
 
 
 def pod_and_task_settings(values):

@@ -130,6 +130,10 @@ builds:
   nodeSelector: {}
   tolerations: []
   runtimeClassName: ""
+  # Merged into the build container's, such as further capabilities.
+  securityContext: {}
+  # Such as the label for AKS workload identity.
+  podLabels: {}
 # serve: a namespace per project.
 projects:
   enabled: false
@@ -152,3 +156,5 @@ projects:
   objects: []
   # By project: `namespace`, `quota` and `objects`.
   overrides: {}
+# serve: how long a stopping replica finishes apps' requests. Default: 600, or 10 with SQLite.
+appsDrainSeconds: null

@@ -37,6 +37,9 @@ metadata:
     app: {{ toJson $name }}
 template:
   metadata:
+    {{- if .Values.builds.podLabels }}
+    labels: {{ toJson .Values.builds.podLabels }}
+    {{- end }}
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
   spec:
@@ -60,12 +63,7 @@ template:
         env: {{ toJson .Values.builds.env }}
         {{- end }}
         resources: {{ toJson .Values.builds.resources }}
-        securityContext:
-          runAsUser: 0
-          seccompProfile:
-            type: "Unconfined"
-          appArmorProfile:
-            type: "Unconfined"
+        securityContext: {{ toJson (mergeOverwrite (dict "runAsUser" 0 "seccompProfile" (dict "type" "Unconfined") "appArmorProfile" (dict "type" "Unconfined") "capabilities" (dict "add" (list "SETFCAP"))) (or .Values.builds.securityContext (dict ))) }}
         terminationMessagePolicy: "FallbackToLogsOnError"
         volumeMounts:
           - name: "layers"

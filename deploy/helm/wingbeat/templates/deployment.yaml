@@ -17,6 +17,7 @@
 {{- $projectsFile := (ternary "" (toRawJson .Values.projects) (not $projects)) }}
 {{- $certificate := (and (and $auth (not .Values.ingress.enabled)) .Values.tlsSecret) }}
 {{- $databaseFile := (and (and $serve .Values.databaseSecret) (not (contains "\"name\":\"WINGBEAT_DATABASE\"" (toRawJson .Values.env)))) }}
+{{- $drain := (int (ternary .Values.appsDrainSeconds (ternary 600 10 (not $disk)) (not (eq (toRawJson .Values.appsDrainSeconds) "null")))) }}
 {{- $env := (toRawJson .Values.env) }}
 {{- $ingressUrl := (ternary "" (printf "https://%s" .Values.ingress.host) (not .Values.ingress.enabled)) }}
 {{- $endpoint := (or .Values.endpoint (ternary "" (printf "http://wingbeat.%s:8090" .Release.Namespace) (not $serve))) }}
@@ -90,7 +91,7 @@ spec:
       serviceAccountName: {{ toJson $name }}
       enableServiceLinks: false
       securityContext: {{ toJson (mergeOverwrite (dict "fsGroupChangePolicy" "OnRootMismatch") (mergeOverwrite (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) (ternary .Values.podSecurityContext (dict "runAsUser" 65532 "fsGroup" 65532) (not (eq (toRawJson .Values.podSecurityContext) "null"))))) }}
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ toJson (add 30 (ternary 0 $drain (not $gateway))) }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: "kubernetes.io/hostname"
@@ -304,6 +305,12 @@ spec:
             {{- if $gateway }}
             - name: "WINGBEAT_APPS_GATEWAY_PORT"
               value: "8093"
+            {{- end }}
+            {{- end }}
+            {{- if (not (contains "\"name\":\"WINGBEAT_APPS_DRAIN_TIMEOUT\"" $env)) }}
+            {{- if $gateway }}
+            - name: "WINGBEAT_APPS_DRAIN_TIMEOUT"
+              value: {{ toJson (printf "%d" $drain) }}
             {{- end }}
             {{- end }}
             {{- if (not (contains "\"name\":\"WINGBEAT_APPS_AUTH_PORT\"" $env)) }}

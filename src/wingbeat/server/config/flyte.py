@@ -12,7 +12,7 @@ import msgspec
 import yaml  # type: ignore[import-untyped]
 
 from wingbeat.plugins.pod.settings import PodSettings
-from wingbeat.server.config.pod_file import PodFile, mapping, merged, seconds
+from wingbeat.server.config.pod_file import PodFile, known_keys, mapping, merged, seconds
 from wingbeat.server.config.quantities import parse_addresses, parse_links
 from wingbeat.text import read_text
 
@@ -83,6 +83,12 @@ def _parse(text: str, name: str) -> list[Document]:
 def convert(documents: list[Document], source: str, pods: Path | None) -> Imported:
     """Flyte's `documents`, overridden by the file `pods`. Of Flyte's sections, that file only sets those for pods."""
     return _convert(documents, source, read(pods, "pod settings") if pods else [], str(pods or ""))
+
+
+def pods_schema() -> Document:
+    """The part of `check_pods` that Helm can do: a mapping is a Flyte file, a manifest, or has only known keys."""
+    foreign = [{"required": [key]} for key in sorted({*_SECTIONS, "kind"})]
+    return {"if": {"anyOf": foreign}, "else": {"propertyNames": {"pattern": f"(?i)^({'|'.join(known_keys())})$"}}}
 
 
 def check_pods(value: Document | str | None) -> None:

@@ -12,13 +12,20 @@ from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.settings import ACCELERATORS, PodSettings
 from wingbeat.server.config.quantities import parse_seconds
 
+_FLYTE_KEYS = "default-pod-template-resync|send-object-events|update-base-backoff-duration|update-backoff-retries"
 _FLYTE_ONLY = re.compile(
-    r"default-pod-template-resync|send-object-events|update-base-backoff-duration|update-backoff-retries"
-    r"|co-pilot\.(name|default-(in|out)put-path|(in|out)put-vol-name|start-timeout|storage.*)"
+    _FLYTE_KEYS + r"|co-pilot\.(name|default-(in|out)put-path|(in|out)put-vol-name|start-timeout|storage.*)"
     r"|accelerator-classes\.\w+\.(pod-template|unpartitioned-.*)"
 )
 _RENAMED = {"delete-resource-on-finalize": "delete-finished-pods", "accelerator-device-classes": "accelerator-classes"}
+_GPU, _EXTENDED = "gpu-resource-name", "add-tolerations-for-extended-resources"
 _QUANTITIES = re.compile(r"default-(cpus|memory)|co-pilot\.(cpu|memory)|limits\..+")
+
+
+def known_keys() -> list[str]:
+    """The top-level keys that `PodFile.add` accepts in our own files, in any letter case."""
+    own = (field.encode_name for field in msgspec.structs.fields(PodSettings))
+    return sorted({*own, *_RENAMED, _GPU, _EXTENDED, *_FLYTE_KEYS.split("|")})
 
 
 def seconds(value: Any) -> float:
@@ -68,11 +75,10 @@ class PodFile:
     def _translate(self, section: Any) -> dict[str, Any]:
         values = {_RENAMED.get(key.lower(), key.lower()): each for key, each in mapping(section).items()}
         classes = {name.upper(): each for name, each in mapping(values.pop("accelerator-classes", None)).items()}
-        if name := values.pop("gpu-resource-name", ""):
+        if name := values.pop(_GPU, ""):
             classes = merged({"NVIDIA_GPU": {"resource-name": name}}, classes)
         tolerations = mapping(values.pop("resource-tolerations", None))
-        extended = "add-tolerations-for-extended-resources"
-        for name in self._convert(values.pop(extended, None) or [], list[str], extended) or ():
+        for name in self._convert(values.pop(_EXTENDED, None) or [], list[str], _EXTENDED) or ():
             toleration = {"key": name, "operator": "Exists", "effect": "NoSchedule"}
             tolerations[name] = [*(tolerations.get(name) or ()), toleration]
         copilot = mapping(values.pop("co-pilot", None))

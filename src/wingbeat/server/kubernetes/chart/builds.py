@@ -6,10 +6,18 @@ from typing import Any
 
 from wingbeat.server.kubernetes.chart.common import BUILD_NAMESPACE, resource
 from wingbeat.server.kubernetes.chart.rbac import BUILD_RULES, grant, policy_rules
-from wingbeat.server.kubernetes.chart.template import Each, When, optional, value
+from wingbeat.server.kubernetes.chart.template import Each, When, call, optional, value
 
 BUILDER = "wingbeat-builder"
-_UNCONFINED = {"type": "Unconfined"}
+_UNCONFINED = call("dict", "type", "Unconfined")
+_SECURITY = call(
+    "dict",
+    *("runAsUser", 0),
+    # Buildah mounts layers in a user namespace of its own, which the default profiles forbid.
+    *("seccompProfile", _UNCONFINED, "appArmorProfile", _UNCONFINED),
+    # Mapping root into that namespace needs it, and CRI-O does not grant it by default.
+    *("capabilities", call("dict", "add", call("list", "SETFCAP"))),
+)
 
 
 def builds() -> list[Any]:
@@ -19,8 +27,7 @@ def builds() -> list[Any]:
         "image": value("builds.image"),
         "env": optional("builds.env"),
         "resources": value("builds.resources"),
-        # Buildah mounts layers in a user namespace of its own, which the default profiles forbid.
-        "securityContext": {"runAsUser": 0, "seccompProfile": _UNCONFINED, "appArmorProfile": _UNCONFINED},
+        "securityContext": call("mergeOverwrite", _SECURITY, value("builds.securityContext") | call("dict")),
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "volumeMounts": [{"name": "layers", "mountPath": "/var/lib/containers"}, Each(value("builds.volumeMounts"))],
     }
@@ -33,7 +40,10 @@ def builds() -> list[Any]:
         "containers": [container],
         "volumes": [{"name": "layers", "emptyDir": {}}, Each(value("builds.volumes"))],
     }
-    metadata = {"annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}}
+    metadata = {
+        "labels": optional("builds.podLabels"),
+        "annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"},
+    }
     level = {"pod-security.kubernetes.io/enforce": "privileged"}
     objects = [
         When(

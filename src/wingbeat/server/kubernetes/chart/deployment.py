@@ -73,6 +73,9 @@ _DATABASE_FOLDER = "/etc/wingbeat-database"
 _OWN_DATABASE = call("contains", '"name":"WINGBEAT_DATABASE"', call("toRawJson", value("env")))
 _DATABASE_FILE = let("databaseFile", SERVE & value("databaseSecret") & ~_OWN_DATABASE)
 """Unlike a variable, a mounted Secret follows a rotated password."""
+_DRAIN_UNSET = call("eq", call("toRawJson", value("appsDrainSeconds")), "null")
+_DRAIN = let("drain", call("int", choose(_DRAIN_UNSET, choose(DISK, 10, 600), value("appsDrainSeconds"))))
+"""600 is Knative's default limit for a request. With a disk, the next pod cannot start before this one has ended."""
 
 
 def _variable(name: str, content: Any, condition: Expr | None = None) -> Any:
@@ -122,6 +125,7 @@ def _built_in_variables() -> list[Any]:
         _variable("TLS_KEY", f"{_TLS_FOLDER}/tls.key", _CERTIFICATE),
         _variable("METRICS_PORT", str(HEALTH_PORT), SERVE & MONITORING),
         _variable("APPS_GATEWAY_PORT", str(GATEWAY_PORT), GATEWAY),
+        _variable("APPS_DRAIN_TIMEOUT", text("%d", _DRAIN), GATEWAY),
         _variable("APPS_AUTH_PORT", str(APPS_AUTH_PORT), APPS_AUTH),
         When(SERVE, {"name": "WINGBEAT_DATABASE", "valueFrom": {"secretKeyRef": database}}),
     ]
@@ -205,7 +209,7 @@ def deployment() -> list[Any]:
             call("dict", "fsGroupChangePolicy", "OnRootMismatch"),
             _pod_security("runAsUser", _USER, "fsGroup", _USER),
         ),
-        "terminationGracePeriodSeconds": 30,
+        "terminationGracePeriodSeconds": call("add", 30, choose(GATEWAY, _DRAIN, 0)),
         # Counting the pods that a rollout replaces would leave all new ones on one node.
         "topologySpreadConstraints": [{**spread, "labelSelector": selector, "matchLabelKeys": ["pod-template-hash"]}],
         **{

@@ -43,6 +43,12 @@ class Each:
     items: Expr
 
 
+def _merge_overwrite(first: Any, second: Any) -> Any:
+    if not (isinstance(first, dict) and isinstance(second, dict)):
+        return second
+    return first | {key: _merge_overwrite(first.get(key), each) for key, each in second.items()}
+
+
 _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "and": lambda a, b: a and b,
     "or": lambda a, b: a or b,
@@ -50,6 +56,8 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "eq": lambda a, b: a == b,
     "gt": lambda a, b: a > b,
     "int": int,
+    "add": lambda a, b: a + b,
+    "list": lambda *parts: list(parts),
     "ternary": lambda yes, no, condition: yes if condition else no,
     "printf": lambda pattern, *parts: pattern % parts,
     "join": str.join,
@@ -58,7 +66,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "contains": lambda part, a: part in a,
     "dict": lambda *parts: dict(zip(parts[::2], parts[1::2], strict=True)),
     "merge": lambda first, second: second | first,
-    "mergeOverwrite": lambda first, second: first | second,
+    "mergeOverwrite": _merge_overwrite,
     'kindIs "string"': lambda a: isinstance(a, str),
     "toRawJson": lambda a: json.dumps(a, sort_keys=True, separators=(",", ":"), ensure_ascii=False),
     "sha256sum": lambda a: hashlib.sha256(a.encode()).hexdigest(),

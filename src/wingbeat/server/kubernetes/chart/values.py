@@ -90,6 +90,8 @@ class Builds(_Section, frozen=True):
     node_selector: Strings = {}
     tolerations: list[Json] = []
     runtime_class_name: Name = ""
+    security_context: Annotated[Json, _doc("Merged into the build container's, such as further capabilities.")] = {}
+    pod_labels: Annotated[Strings, _doc("Such as the label for AKS workload identity.")] = {}
 
 
 class Project(_Section, frozen=True, omit_defaults=True):
@@ -194,3 +196,7 @@ class Values(_Section, frozen=True):
     registry_secret: Annotated[Name, _doc("serve: a docker-registry Secret, to push and pull them.")] = ""
     builds: Annotated[Builds, _doc("serve: the pods that build them.")] = msgspec.field(default_factory=Builds)
     projects: Annotated[Projects, _doc("serve: a namespace per project.")] = msgspec.field(default_factory=Projects)
+    apps_drain_seconds: Annotated[
+        Annotated[int, Meta(ge=0)] | None,
+        _doc("serve: how long a stopping replica finishes apps' requests. Default: 600, or 10 with SQLite."),
+    ] = None
