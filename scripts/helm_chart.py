@@ -10,6 +10,8 @@ import msgspec
 import yaml
 
 from wingbeat import __version__
+from wingbeat.cli.install import ADD_ADMIN
+from wingbeat.server.config.flyte import pods_schema
 from wingbeat.server.kubernetes.chart.common import let
 from wingbeat.server.kubernetes.chart.deployment import free_settings
 from wingbeat.server.kubernetes.chart.render import REFUSED, templates
@@ -37,9 +39,7 @@ Once Wingbeat has the lease it keeps it, even if you uninstall this release. To 
 {{- else if .Values.auth }}
 Create the first user:
 
-  kubectl exec -n {{ $ns }} deployment/wingbeat -- sh -c 'cd /tmp &&
-    wingbeat users add admin --role admin --endpoint http://127.0.0.1:8090 >&2 &&
-    tar -c --remove-files wingbeat-admin' | tar -x
+  kubectl exec -n {{ $ns }} deployment/wingbeat -- sh -c 'ADD_ADMIN' | tar -x
   source wingbeat-admin/activate
 {{- if not (or .Values.ingress.enabled .Values.publicUrl) }}
 
@@ -99,6 +99,7 @@ def _schema() -> dict[str, Any]:
     root = definitions.pop("Values")
     root["properties"]["global"] = {"type": "object"}  # Helm passes it to every subchart.
     root["properties"]["settings"]["propertyNames"] = {"enum": sorted(free_settings())}
+    root["properties"]["pods"] |= pods_schema()
     return {**root, "definitions": definitions}
 
 
@@ -113,6 +114,6 @@ def files() -> dict[str, str]:
         "Chart.yaml": yaml.safe_dump(CHART, sort_keys=False),
         "values.yaml": "\n".join([f"# {NOTICE}", "", *_values(Values()), ""]),
         "values.schema.json": json.dumps(_schema(), indent=2) + "\n",
-        "templates/NOTES.txt": NOTES,
+        "templates/NOTES.txt": NOTES.replace("ADD_ADMIN", ADD_ADMIN.replace("&& ", "&&\n    ")),
         **{f"templates/{name}.yaml": f"{{{{- /* {NOTICE} */}}}}\n{source}\n" for name, source in sources.items()},
     }

@@ -7,11 +7,11 @@ from typing import Any
 import click
 
 from wingbeat.cli.cluster import cluster_settings
-from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import setting_options
+from wingbeat.cli.start_errors import ClusterCommand
 
 
-@click.command(cls=GroupedOptions)
+@click.command(cls=ClusterCommand)
 @setting_options(command="controller")
 def controller(**values: Any) -> None:
     """Reconcile the TaskActions of a Kubernetes cluster, replacing Flyte's executor."""

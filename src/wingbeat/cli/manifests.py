@@ -58,11 +58,9 @@ def manifests(
     """Print the Kubernetes manifests of the controller, or of the whole back end, for `kubectl apply -f -`."""
     from wingbeat.apps.settings import Addresses
     from wingbeat.server.kubernetes import manifests as made
-    from wingbeat.server.kubernetes.chart.parsing import parse_values
     from wingbeat.server.kubernetes.chart.values import Values
-    from wingbeat.server.kubernetes.projects.template import Template
 
-    given = _read_values(values) if values else {"mode": "controller"}
+    given = read_values(values, msgspec.to_builtins(Values())) if values else {"mode": "controller"}
     if serve:
         given["mode"] = "serve"
     if options["apps_url"]:
@@ -76,12 +74,7 @@ def manifests(
     keys = {field.name: field.encode_name for field in msgspec.structs.fields(Values)}
     given |= {keys[name]: each for name, each in options.items() if each not in (None, "", ())}
     try:
-        chosen = parse_values(given)
-        objects = made.installation(_with_pods(chosen, pods) if pods else chosen, namespace)
-        if values:
-            _check_settings(chosen)
-        if chosen.projects.enabled:
-            Template(chosen.projects, namespace)
+        objects = check_values(given, namespace, pods)
     except ValueError as error:
         raise CliError(str(error), "wingbeat manifests --help", EXIT_USAGE) from None
     if folder is None:
@@ -95,14 +88,28 @@ def manifests(
         raise click.BadParameter(f"{folder} cannot be written: {error.strerror}", param_hint="--folder") from None
 
 
-def _read_values(path: Path) -> dict[str, Any]:
+def check_values(given: dict[str, Any], namespace: str, pods: Path | None = None) -> list[Any]:
+    """The objects for these values. Raises ValueError."""
+    from wingbeat.server.kubernetes import manifests as made
+    from wingbeat.server.kubernetes.chart.parsing import parse_values
+    from wingbeat.server.kubernetes.projects.template import Template
+
+    chosen = parse_values(given)
+    objects = made.installation(_with_pods(chosen, pods) if pods else chosen, namespace)
+    if chosen.settings or chosen.pods:
+        _check_settings(chosen)
+    if chosen.projects.enabled:
+        Template(chosen.projects, namespace)
+    return objects
+
+
+def read_values(path: Path, defaults: dict[str, Any]) -> dict[str, Any]:
     """Merged into the defaults, as Helm does."""
     check_packages()
     from wingbeat.server.config.pod_file import mapping, merged
-    from wingbeat.server.kubernetes.chart.values import Values
 
     try:
-        return merged(msgspec.to_builtins(Values()), mapping(yaml.safe_load(read_text(path))))
+        return merged(defaults, mapping(yaml.safe_load(read_text(path))))
     except (OSError, ValueError, yaml.YAMLError) as error:
         raise click.BadParameter(f"{path}: {' '.join(str(error).split())}", param_hint="--values") from None
 

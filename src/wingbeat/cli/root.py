@@ -14,7 +14,7 @@ _SECTIONS = {
     "Set up and run a server": ("up", "init", "status", "stop", "config", "doctor", "version"),
     "Runs and apps": ("why", "pause", "resume", "triggers", "backfill", "apps"),
     "Administration": ("users", "images", "usage", "prune", "backup", "restore", "reset"),
-    "Kubernetes": ("serve", "controller", "manifests", "projects", "preflight", "handback"),
+    "Kubernetes": ("install", "serve", "controller", "manifests", "projects", "preflight", "handback"),
 }
 COMMANDS = tuple(name for names in _SECTIONS.values() for name in names)
 

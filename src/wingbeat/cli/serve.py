@@ -8,11 +8,11 @@ from urllib.parse import urlsplit
 import click
 
 from wingbeat.cli.cluster import checking, cluster_settings
-from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import setting_options
+from wingbeat.cli.start_errors import ClusterCommand
 
 
-@click.command(cls=GroupedOptions)
+@click.command(cls=ClusterCommand)
 @setting_options(command="serve")
 def serve(**values: Any) -> None:
     """Serve the flyte CLI and SDK, and run tasks as pods of a Kubernetes cluster."""

@@ -68,7 +68,7 @@ class EventRecorder:
         warning = _Warning(about, reason, code)
         series = self._remembered.pop(warning, None) or _Series(at, at)
         series.last = at
-        series.message = f"[{code}] {message}"[:LONGEST]
+        series.message = (f"[{code}] {message}" if code else message)[:LONGEST]
         series.count += 1
         self._remembered[warning] = series
         if len(self._remembered) > REMEMBERED:
@@ -79,6 +79,11 @@ class EventRecorder:
         self._waiting[warning] = series
         if self._writing is None or self._writing.done():
             self._writing = asyncio.create_task(self._write_all(), name="warnings as Events")
+
+    async def flush(self) -> None:
+        """Wait until the queued Events have been written or dropped."""
+        if self._writing is not None:
+            await self._writing
 
     async def close(self) -> None:
         if self._writing is not None:

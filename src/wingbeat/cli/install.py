@@ -1,0 +1,208 @@
+"""`wingbeat install`: the namespace, its Secrets, the Helm release and the first user."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import os
+import re
+import shutil
+import subprocess
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import click
+
+from wingbeat.cli.cluster import check_packages
+from wingbeat.cli.errors import EXIT_USAGE, CliError, command
+from wingbeat.cli.manifests import check_values, read_values
+from wingbeat.cli.start_errors import REASON
+from wingbeat.text import read_text
+
+RELEASE, BUCKET_SECRET, DATABASE_SECRET = "wingbeat", "bucket-access", "postgres"
+ADMIN_FOLDER = Path("wingbeat-admin")
+DEFAULTS = {"restrictedTasks": True, "taskUser": 1000, "pods": {"expand-references": False}}
+"""What the chart cannot default to, because that would change existing releases."""
+ADD_ADMIN = (
+    "cd /tmp && wingbeat users add admin --role admin --endpoint http://127.0.0.1:8090 >&2 && "
+    "tar -c --remove-files wingbeat-admin"
+)
+_HELP = "wingbeat install --help"
+_VARIABLE = re.compile(r"""(?:export\s+)?([A-Za-z_]\w*)\s*=\s*(["']?)(.*)\2""", re.ASCII)
+_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
+
+
+@click.command()
+@click.option("--image", help="The image that you built from deploy/Containerfile.")
+@click.option("--storage", metavar="URI", help="Object store for task data, e.g. s3://bucket/prefix.")
+@click.option("--storage-env", type=_FILE, metavar="FILE", help="The bucket's keys and settings, as NAME=VALUE lines.")
+@click.option(
+    "--database",
+    metavar="URL",
+    help="A PostgreSQL URL, for two replicas. Default: one replica with SQLite on a volume.",
+)
+@click.option("--namespace", default="wingbeat", show_default=True, help="Created if it does not exist.")
+@click.option("--values", type=_FILE, metavar="FILE", help="Further Helm chart values. Options override them.")
+@click.option(
+    "--chart",
+    type=click.Path(path_type=Path),
+    default="deploy/helm/wingbeat",
+    show_default=True,
+    help="The chart's folder or archive.",
+)
+@click.option("--timeout", default=300, show_default=True, type=click.IntRange(1), help="Seconds to wait for the pods.")
+def install(
+    image: str | None,
+    storage: str | None,
+    storage_env: Path | None,
+    database: str | None,
+    namespace: str,
+    values: Path | None,
+    chart: Path,
+    timeout: int,
+) -> None:
+    """Install the whole back end in kubectl's current cluster, and create its first user."""
+    check_packages()
+    options = {
+        "image": image,
+        "storage": storage,
+        "storageSecret": storage_env and BUCKET_SECRET,
+        "databaseSecret": database and DATABASE_SECRET,
+    }
+    chosen = _values(values, {name: value for name, value in options.items() if value}, namespace)
+    secrets = {BUCKET_SECRET: _read_variables(storage_env)} if storage_env else {}
+    if database:
+        if not database.startswith(("postgresql://", "postgres://")):
+            raise click.BadParameter("it must start with postgresql://", param_hint="--database")
+        secrets[DATABASE_SECRET] = {"url": database}
+    auth = chosen.get("auth", True)
+    _check_workstation(chart, auth=auth)
+    _refuse_existing(namespace, chart)
+    click.echo(f"Installing in namespace {namespace} ...")
+    _create_namespace(namespace, restricted=chosen["restrictedTasks"])
+    for name, variables in secrets.items():
+        _apply_secret(namespace, name, variables)
+    _install_chart(namespace, chart, chosen, timeout)
+    if auth:
+        _add_admin(namespace)
+    click.echo(f"Wingbeat is running{f', and {ADMIN_FOLDER} has the key of its first user' if auth else ''}. Next:")
+    if not chosen.get("publicUrl") and not chosen.get("ingress", {}).get("enabled"):
+        click.echo(f"  kubectl port-forward -n {namespace} service/wingbeat 8090 8091 >/dev/null &")
+    click.echo(f"  source {ADMIN_FOLDER}/activate" if auth else f"  helm get notes {RELEASE} -n {namespace}")
+
+
+def _values(file: Path | None, options: dict[str, Any], namespace: str) -> dict[str, Any]:
+    """Only what differs from the chart's defaults, so that later charts can change those."""
+    given = (read_values(file, DEFAULTS) if file else DEFAULTS) | options
+    if given.get("podSecurityContext") is not None and not (file and "taskUser" in read_values(file, {})):
+        del given["taskUser"]  # The cluster or that context chooses the user.
+    if given.get("mode", "serve") != "serve":
+        raise CliError("this command installs only `mode: serve`; use Helm for the controller", _HELP, EXIT_USAGE)
+    try:
+        check_values(given, namespace)
+    except ValueError as error:
+        raise CliError(str(error), _HELP, EXIT_USAGE) from None
+    return given
+
+
+def _read_variables(file: Path) -> dict[str, str]:
+    try:
+        lines = [line.strip() for line in read_text(file).split("\n")]
+    except (OSError, ValueError) as error:
+        raise click.BadParameter(f"{file} cannot be read: {error}", param_hint="--storage-env") from None
+    variables = {}
+    for number, line in enumerate(lines, 1):
+        if match := _VARIABLE.fullmatch(line):
+            variables[match[1]] = match[3]
+        elif line and not line.startswith("#"):  # Without the line itself, which may be a key.
+            raise click.BadParameter(f"line {number} of {file} is not NAME=VALUE", param_hint="--storage-env")
+    return variables
+
+
+def _check_workstation(chart: Path, *, auth: bool) -> None:
+    if missing := [name for name in ("kubectl", "helm") if shutil.which(name) is None]:
+        raise CliError(f"install {' and '.join(missing)} first, which this command runs", _HELP, EXIT_USAGE)
+    if not chart.exists():
+        raise CliError(
+            f"there is no chart at {chart}; run this in Wingbeat's checkout, or set --chart", _HELP, EXIT_USAGE
+        )
+    if auth and os.path.lexists(ADMIN_FOLDER):
+        message = f"{ADMIN_FOLDER} exists already, and the first user's key would go there"
+        raise CliError(message, command("mv", ADMIN_FOLDER, f"{ADMIN_FOLDER}.old"), EXIT_USAGE)
+    if auth and not os.access(".", os.W_OK):
+        raise CliError("this folder is not writable, and the first user's key would go here", _HELP, EXIT_USAGE)
+
+
+def _run(*words: str | Path, send: Any = None, advice: str = "kubectl auth can-i --list") -> bytes:
+    """`send` goes to standard input as JSON, which keeps secrets out of the process list."""
+    done = subprocess.run(words, input=json.dumps(send).encode(), capture_output=True, check=False)
+    if done.returncode:
+        raise CliError(f"`{words[0]} {words[1]}` failed: {done.stderr.decode(errors='replace').strip()}", advice)
+    return done.stdout
+
+
+def _refuse_existing(namespace: str, chart: Path) -> None:
+    """A release that has never run may be installed again."""
+    try:
+        history = _run("helm", "history", RELEASE, "-n", namespace, "-o", "json", advice="kubectl cluster-info")
+    except CliError as error:
+        if "release: not found" in error.message:
+            return
+        raise
+    states = [each["status"] for each in json.loads(history)]
+    if states[-1] != "uninstalled" and {"deployed", "superseded"} & {*states}:
+        upgrade = command("helm", "upgrade", RELEASE, chart, "-n", namespace, "--reset-then-reuse-values")
+        raise CliError(f"Wingbeat is already installed in namespace {namespace}; change it with Helm", upgrade)
+
+
+def _create_namespace(namespace: str, *, restricted: bool) -> None:
+    """An existing one keeps its Pod Security level, because it may have other pods."""
+    if not _run("kubectl", "get", "namespace", namespace, "--ignore-not-found", "-o", "name"):
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"} if restricted else {}
+        body = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}}
+        _run("kubectl", "create", "-f", "-", send=body)
+
+
+def _apply_secret(namespace: str, name: str, variables: dict[str, str]) -> None:
+    """Server-side apply refuses to overwrite what someone else has put there."""
+    data = {key: base64.b64encode(value.encode()).decode() for key, value in variables.items()}
+    body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": namespace}, "data": data}
+    advice = command("kubectl", "describe", "secret", name, "-n", namespace)
+    _run("kubectl", "apply", "--server-side", "--field-manager=wingbeat-install", "-f", "-", send=body, advice=advice)
+
+
+def _install_chart(namespace: str, chart: Path, values: dict[str, Any], timeout: int) -> None:
+    # Pods of a failed attempt would keep the variables of its Secrets.
+    options = ("-n", namespace, "--wait", f"--timeout={timeout}s")
+    _run("helm", "uninstall", RELEASE, *options, "--ignore-not-found")
+    pods = command("kubectl", "describe", "pods", "-n", namespace)
+    try:
+        _run("helm", "install", RELEASE, chart.absolute(), *options, "-f", "-", send=values, advice=pods)
+    except CliError as error:
+        raise CliError("\n".join([error.message, *_warnings(namespace)]), pods) from None
+
+
+def _warnings(namespace: str) -> list[str]:
+    """The server's last error; or else the cluster's warnings, such as for an image that cannot be pulled."""
+    listing = ("get", "events", "-n", namespace, "--field-selector=type=Warning", "--sort-by=.lastTimestamp")
+    events = json.loads(_run("kubectl", *listing, "-o", "json"))["items"]
+    own = [each for each in events if each.get("reason") == REASON]
+    return list(dict.fromkeys(each.get("message", "") for each in own[-1:] or events))[-5:]
+
+
+def _add_admin(namespace: str) -> None:
+    server = ("kubectl", "exec", "-n", namespace, "deployment/wingbeat", "--")
+    try:
+        archive = _run(*server, "sh", "-c", ADD_ADMIN)
+    except CliError as error:
+        notes = command("helm", "get", "notes", RELEASE, "-n", namespace)
+        raise CliError(f"Wingbeat is installed, but no user was added: {error.message}", notes) from None
+    ADMIN_FOLDER.mkdir(mode=0o700)
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        for member in files:
+            if member.isfile() and (content := files.extractfile(member)):
+                target = ADMIN_FOLDER / Path(member.name).name
+                target.touch(mode=0o600)
+                target.write_bytes(content.read())
