@@ -65,9 +65,19 @@ class Node:
     """Everything it writes is in `folder`. `stop` is a power cut; it may be started again.
 
     Nodes with different numbers reach each other through this computer, if it forwards packets. `dns` is the address
-    of the cluster's name server."""
+    of the cluster's name server. Without `cpu_limits`, pods can ask for little, so that many fit, and use more."""
 
-    def __init__(self, folder: Path, programs: Path, server: ApiServer, *, number: int = 1, dns: str = "") -> None:
+    def __init__(
+        self,
+        folder: Path,
+        programs: Path,
+        server: ApiServer,
+        *,
+        number: int = 1,
+        dns: str = "",
+        cpu_limits: bool = False,
+    ) -> None:
+        self._cpu_limits = cpu_limits
         self.folder = folder
         self.name = f"node{number}"
         self.address = f"10.250.0.{number + 1}"
@@ -234,8 +244,7 @@ class Node:
             "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
             "cgroupDriver": "cgroupfs",
             "cgroupRoot": f"/{self.link}",
-            # Pods ask for little so that many fit; they may use more.
-            "cpuCFSQuota": False,
+            "cpuCFSQuota": self._cpu_limits,
             "failSwapOn": False,
             "makeIPTablesUtilChains": False,
             "protectKernelDefaults": True,

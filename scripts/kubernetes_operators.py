@@ -54,6 +54,17 @@ def go(folder: Path, *arguments: str) -> str:
     return result.stdout
 
 
+def go_program(package: str) -> Path:
+    """The program `PATH@VERSION`, built into the tool cache on first use. Raises CannotBuild."""
+    name, _, release = package.rpartition("/")[2].partition("@")
+    program = cached(name, release.removeprefix("v")) / name
+    with alone_in(program.parent):
+        if not program.exists():
+            flags = ("-trimpath", "-ldflags=-s -w", "-gcflags=all=-N -l -dwarf=false")  # Unoptimized builds sooner.
+            go(program.parent, "install", *flags, package)
+    return program
+
+
 def start_dask(api: ApiServer, image: str) -> None:
     """`image` has `PACKAGES`."""
     (packages,) = environment().glob("lib/*/site-packages")

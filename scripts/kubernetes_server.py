@@ -141,12 +141,27 @@ class ApiServer:
             # Without controllers nobody makes the accounts that pods would need.
             *([] if self._controllers else ["--disable-admission-plugins=ServiceAccount"]),
             "--allow-privileged=true",
+            *(self._aggregation(key) if self._controllers else ()),
         )
         self.url = f"https://{self._address}:{port}"
         self._write_config()
         self._serve()
         if self._controllers:
             self._start_controllers(key)
+
+    def _aggregation(self, key: Path) -> list[str]:
+        """The options with which it proves to an extension, such as metrics-server, on whose behalf it calls."""
+        file = self.folder / "proxy.crt"
+        request = ["openssl", "req", "-x509", "-key", key, "-subj", "/CN=proxy", "-out", file]
+        subprocess.run(request, check=True, capture_output=True)
+        return [
+            f"--proxy-client-cert-file={file}",
+            f"--proxy-client-key-file={key}",
+            f"--requestheader-client-ca-file={file}",
+            "--requestheader-username-headers=X-Remote-User",
+            "--requestheader-group-headers=X-Remote-Group",
+            "--requestheader-extra-headers-prefix=X-Remote-Extra-",
+        ]
 
     def _serve(self) -> None:
         self._run("kube-apiserver", *self._arguments)

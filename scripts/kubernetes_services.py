@@ -25,7 +25,7 @@ def services(api: ApiServer, node: Node, domains: Mapping[str, str] | None = Non
     (node.folder / "resolv.conf").write_text(f"nameserver {node.address}\n")
     others = "".join(f" --address=/{name}/{address}" for name, address in (domains or {}).items())
     options = f"--no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/#/ --hostsdir={hosts}"
-    _start(node, f"dnsmasq {options}{others}")
+    start_daemon(node, f"dnsmasq {options}{others}")
     start_proxy(api, node)
     # The API server calls webhooks at their Service addresses.
     route = ["10.96.0.0/16", "via", node.address, "dev", node.link, "src", HOST]
@@ -50,15 +50,15 @@ def services(api: ApiServer, node: Node, domains: Mapping[str, str] | None = Non
 
 
 def start_proxy(api: ApiServer, node: Node) -> None:
-    _start(
+    start_daemon(
         node,
         f"{build(('kube-proxy',))}/kube-proxy --kubeconfig={api.kubeconfig} --hostname-override={node.name} "
-        "--masquerade-all --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 "
+        "--cluster-cidr=10.244.0.0/16 --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 "
         "--conntrack-tcp-timeout-close-wait=0",
     )
 
 
-def _start(node: Node, daemon: str) -> None:
+def start_daemon(node: Node, daemon: str) -> None:
     node.command("sh", "-c", f"{daemon} >>{node.folder}/services.log 2>&1 &")
 
 

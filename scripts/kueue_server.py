@@ -20,10 +20,10 @@ from typing import Any
 
 import kubernetes_server
 from knative_server import SETTING, start
-from kubernetes_operators import go
+from kubernetes_operators import go_program
 from kubernetes_server import ApiServer
 from published_manifests import Manifest
-from tool_cache import NOT_RUN, CannotBuild, alone_in, cached
+from tool_cache import NOT_RUN, CannotBuild
 
 from wingbeat.apps.local.ports import free_port
 
@@ -43,12 +43,7 @@ START_SECONDS = 180.0
 
 def build() -> Path:
     """Raises CannotBuild."""
-    program = cached("kueue", VERSION) / "kueue"
-    with alone_in(program.parent):
-        if not program.exists():
-            flags = ("-trimpath", "-ldflags=-s -w", "-gcflags=all=-N -l -dwarf=false")  # Unoptimized builds sooner.
-            go(program.parent, "install", *flags, f"sigs.k8s.io/kueue/cmd/kueue@v{VERSION}")
-    return program
+    return go_program(f"sigs.k8s.io/kueue/cmd/kueue@v{VERSION}")
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from kubernetes_addons import enforce_policies, start_metrics_server
 from kubernetes_node import HOST, PROGRAMS, Node, host_address
 from kubernetes_server import ApiServer, build
 from kubernetes_services import services, start_proxy
@@ -21,6 +22,7 @@ from .neighbour import Neighbour
 from .shell import Shell
 
 REGISTRY = "registry.example.com:5000"
+CUSTOM_DOMAIN = "shop.example.net"
 DNS = "10.250.0.2"
 CHECKOUT = ("pyproject.toml", "requirements.lock", "README.md", "LICENSE", ".containerignore")
 FOLDERS = ("src", "console", "deploy", "examples")
@@ -51,13 +53,15 @@ class Cluster:
         self.api = stack.enter_context(ApiServer(folder / "api", programs, address=HOST, controllers=True))
         self._kubectl = self._workstation(folder / "platform")
         self.nodes = [self._node(1, images.task_images() | knative.images(folder))]
-        domains = {"apps.example.com": knative.KOURIER, "registry.example.com": HOST}
+        domains = {"apps.example.com": knative.KOURIER, CUSTOM_DOMAIN: knative.KOURIER, "registry.example.com": HOST}
         stack.enter_context(services(self.api, self.nodes[0], domains))
+        enforce_policies(self.api, self.nodes[0])
+        start_metrics_server(self.api, self.nodes[0])
         knative.install(self._kubectl)
         self.neighbour = Neighbour(self._kubectl)
         self.neighbour.create()
         self.nodes.append(self._node(2, images.task_images() | knative.images(folder, ["queue"])))
-        start_proxy(self.api, self.nodes[1])
+        self._connect_second_node()
         storage = {"filesystem": {"rootdirectory": str(folder / "registry")}}
         config = folder / "registry.yaml"
         config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": f"{HOST}:5000"}}))
@@ -76,10 +80,14 @@ class Cluster:
             # Before its database stops.
             self.shell("helm uninstall wingbeat -n wingbeat --ignore-not-found")
 
+    def _connect_second_node(self):
+        start_proxy(self.api, self.nodes[1])
+        enforce_policies(self.api, self.nodes[1])
+
     def _remove_wingbeat(self):
         if not self.nodes[1].running:
             self.nodes[1].start()
-            start_proxy(self.api, self.nodes[1])
+            self._connect_second_node()
         self._kubectl(f"kubectl uncordon {' '.join(node.name for node in self.nodes)}")
         self._kubectl(REMOVE)
 
@@ -93,7 +101,7 @@ class Cluster:
         shutil.copytree(Path(__file__).with_name("programs"), checkout / "programs")
         self.apps_authority = checkout / "apps.crt"
         request = "req -x509 -newkey rsa:2048 -nodes -keyout apps.key -out apps.crt -subj /CN=apps.example.com -addext"
-        names = "subjectAltName=DNS:*.apps.example.com"
+        names = f"subjectAltName=DNS:*.apps.example.com,DNS:{CUSTOM_DOMAIN}"
         subprocess.run(["openssl", *request.split(), names], cwd=checkout, check=True, capture_output=True)
         (trusted := home / "trusted").mkdir()
         shutil.copy(self.apps_authority, trusted)
@@ -113,7 +121,7 @@ class Cluster:
         return Shell(checkout, env | self._podman)
 
     def _node(self, number, preloaded):
-        node = Node(self.folder / f"node{number}", self.api.programs, self.api, number=number, dns=DNS)
+        node = Node(self.folder / f"node{number}", self.api.programs, self.api, number=number, dns=DNS, cpu_limits=True)
         self._stack.enter_context(node)
         node.trust(REGISTRY)
         archive = images.write_images(self.folder / "images.tar", preloaded)

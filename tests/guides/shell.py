@@ -45,7 +45,7 @@ class Shell:
         assert process.wait() == 0, f"{script}\n{out.read_text()[-4000:]}\n{err.read_text()[-4000:]}"
         self.env = dict(each.split("=", 1) for each in env.read_text().split("\0") if each)
         self.env.pop("SHLVL", None)
-        if not re.search(r"&\s*(#.*)?$", script, re.M):
+        if not re.search(r"&\s*(\w+=\$!\s*)?(#.*)?$", script, re.M):
             self._groups[-1] = None
         return out.read_text()
 

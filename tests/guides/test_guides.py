@@ -12,7 +12,9 @@ from tests.support.waiting import until
 from websockets.sync.client import connect
 
 from . import knative
+from .cluster import CUSTOM_DOMAIN
 from .shell import blocks
+from .traffic import uninterrupted
 from .user import PATIENCE
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1200)]
@@ -27,8 +29,10 @@ def knative_settings(cluster):
 
 
 def test_install(cluster):
-    steps = ("1. Build the image", "2. Create the namespace and its Secrets", "3. Install the chart")
-    said = cluster.shell.follow("install.md", *steps, "4. Connect and verify")
+    steps = ("1. Build the image", "2. Install", "3. Run a workflow")
+    commands = "".join(block for step in steps for block in blocks("install.md", step))
+    assert len(commands.replace("\\\n", "").splitlines()) <= 6
+    said = cluster.shell.follow("install.md", *steps, "Check the installation")
     assert "squares of the first 3 numbers: [0, 1, 4]" in said
     assert "and its child task succeeded" in said
     assert {pod["spec"]["securityContext"]["runAsUser"] for pod in cluster.get("pods -l run")["items"]} == {1000}
@@ -56,10 +60,6 @@ def test_protected_apps_call_each_other(cluster, user):
 
 
 def test_streams_outlive_the_request_timeout(cluster, user):
-    # A documented limit: with two public host names, Kourier may close TLS streams whenever it updates its routes.
-    cluster.shell("flyte delete app stock")
-    hosts = "kingress -l wingbeat.dev/ingress-of"
-    until(lambda: len(cluster.get(hosts)["items"]) == 1, PATIENCE, "one public host is left", 1)
     assert user.app(f"https://{FRONT}/", **user.bearer).status_code == 200
     with ThreadPoolExecutor() as pool:
         events = pool.submit(user.app, f"https://{FRONT}/events", accept="text/event-stream", **user.bearer)
@@ -86,7 +86,88 @@ def test_a_grpc_server_may_speak_first(cluster, user):
         assert refused.value.code() == grpc.StatusCode.UNAUTHENTICATED
 
 
-def test_drain(cluster, user):
+def test_a_cpu_limit_holds_and_metrics_server_reports_the_usage(cluster, user):
+    cluster.shell("flyte run --name busy programs/probes.py spin")
+
+    def measured():
+        found = json.loads(user.api("/wingbeat/v1/default/development/samples?run=busy&action=a0&attempt=1")[1])
+        return [each for each in found.get("points", ()) if each["cpus"] > 0.05]
+
+    points = until(measured, PATIENCE, "the task's usage is recorded", 3)
+    cluster.shell("flyte abort run busy")
+    assert all(each["cpus"] < 0.55 and 20 << 20 < each["memory"] <= 400 << 20 for each in points), points
+
+
+def test_the_network_policy_admits_only_the_namespace_to_the_api(cluster, user):
+    service = cluster.get("service wingbeat")["spec"]["clusterIP"]
+    gateway = cluster.get("service wingbeat-apps")["spec"]["clusterIP"]
+    neighbour = "kubectl exec -i deployment/catalog-00001-deployment -c user-container -- python -"
+    for address, admitted in (((service, 8090), False), ((gateway, 80), True)):
+        program = f"import socket; s = socket.socket(); s.settimeout(5); print(not s.connect_ex({address}))"
+        assert cluster.shell(neighbour, input=program) == f"{admitted}\n"
+
+
+@pytest.fixture(scope="module")
+def hosts(cluster, user):
+    """Of an app on each node, in two projects. The second is its custom domain."""
+    cluster.shell("flyte delete app chat; flyte create project --id sales --name sales")
+    for node, arguments in zip(
+        cluster.nodes, ("programs/slow.py model", "-p sales programs/slow.py shop"), strict=True
+    ):
+        with cluster.scheduling_on(node):
+            cluster.shell(f"flyte serve --root-dir programs {arguments}")
+    found = ("model-default-development.apps.example.com", CUSTOM_DOMAIN)
+    for host in found:
+        redirect = user.app(f"http://{host}/slow")
+        assert (redirect.status_code, redirect.headers["location"]) == (301, f"https://{host}/slow")
+        assert user.app(f"https://{host}/slow?seconds=0").status_code == 401
+    return found
+
+
+def test_no_deployment_cuts_requests(cluster, user, hosts):
+    with uninterrupted(user, hosts):
+        cluster.shell("flyte serve programs/chat.py env")
+        cluster.shell("kubectl annotate ksvc/catalog example.org/release=2")
+        cluster.shell("flyte delete app chat; flyte delete app stock")
+        with cluster.scheduling_on(cluster.nodes[0]):
+            cluster.shell("RELEASE=2 flyte serve --root-dir programs programs/slow.py model")
+    assert cluster.get("ksvc model-default-development")["metadata"]["generation"] > 1
+    cluster.neighbour.assert_unharmed()
+
+
+def test_an_upgrade_cuts_no_requests(cluster, user, hosts):
+    before = {each["metadata"]["name"] for each in cluster.get("pods -l app=wingbeat")["items"]}
+    with uninterrupted(user, hosts):
+        # For the test of an outage, which calls the Service from outside.
+        user.upgrade("--set networkPolicy.clients[0].ipBlock.cidr=10.250.0.0/24,settings.keep_runs=90d")
+    user.reconnect()
+    assert not before & {each["metadata"]["name"] for each in cluster.get("pods -l app=wingbeat")["items"]}
+
+
+def test_rotating_the_buckets_keys(cluster, user):
+    def level():
+        findings = json.loads(cluster.shell("wingbeat doctor --output json"))
+        return next(each["level"] for each in findings if each["check"] == "bucket")
+
+    cluster.provide_minio_client()
+    cluster.shell(
+        "mc admin user add minio rotated rotated-secret; mc admin policy attach minio readwrite --user rotated"
+    )
+    keys = {"FLYTE_AWS_ACCESS_KEY_ID": "rotated", "FLYTE_AWS_SECRET_ACCESS_KEY": "rotated-secret"}
+    lines = (f"{name}={value}\n" for name, value in (cluster.s3.variables | keys).items())
+    (cluster.shell.folder / "bucket.env").write_text("".join(lines))
+    update, restart = blocks("high-availability.md", "Rotate the bucket's keys")
+    cluster.shell(update)
+    assert level() == "WARN"
+    cluster.shell(restart)
+    user.reconnect()
+    assert (
+        cluster.shell("kubectl exec -n wingbeat deployment/wingbeat -- sh -c 'echo $FLYTE_AWS_ACCESS_KEY_ID'")
+        == "rotated\n"
+    )
+
+
+def test_drain(cluster, user, hosts):
     def launches_of_long():
         return user.api("/wingbeat/v1/default/development/log?run=long&action=a0&attempt=1")[1].count("working in")
 
@@ -95,7 +176,8 @@ def test_drain(cluster, user):
         until(lambda: launches_of_long() == 1, PATIENCE, "the long task runs", 1)
         user.start("drained", "main --seconds 45")
         action, _ = user.child_running("drained")
-    cluster.shell(blocks("pods.md", "Node maintenance")[0].replace("NODE", "node2"), timeout=300)
+    with uninterrupted(user, hosts):
+        cluster.shell(blocks("pods.md", "Node maintenance")[0].replace("NODE", "node2"), timeout=300)
     user.reconnect()
     assert user.result("drained") == [92]
     cluster.shell("kubectl uncordon node2")
@@ -134,11 +216,11 @@ def test_two_minutes_without_the_api_server(cluster, user):
 
 
 def test_a_node_that_never_returns(cluster, user):
-    upgrade = "helm upgrade wingbeat deploy/helm/wingbeat -n wingbeat --wait --reset-then-reuse-values"
-    cluster.shell(f"{upgrade} --set pods.lost-node-timeout=10s")
+    user.upgrade("--set pods.lost-node-timeout=10s")
     user.reconnect()
     assert {each["spec"]["nodeName"] for each in cluster.get("pods -l app=wingbeat")["items"]} == {"node1", "node2"}
     with cluster.scheduling_on(cluster.nodes[1]):
+        cluster.shell("RELEASE=3 flyte serve --root-dir programs programs/slow.py model")
         user.start("finished", "work --seconds 1")
         user.start("lost", "main --seconds 30")
         assert user.result("finished") == [2]
@@ -147,6 +229,7 @@ def test_a_node_that_never_returns(cluster, user):
     cluster.shell("kubectl wait node/node2 --for=condition=Ready=Unknown --timeout=3m")
     user.reconnect()
     until(lambda: "node2" in cluster.shell(f"wingbeat why lost/{action}"), 120, "the lost node is named", 2)
+    until(lambda: "node node2 of pod model-" in cluster.shell("wingbeat apps"), 120, "the app names it too", 2)
     assert user.result("lost") == [62]
     assert {each["spec"]["nodeName"] for each in user.pods("lost")} == {"node1"}
     assert "working in" in cluster.shell("flyte get logs finished a0")

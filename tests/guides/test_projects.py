@@ -32,10 +32,12 @@ print("outputs", list(run.outputs()), run.details().action_details.error_info or
 
 
 @pytest.fixture(scope="module")
-def shell(cluster):
+def shell(cluster, user):
+    """Installed with Helm alone, which the other modules do not try."""
     shell = cluster.shell
-    shell.follow("install.md", "1. Build the image", "2. Create the namespace and its Secrets", "3. Install the chart")
-    shell(blocks("install.md", "4. Connect and verify")[0])
+    shell.follow("install.md", "1. Build the image", "Create the namespace and its Secrets", "Install the chart")
+    shell.follow("install.md", "Create the first user")
+    user.connect()
     shell.follow("apps.md", "1. Enable apps", "2. Deploy")
     cluster.provide_minio_client()
     return shell
@@ -105,6 +107,15 @@ def test_a_task_cannot_read_another_projects_secrets_or_data(shell):
     shell("flyte deploy -p sales programs/tenant.py env")  # The server's base image has no time zones.
     shell("flyte run -p sales --name own programs/tenant.py read")
     assert result(shell, "own", "sales")[0][2] == "second"
+
+
+def test_network_policies_keep_a_project_away_from_anothers_pods(cluster, shell, user):
+    assert user.app(SHOP, **user.bearer).status_code == 200
+    apps = json.loads(shell(f"kubectl get pods -n {OWN} -l serving.knative.dev/service -o json"))["items"]
+    address = next(each["status"]["podIP"] for each in apps if each["metadata"]["name"].startswith("shop"))
+    for project, expected in (("default", True), ("sales", False)):
+        shell(f"flyte run -p {project} --name knock programs/probes.py connects --host {address} --port 8012")
+        assert result(shell, "knock", project) == [expected]
 
 
 def test_the_gateway_takes_only_the_projects_own_name_for_a_private_app(cluster, shell, user):

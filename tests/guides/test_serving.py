@@ -20,9 +20,8 @@ LAUNCHER = b'#!/bin/sh\nexec "${0%/*}/node" "${0%/*}/../share/code-server/out/no
 
 
 @pytest.fixture(scope="module")
-def keys(cluster):
-    steps = ("1. Build the image", "2. Create the namespace and its Secrets", "3. Install the chart")
-    cluster.shell.follow("install.md", *steps, "4. Connect and verify")
+def keys(cluster, user):
+    user.install()
     for block in blocks("apps.md", None):
         cluster.shell(block)
     for role in ("runner", "viewer"):

@@ -22,7 +22,7 @@ def app_key(cluster, user):
     shell, checkout = cluster.shell, images.released_checkout()
     for node in cluster.nodes:
         node.load(images.released_image())
-    shell.follow("install.md", "2. Create the namespace and its Secrets")
+    shell.follow("install.md", "Create the namespace and its Secrets")
     shell("kubectl label namespace wingbeat pod-security.kubernetes.io/enforce-")
     values = {
         "image": images.RELEASED_IMAGE,
@@ -42,7 +42,8 @@ def app_key(cluster, user):
             shell(f"{patch} --patch-file /dev/stdin", input=json.dumps({"data": data}))
     shell("kubectl rollout restart -n knative-serving deployment/net-kourier-controller")
     shell("kubectl rollout status -n knative-serving deployment/net-kourier-controller --timeout=3m")
-    shell(blocks("install.md", "4. Connect and verify")[0])
+    shell.follow("install.md", "Create the first user")
+    user.connect()
     shell("flyte serve --root-dir programs programs/web.py front")
     key = shell("wingbeat apps keys add old").split()[0]
     bearer = {"authorization": f"Bearer {key}"}

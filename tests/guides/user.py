@@ -10,12 +10,25 @@ from tests.support.waiting import until
 from .shell import blocks
 
 PATIENCE = 400
+UPGRADE = "helm upgrade wingbeat deploy/helm/wingbeat -n wingbeat --wait --reset-then-reuse-values"
 
 
 class User:
     def __init__(self, cluster):
         self._cluster, self.shell = cluster, cluster.shell
         self.trust = ssl.create_default_context(cafile=cluster.apps_authority)
+
+    def install(self, *options):
+        """The install guide, without its first run."""
+        self.shell.follow("install.md", "1. Build the image")
+        self.shell(" ".join([blocks("install.md", "2. Install")[0].strip(), *options]))
+        self.connect()
+
+    def connect(self):
+        self.shell("\n".join(blocks("install.md", "3. Run a workflow")[0].splitlines()[:2]))
+
+    def upgrade(self, *options):
+        self.shell(" ".join([UPGRADE, *options]))
 
     @property
     def bearer(self):
@@ -33,7 +46,7 @@ class User:
 
     def reconnect(self):
         """Restarts the guide's port-forward, which ends with the pod that it leads to."""
-        forward = blocks("install.md", "4. Connect and verify")[0].splitlines()[0]
+        forward = blocks("install.md", "3. Run a workflow")[0].splitlines()[0]
         ending = "kubectl get pods -n wingbeat -l app=wingbeat -o 'jsonpath={.items[*].metadata.deletionTimestamp}'"
         until(lambda: not self.shell(ending), PATIENCE, "old replicas have ended", 1)
         self.shell.stop_jobs()
