@@ -17,7 +17,8 @@ from .conftest import Team
 from .test_sso import flyte, printed
 
 RECIPES = {
-    "google": "oidc_groups_claim: hd\noidc_device_client_id: device\noidc_device_secret_file: {root}/device",
+    "google": "oidc_groups_claim: hd\noidc_device_client_id: device\noidc_device_secret_file: {root}/device\n"
+    "oidc_auth_method: post",
     "entra": "oidc_groups_claim: roles\noidc_device_client_id: device\noidc_client_scope: api://wingbeat/.default",
     "okta": "oidc_scopes: openid,profile,email,groups\noidc_device_client_id: device",
     "dex": "oidc_scopes: openid,profile,email,groups\noidc_auth_method: post",

@@ -1,5 +1,6 @@
 // oidc-provider configured with the documented differences of other providers: node profiles.mjs PORT WINGBEAT_URL NAME
 // Its login page accepts any name. The groups of "a.b.c" are b and c.
+import { text } from "node:stream/consumers";
 import Provider from "oidc-provider";
 
 const [port, wingbeat, name] = process.argv.slice(2);
@@ -9,7 +10,8 @@ const profiles = {
   google: {
     claims: () => ({ hd: "example.com", email_verified: true }),
     device: { client_secret: "device-secret" },
-    respond(context) {
+    respond(context, body) {
+      if (context.path === "/device/auth" && !body.client_id) return refuse(context, "invalid_request");
       const { verification_uri, verification_uri_complete, ...rest } = context.body ?? {};
       if (verification_uri) context.body = { ...rest, verification_url: verification_uri };
     },
@@ -66,8 +68,10 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   },
 });
 provider.use(async (context, next) => {
+  // The form as it was sent: oidc-provider adds client_id to its own copy.
+  context.req.body = await text(context.req);
   await next();
   context.set("content-security-policy", "style-src 'none'");
-  profile.respond(context, context.oidc?.body ?? {});
+  profile.respond(context, Object.fromEntries(new URLSearchParams(context.req.body)));
 });
 provider.listen(Number(port), "127.0.0.1", () => console.log("listening"));
