@@ -3,10 +3,9 @@
 import json
 import re
 import shlex
-import shutil
 import subprocess
 import sys
-from pathlib import Path
+from functools import partial
 
 import httpx
 import pytest
@@ -17,6 +16,7 @@ from wingbeat.apps.local.ports import free_port
 
 from . import user_agent
 from .conftest import Team
+from .providers import npm_provider
 
 pytestmark = pytest.mark.oidc
 WHO = "auth.IdentityService/UserInfo"
@@ -26,8 +26,7 @@ RUNS = "/v2/domain/development/project/default/runs"
 @pytest.fixture(scope="module")
 def sso(tmp_path_factory):
     root, port = tmp_path_factory.mktemp("sso"), free_port()
-    folder = shutil.copytree(Path(__file__).with_name("provider"), root / "provider")
-    subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--prefer-offline"], cwd=folder, check=True)
+    folder = npm_provider()
     (root / "secret").write_text("wingbeat-secret\r\n", encoding="utf-16")
     (root / "settings.yaml").write_text(
         f"oidc_issuer: http://127.0.0.1:{port}\noidc_client_id: wingbeat\noidc_secret_file: {root}/secret\n"
@@ -65,6 +64,12 @@ def as_user(name):
 
 def printed(process):
     return " ".join(process.communicate()[0].replace("│", " ").split())
+
+
+async def use_element(tab, selector, action):
+    element = f"document.querySelector({json.dumps(selector)})"
+    await tab.until(f"document.readyState == 'complete' && !!{element}", 60)
+    return await tab.run(f"{element}.{action}")
 
 
 def test_pkce_login_runs_a_task_and_is_cached(sso, tmp_path):
@@ -131,12 +136,7 @@ async def test_logging_in_and_out_in_a_browser(sso, tmp_path):
     async with browser.started(tmp_path / "profile") as chromium:
         tab = await chromium.tab()
         await tab.call("Security.setIgnoreCertificateErrors", ignore=True)
-
-        async def use(selector, action):
-            element = f"document.querySelector({json.dumps(selector)})"
-            await tab.until(f"document.readyState == 'complete' && !!{element}")
-            return await tab.run(f"{element}.{action}")
-
+        use = partial(use_element, tab)
         await tab.go(sso.url + RUNS)
         await tab.picture(str(tmp_path / "login.png"))
         await use("#sso", "click()")

@@ -1,9 +1,7 @@
 """The recipes of docs/operations/sso.md, against oidc-provider configured with each provider's differences."""
 
 import re
-import shutil
 import subprocess
-from pathlib import Path
 
 import httpx
 import pytest
@@ -14,6 +12,7 @@ from wingbeat.auth.oidc import identity_of
 
 from . import user_agent
 from .conftest import Team
+from .providers import npm_provider
 from .test_sso import flyte, printed
 
 RECIPES = {
@@ -28,16 +27,9 @@ RECIPES = {
 ROLES = "oidc_roles:\n  ml: viewer\n  example.com: viewer\n  client:ci: viewer\n  sso:Boss@example.com: admin\n"
 
 
-@pytest.fixture(scope="module")
-def provider_folder(tmp_path_factory):
-    folder = shutil.copytree(Path(__file__).with_name("provider"), tmp_path_factory.mktemp("npm") / "provider")
-    subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--prefer-offline"], cwd=folder, check=True)
-    return folder
-
-
 @pytest.mark.oidc
 @pytest.mark.parametrize("name", RECIPES)
-def test_the_recipe_logs_in_a_browser_a_device_and_a_client(name, provider_folder, tmp_path):
+def test_the_recipe_logs_in_a_browser_a_device_and_a_client(name, tmp_path):
     port, team = free_port(), Team(tmp_path, "--config", str(tmp_path / "settings.yaml"))
     (tmp_path / "secret").write_text("wingbeat-secret")
     (tmp_path / "device").write_text("device-secret")
@@ -45,7 +37,7 @@ def test_the_recipe_logs_in_a_browser_a_device_and_a_client(name, provider_folde
     (tmp_path / "settings.yaml").write_text(common + ROLES + RECIPES[name].format(root=tmp_path))
     url = f"https://127.0.0.1:{team.port}"
     command = ["node", "profiles.mjs", str(port), url, name]
-    with subprocess.Popen(command, cwd=provider_folder, stdout=subprocess.PIPE, text=True) as provider:
+    with subprocess.Popen(command, cwd=npm_provider(), stdout=subprocess.PIPE, text=True) as provider:
         try:
             team.up()
             team.trust(team.data / "auth" / "authority.pem")
