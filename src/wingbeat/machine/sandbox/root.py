@@ -11,6 +11,7 @@ from ..system import kernel
 from . import layout
 from .layout import is_below
 from .network import resolver_configuration
+from .trust import linked_stores
 
 _LINKS = {
     "/var/run": "/run",
@@ -30,7 +31,8 @@ def enter(root: str, mounts: list[list[Any]], hidden: list[str]) -> list[str]:
     does not exist or has a symbolic link in its path is skipped: a task could have made that link. `hidden` paths are
     empty, apart from the mounts below them. Returns the topmost mounts below `layout.OWN`."""
     kernel.mount("none", "/", kernel.RECURSIVE | kernel.PRIVATE)
-    system = [[x, x, False] for x in layout.SYSTEM] + [[f"/dev/{x}", f"/dev/{x}", True] for x in layout.DEVICES]
+    system = [[x, x, False] for x in (*layout.SYSTEM, *linked_stores())]
+    system += [[f"/dev/{x}", f"/dev/{x}", True] for x in layout.DEVICES]
     binds = {target: (source, writable) for source, target, writable in (*system, *mounts) if _is_plain(source)}
     empty = {"/", *layout.OWN}
     for path in hidden:
