@@ -12,6 +12,7 @@ from flyteidl2.app.app_definition_pb2 import Status
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId, Observation, ReplicaState, RevisionPhase, RevisionStatus
+from wingbeat.plugins.common.pulls import with_build_advice
 
 MAX_HISTORY = 50
 """Conditions kept for each app; the newest ones."""
@@ -91,7 +92,7 @@ def _ready(seen: Observation) -> tuple[int, str]:
 
 
 def _sentence(status: RevisionStatus) -> str:
-    return ": ".join(filter(None, (status.reason, status.message)))
+    return with_build_advice(": ".join(filter(None, (status.reason, status.message))))
 
 
 def extend(

@@ -196,6 +196,21 @@ def test_an_out_of_memory_error_says_how_much_there_was() -> None:
     assert "its memory limit of 250 MiB;" in judge(failed(container)).error.message
 
 
+@pytest.mark.parametrize(
+    ("image", "advised"),
+    [
+        (f"flyte:{'0a' * 16}", True),
+        (f"localhost:30000/etl:{'0a' * 16}", True),
+        (f"registry.example.com/default@sha256:{'0a' * 32}", False),
+        ("python:3.99", False),
+    ],
+)
+def test_an_image_that_the_client_had_to_build_is_explained(image: str, advised: bool) -> None:
+    pulling = waiting("ImagePullBackOff", f'Back-off pulling image "{image}"')
+    assert ("`builder: remote`" in judge(pending(pulling, ago=100)).reason) == advised
+    assert ("`builder: remote`" in judge(pending(pulling, ago=200)).error.message) == advised
+
+
 def test_a_grace_period_counts_from_when_the_pod_got_its_node_r21_8() -> None:
     verdict = judge(pending(waiting("ImagePullBackOff"), ago=100))
     assert verdict.recheck == 80

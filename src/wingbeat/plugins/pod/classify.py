@@ -14,6 +14,7 @@ import msgspec
 
 from wingbeat.plugins.attempt.outcome import CRASHES, DISK_LIMIT, Exit, exit_outcome
 from wingbeat.plugins.attempt.outcome import OOM_KILLED as OOM_KILLED
+from wingbeat.plugins.common.pulls import with_build_advice
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.pod.copilot import uploaded
 from wingbeat.plugins.pod.nodes import node_lost, unreachable
@@ -236,10 +237,10 @@ def _not_starting(
         phase, kind = PluginPhase.RETRYABLE_FAILURE, ErrorKind.SYSTEM
     left = _left(since, grace, now)
     if left > 0:
-        return Verdict(phase=PluginPhase.INITIALIZING, reason=message, recheck=left)
+        return Verdict(phase=PluginPhase.INITIALIZING, reason=with_build_advice(message), recheck=left)
     if grace:
         message = f"{message} (for {grace:g} s)"
-    return Verdict(phase=phase, error=ErrorInfo(message=message, code=reason, kind=kind))
+    return Verdict(phase=phase, error=ErrorInfo(message=with_build_advice(message), code=reason, kind=kind))
 
 
 def _left(since: dt.datetime | None, seconds: float, now: dt.datetime) -> float:
