@@ -11,6 +11,7 @@ from wingbeat.database import remove_record
 from wingbeat.kubernetes.client import MERGE
 from wingbeat.logs import PageRequest
 from wingbeat.logs.archive import JobLogs
+from wingbeat.logs.rotation import ROTATED
 from wingbeat.plugins.operators import RAY
 from wingbeat.plugins.pod import PodSettings, nodes
 from wingbeat.resources import ActionPhase
@@ -125,6 +126,16 @@ async def test_a_log_is_read_once_when_its_pod_ends_and_outlives_its_node(cluste
     await cluster.deleted(name)
     assert await cluster.log() == ["ü <b>", "", "no newline"]
     assert len(log.requests) == 1
+
+
+@pytest.mark.parametrize("rotated", [False, True])
+async def test_a_log_that_the_kubelet_has_rotated_says_so(cluster, rotated):
+    lines = ["Flyte runtime started for action a0", "line 22801", "Flyte runtime completed for action a0"]
+    name = await cluster.running(*lines[rotated:])
+    await cluster.writes_outputs(name)
+    await cluster.ends(name)
+    await cluster.archived(*([ROTATED, *lines[1:]] if rotated else lines))
+    assert (await cluster.log())[0] == (ROTATED if rotated else lines[0])
 
 
 async def test_a_later_leader_keeps_an_archive_whose_container_was_removed(cluster):

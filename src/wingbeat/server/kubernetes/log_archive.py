@@ -24,6 +24,7 @@ from wingbeat.logs.archive import JobLogs, format_line
 from wingbeat.logs.base import EPOCH
 from wingbeat.logs.buffers import Part, SharedParts, Tail
 from wingbeat.logs.launches import unavailable
+from wingbeat.logs.rotation import with_rotation_note
 from wingbeat.plugins.pod import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_POOL, Cluster, Pod
 from wingbeat.plugins.pod.launches import Launched
 from wingbeat.resources import DEFAULT_ORG, ActionId
@@ -167,7 +168,7 @@ class LogArchive:
                 raise
             # An earlier leader may have archived a pod whose container has been removed since.
             keep = not tail.size and pod.metadata.deletion_timestamp is not None
-            error_of_store = None if keep else await self._store(put, tail.data())
+            error_of_store = None if keep else await self._store(put, _noted(tail, pod))
         if (not ended or error_of_store) and self._hold(tail):
             self._copying[pod.metadata.uid].set()
             try:
@@ -180,7 +181,7 @@ class LogArchive:
                 for delay in (0.0, *BACKOFF) if tail.total > size else BACKOFF if error_of_store else ():
                     await asyncio.sleep(delay)
                     async with self._slots[True]:
-                        if not (error_of_store := await self._store(put, tail.data())):
+                        if not (error_of_store := await self._store(put, _noted(tail, pod))):
                             break
             finally:
                 self._held.remove(tail)
@@ -284,6 +285,15 @@ class LogArchive:
             return next((id for id in ids if get_record(c, id)), None)
 
         return await self._database.read(job)
+
+
+def _noted(tail: Tail, pod: Pod) -> bytes:
+    """The log of a pod, with a first line that says so if its start is missing."""
+    if tail.total > tail.size:
+        return tail.data()  # It begins with a note of its own.
+    name = started_container(pod)
+    states = (each.state.running or each.ended for each in pod.status.container_statuses if each.name == name)
+    return with_rotation_note(tail.data(), next((state.started_at for state in states if state), None))
 
 
 def _instead(pod: str, problem: object) -> bytes:
