@@ -109,6 +109,24 @@ async def test_a_deleted_namespace_comes_back_and_a_foreign_one_is_left_alone(si
         await site.finishes(id)
 
 
+async def test_doctor_names_the_namespaces_that_lack_the_registry_secret(site):
+    await site.start("--registry=127.0.0.1:1/wingbeat", "--registry-secret=login")
+    await site.add_project("new")
+
+    async def finding(namespace):
+        """After the Secret is created there."""
+        site.kubectl(f"create secret docker-registry login -n {namespace} --docker-username=a --docker-password=b")
+        async with httpx.AsyncClient(timeout=60) as http:
+            return (await http.post(f"{site.url}/wingbeat/doctor", json={})).json()["findings"]["registry"]
+
+    for project in ("default", "new"):
+        await site.finishes(await site.run("first", project))
+    level, detail, todo = await finding(site.namespace())
+    assert level == "FAIL" and site.namespace("new") in detail and site.namespace() not in detail
+    assert f"docker-registry login -n {site.namespace('new')}" in todo
+    assert (await finding(site.namespace("new")))[0] == "OK"
+
+
 @pytest.mark.parametrize("spec", [{"hard": {"memory": "8GB"}}, {"hrad": {}}, {"hard": {"cpus": "1"}}])
 async def test_a_mistake_in_the_template_is_reported_and_stops_no_working_project(site, spec):
     await site.start()

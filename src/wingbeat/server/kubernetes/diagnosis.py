@@ -9,12 +9,14 @@ from typing import TypedDict
 
 from wingbeat.auth.rules import admin
 from wingbeat.kubernetes import ApiError, Client, Unreachable
+from wingbeat.kubernetes.secrets import DOCKER_KEY
 from wingbeat.resources.crd import GROUP
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.query import NoQuery
 from wingbeat.server.kubernetes.chart.rbac import APP_RULES, KUEUE_RULES, SERVE_RULES
 from wingbeat.server.kubernetes.coexistence import find
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
+from wingbeat.server.kubernetes.projects.secrets import read_secret
 from wingbeat.server.web.routing import POST, Routes, command_errors
 from wingbeat.storage import Storage
 from wingbeat.storage.protocol import StorageUnavailable
@@ -46,6 +48,7 @@ class Diagnosis:
     async def run(self, request: NoQuery) -> Findings:
         checks, settings = [self.bucket, self.permissions, self.knative], self._settings
         checks += [self.projects] if self._projects else []
+        checks += [self.registry] if settings.pod_settings.image_pull_secrets else []
         results = await asyncio.gather(*map(_guarded, checks))
         return {
             "findings": {check.__name__: result for check, result in zip(checks, results, strict=True)},
@@ -100,6 +103,30 @@ class Diagnosis:
         if mistakes := await self._projects.mistakes():
             return "WARN", "; ".join(mistakes), "correct the chart's `projects` value"
         return "OK", f"every project has its namespace ({len(names)})", ""
+
+    async def registry(self) -> Result:
+        """A node that has an image already hides that a pull secret is missing."""
+        own, namespaces = self._settings.registry_secret, [self._settings.namespace]
+        if projects := self._projects:
+            namespaces = [projects.name(each) for each in await projects.projects() if not await projects.problem(each)]
+        names = dict.fromkeys(filter(None, (own, *self._settings.pod_settings.image_pull_secrets.values())))
+        wanted = [(name, namespace) for name in names for namespace in namespaces]
+        found = await asyncio.gather(*(self._has_login(*each) for each in wanted))
+        missing = [each for each, there in zip(wanted, found, strict=True) if not there]
+        if not missing:
+            return "OK", f"every namespace has its registry logins: {', '.join(names)}", ""
+        name, namespace = missing[0]
+        places = ", ".join(" in ".join(each) for each in missing)
+        todo = f"kubectl create secret docker-registry {name} -n {namespace} --docker-server=HOST ..."
+        todo += ", or list it in `projects.sharedSecrets`" if projects else ""
+        if name == own:
+            return "FAIL", f"builds and pulls need `registrySecret`; missing, or without a login: {places}", todo
+        return "WARN", f"`image-pull-secrets` that are missing, or without a login: {places}", todo
+
+    async def _has_login(self, name: str, namespace: str) -> bool:
+        """Kubelets also accept Docker's older format, but builds do not."""
+        data = (await read_secret(self._client, namespace, name) or {}).get("data") or {}
+        return DOCKER_KEY in data or (".dockercfg" in data and name != self._settings.registry_secret)
 
     async def knative(self) -> Result:
         installed = await find(self._client, "/apis/serving.knative.dev/v1") is not None
