@@ -5,15 +5,30 @@ import sys
 
 import pytest
 
-PROGRAM = """
+HOST = """
 import subprocess, sys
-from wingbeat.machine.sandbox import root
 
 for folder in ("/etc/ssl", "/var/lib"):
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", folder], check=True)
 subprocess.run(["sh", "-ec", sys.argv[2]], check=True)
+command = ["/bin/cat", "/etc/ssl/ca-bundle.pem", "/etc/ssl/certs/0a.0", "/etc/ssl/private/key"]
+"""
+TASK = """
+from wingbeat.machine.sandbox import root
+
 root.enter(sys.argv[1], [], [])
-subprocess.run("cat /etc/ssl/ca-bundle.pem /etc/ssl/certs/0a.0 /etc/ssl/private/key", shell=True)
+subprocess.run(command)
+"""
+BUILD_STEP = """
+from pathlib import Path
+from wingbeat.images import isolation, site, wrapper
+
+made = site.Site(directory=Path(sys.argv[1]), sdk="")
+made.tree.mkdir()
+wrapper.run = lambda words, pass_fds, **_: subprocess.run(words, pass_fds=pass_fds)
+alone = isolation.StepIsolation(caches=made.directory)
+wrapper.run_wrapped(command, site=made, root=made.tree, folder="/", env={}, isolation=alone)
+print(*made.tree.iterdir(), end="")
 """
 SUSE = """
 mkdir -p /var/lib/ca-certificates/pem /var/lib/keys
@@ -26,7 +41,8 @@ ln -s /var/lib/keys /etc/ssl/private
 
 
 @pytest.mark.needs("sandboxes")
-def test_linked_certificates_are_readable_and_linked_keys_are_not(tmp_path):
-    command = ["unshare", "-Urmpf", sys.executable, "-c", PROGRAM, tmp_path, SUSE]
+@pytest.mark.parametrize("program", [TASK, BUILD_STEP], ids=["task", "build step"])
+def test_linked_certificates_are_readable_and_linked_keys_are_not(tmp_path, program):
+    command = ["unshare", "-Urmpf", "--mount-proc", sys.executable, "-c", HOST + program, tmp_path, SUSE]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.stdout == "bundle\nauthority\n", done.stderr

@@ -15,6 +15,7 @@ from wingbeat.images.inherited import for_interpreter
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.running import Ended, run
 from wingbeat.images.site import Site, inside_tree
+from wingbeat.machine.sandbox.trust import linked_stores
 
 
 def run_wrapped(
@@ -36,7 +37,8 @@ def run_wrapped(
     entries = [entry for entry in sandbox.host_entries() if isolation is None or entry[0] in sandbox.SYSTEM]
     system = [Path("/", name) for name, _ in entries]
     pythons = isolation.pythons if isolation else [Path(os.path.realpath(site.python)).parent.parent]
-    visible = [x for x in (*pythons, *visible) if x != x.parent and x.exists() and not _is_within(x, system)]
+    visible = [*pythons, *visible, *map(Path, linked_stores())]
+    visible = [x for x in visible if x != x.parent and x.exists() and not _is_within(x, system)]
     hidden = [x for x in (*hidden, *(isolation.hidden if isolation else ())) if _is_within(x, [*system, *visible])]
     mounted = [*visible, *writable, site.directory, Path(sandbox.VENV)]
     inside_tree(site.tree, "/")
