@@ -1,17 +1,15 @@
-"""What image builds need from the network: Debian's Buildah, a package index, a base image, and a private registry."""
+"""What image builds need from the network: a package index, a base image, and a private registry."""
 
 import json
-import shutil
 import subprocess
 import sys
-import tarfile
-from pathlib import Path
 
 from kubernetes_node import HOST
 from tests.kubernetes.image import base_image
 
 from . import images
 from .cluster import REGISTRY
+from .official_python import made
 
 PRIVATE = "registry.example.com:5001"
 HTPASSWD = "tests:$2b$04$OanxNnRDzSdyvo2gi2gYbuddZIKzAwSrWZZCJQLlHxZ.Tp3RoH92C\n"  # The password is `tests`.
@@ -25,21 +23,7 @@ def package_index():
             wheel.rename(target / wheel.name)
         return folder / "index"
 
-    return images._made("index", ["scikit-learn"], make)
-
-
-def with_apt(config, folder):
-    """A copy of Podman's `config`, whose builds have an `apt-get` that installs this computer's Buildah."""
-    folder.mkdir()
-    program = Path(shutil.which("buildah"))
-    with tarfile.open(folder / "buildah.tar", "w", dereference=True) as archive:
-        for file in (program, "/etc/containers/policy.json", *base_image.libraries([program])):
-            archive.add(file)
-    (folder / "apt-get").write_text("#!/bin/sh\ntar -xf /usr/sbin/buildah.tar -C / --skip-old-files\n")
-    (folder / "apt-get").chmod(0o755)
-    text = Path(config).read_text().replace("volumes = [", f'volumes = ["{folder}:/usr/sbin:ro", ')
-    (folder / "containers.conf").write_text(text)
-    return str(folder / "containers.conf")
+    return made("index", ["scikit-learn"], make)
 
 
 def provide(cluster):
@@ -62,7 +46,6 @@ def provide(cluster):
     shell(f"podman load -q -i {archive}; podman push -q {mirrored}; rm {archive}")
     (folder / "mirror.conf").write_text(f'[[registry]]\nprefix = "ghcr.io"\nlocation = "{REGISTRY}"\ninsecure = true\n')
     shell.env |= {
-        "CONTAINERS_CONF": with_apt(shell.env["CONTAINERS_CONF"], folder / "apt"),
         "BUILDER": f"{REGISTRY}/wingbeat-builder:new",
         "REGISTRY": f"http://{PRIVATE}/built",
         "REGISTRY_HOST": PRIVATE,

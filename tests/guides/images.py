@@ -9,29 +9,34 @@ import re
 import subprocess
 import sys
 import tarfile
-import tempfile
 import tomllib
 from pathlib import Path
 
 from kubernetes_node import PAUSE
 from tests.kubernetes.image import PLATFORM, base_image
-from tool_cache import alone_in, cached
+from tool_cache import conda_program
+from uv import find_uv_bin
+
+from . import official_python
+from .official_python import made
 
 ROOT = Path(__file__).parents[2]
 RELEASE = "722d37e"
 RELEASED_IMAGE = f"registry.example.com:5000/wingbeat:{RELEASE}"
-APP_PACKAGES = ("fastapi", "uvicorn", "websockets", "grpcio", "httpx")
-SYSTEM_LIBRARIES = ("libm.so.6", "librt.so.1", "libdl.so.2", "libpthread.so.0", "libstdc++.so.6", "libgcc_s.so.1")
-SDK_USER = 1000
-
-
-def _made(name, identity, make):
-    target = cached(f"cluster-{name}", sys.version, *identity) / name
-    with alone_in(target.parent):
-        if not target.exists():
-            with tempfile.TemporaryDirectory(dir=target.parent) as folder:
-                make(Path(folder)).rename(target)
-    return target
+APP_IMAGE = "dev.local/apps:1"
+"""The SDK's default image with `APP_PACKAGES`. The files in programs/ name it."""
+APP_PACKAGES = ("fastapi", "uvicorn", "websockets", "grpcio")
+SDK_DEBIAN = "bookworm"
+SDK_USER = "useradd --create-home --shell /bin/bash flyte && chown -R flyte:flyte /root"
+SDK_VARIABLES = (
+    f"PATH=/opt/venv/bin:{official_python.PATH}",
+    "LANG=C.UTF-8",
+    "PYTHONPATH=/root",
+    "VIRTUAL_ENV=/opt/venv",
+    "UV_PYTHON=/opt/venv/bin/python",
+    "UV_COMPILE_BYTECODE=1",
+    "UV_LINK_MODE=copy",
+)
 
 
 def _entry(archive, name, content=b"", **fields):
@@ -43,25 +48,38 @@ def _entry(archive, name, content=b"", **fields):
     return name
 
 
+def _environment():
+    """A folder with two layers: `sdk.tar` has /opt/venv with flyte, and `apps.tar` what `APP_PACKAGES` add to it."""
+    lock, sdk = ROOT / "requirements.lock", f"flyte=={base_image.SDK}"
+
+    def make(folder):
+        root, interpreter = folder / "root", conda_program(f"python={base_image.PYTHON}", "python")
+        venv, uv = root / base_image.VENV, find_uv_bin()
+        subprocess.run([uv, "venv", "-q", "--relocatable", "--python", interpreter, venv], check=True)
+        (venv / "bin/python").unlink()
+        (venv / "bin/python").symlink_to(f"{official_python.PREFIX}/bin/python")
+        config = venv / "pyvenv.cfg"
+        config.write_text(re.sub("(?m)^home = .*", f"home = {official_python.PREFIX}/bin", config.read_text()))
+        (layers := folder / "layers").mkdir()
+        files = set()
+        for name, packages in (("sdk", [sdk]), ("apps", [sdk, *APP_PACKAGES])):
+            options = ["-q", "--link-mode=copy", "--python", interpreter, "--prefix", venv, "-c", lock]
+            subprocess.run([uv, "pip", "install", *options, *packages], check=True)
+            for script in (venv / "bin").iterdir():
+                if not script.is_symlink() and script.is_file():
+                    script.write_bytes(script.read_bytes().replace(bytes(interpreter), b"/opt/venv/bin/python"))
+            official_python.compile_bytecode(interpreter, root, venv / "lib")
+            official_python.layer(layers / f"{name}.tar", root, set(root.rglob("*")) - files)
+            files = {path for path in root.rglob("*") if not path.is_dir()}
+        return layers
+
+    return made("environment", (lock.read_text(), sdk, official_python.PREFIX, *APP_PACKAGES), make)
+
+
 def python_layers():
-    """This computer's Python with the SDK, and what the SDK's and Python's public images have besides."""
-    lock = ROOT / "requirements.lock"
-
-    def python(folder):
-        return base_image.files(folder, os.environ, f"--constraints={lock}", *APP_PACKAGES)
-
-    def system(folder):
-        with tarfile.open(folder / "system.tar", "w", dereference=True) as archive:
-            users = f"root:x:0:0::/root:/bin/sh\nflyte:x:{SDK_USER}:{SDK_USER}::/home/flyte:/bin/sh\n"
-            _entry(archive, "etc/passwd", users.encode())
-            _entry(archive, "home/flyte", type=tarfile.DIRTYPE, mode=0o755, uid=SDK_USER, gid=SDK_USER)
-            _entry(archive, "usr/local/bin/python", type=tarfile.SYMTYPE, linkname=os.path.realpath(sys.executable))
-            for name in SYSTEM_LIBRARIES:
-                archive.add(f"/lib/{platform.machine()}-linux-gnu/{name}")
-        return folder / "system.tar"
-
-    recipe = (lock.read_text(), Path(base_image.__file__).read_text(), *APP_PACKAGES)
-    return [_made("python.tar", recipe, python), _made("system.tar", SYSTEM_LIBRARIES, system)]
+    """The layers of the SDK's default image."""
+    root = official_python.debian(SDK_DEBIAN, setup=SDK_USER) / "root.tar"
+    return [root, official_python.python(base_image.PYTHON), _environment() / "sdk.tar"]
 
 
 def write_images(target, images):
@@ -87,11 +105,29 @@ def write_images(target, images):
 
 
 def task_images():
-    """The SDK's default image, with its user and working directory, and the pods' sandbox."""
-    path = f"PATH={base_image.SEARCH_PATH}"
-    sdk = {"Env": [path, "DO_NOT_TRACK=1"], "User": "flyte", "WorkingDir": "/home/flyte"}
-    pause = {"Env": [path], "Cmd": ["sleep", "infinity"]}
-    return {base_image.NAME: (python_layers(), sdk), PAUSE: (python_layers(), pause)}
+    """The SDK's default image, the image for apps, and the pods' sandbox."""
+    layers = python_layers()
+    sdk = {"Env": [*SDK_VARIABLES, "DO_NOT_TRACK=1"], "User": "flyte", "WorkingDir": "/home/flyte"}
+    return {
+        base_image.NAME: (layers, sdk),
+        APP_IMAGE: ([*layers, _environment() / "apps.tar"], sdk),
+        PAUSE: (layers, {"Env": [f"PATH={official_python.PATH}"], "Cmd": ["sleep", "infinity"]}),
+    }
+
+
+def _base(checkout):
+    """The base image that the checkout's Containerfile names, and its Python version."""
+    return re.search(r"^ARG BASE=(\S+/python:([\d.]+)-slim\S*)", (checkout / "deploy/Containerfile").read_text(), re.M)
+
+
+def _debian():
+    """The Debian release of deploy/Containerfile, with what builder.Containerfile installs."""
+    (install,) = re.findall(r"apt-get install ([^\\&\n]*)", (ROOT / "deploy/builder.Containerfile").read_text())
+    return official_python.debian(_base(ROOT)[1].rpartition("-")[2], install=install)
+
+
+def base_layers(checkout):
+    return [_debian() / "root.tar", official_python.python(_base(checkout)[2])]
 
 
 def wheels(checkout):
@@ -100,29 +136,28 @@ def wheels(checkout):
     extras = project["project"]["optional-dependencies"]
     wanted = [*project["build-system"]["requires"], *project["project"]["dependencies"]]
     wanted += [each for extra in ("kubernetes", "postgresql", "tracing") for each in extras[extra]]
-    lock = checkout / "requirements.lock"
+    lock, version = checkout / "requirements.lock", _base(checkout)[2]
 
     def make(folder):
-        download = [sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", "-c", lock, *wanted]
-        subprocess.run(download, check=True)
+        pip = [conda_program(f"python={version}", "python"), "-m", "pip"]
+        subprocess.run([*pip, "wheel", "-q", "-w", folder / "wheels", "-c", lock, *wanted], check=True)
         return folder / "wheels"
 
-    return _made("wheels", (lock.read_text(), *wanted), make)
+    return made("wheels", (lock.read_text(), version, *wanted), make)
 
 
 def podman(folder, checkout):
-    """Variables for a Podman with a store in `folder` that builds the checkout's image without a network."""
+    """Variables for a Podman with a store in `folder` that builds the checkout's images without a network."""
     env = base_image.configuration(folder)
     config = Path(env["CONTAINERS_CONF"])
-    volume = f'[containers]\nvolumes = ["{wheels(checkout)}:/wheels:ro"]\n'
-    config.write_text(config.read_text().replace("[containers]\n", volume))
+    volumes = [f"{wheels(checkout)}:/wheels:ro", f"{_debian() / 'packages'}:{official_python.REPOSITORY}:ro"]
+    config.write_text(config.read_text().replace("[containers]\n", f"[containers]\nvolumes = {json.dumps(volumes)}\n"))
     with Path(env["CONTAINERS_STORAGE_CONF"]).open("a") as storage:
         storage.write('[storage.options.overlay]\nskip_mount_home = "true"\n')  # That mount would stay.
     (folder / "registries.conf").write_text('[[registry]]\nlocation = "registry.example.com:5000"\ninsecure = true\n')
     env["CONTAINERS_REGISTRIES_CONF"] = str(folder / "registries.conf")
-    variables = ["PATH=/usr/local/bin:/usr/bin", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels"]
-    (base,) = re.findall(r"^ARG BASE=(\S+)", (checkout / "deploy" / "Containerfile").read_text(), re.MULTILINE)
-    archive = write_images(folder / "base.tar", {base: (python_layers(), {"Env": variables})})
+    variables = [f"PATH={official_python.PATH}", "LANG=C.UTF-8", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels"]
+    archive = write_images(folder / "base.tar", {_base(checkout)[1]: (base_layers(checkout), {"Env": variables})})
     subprocess.run(["podman", "load", "-q", "-i", archive], env=os.environ | env, check=True)
     archive.unlink()
     return env
@@ -137,7 +172,7 @@ def released_checkout():
         subprocess.run(["rm", "-rf", "console/node_modules"], cwd=checkout, check=True)
         return checkout
 
-    return _made("checkout", [RELEASE], make)
+    return made("checkout", [RELEASE], make)
 
 
 def released_image():
@@ -152,8 +187,8 @@ def released_image():
         subprocess.run(["podman", "rmi", "--all", "--force"], capture_output=True, **how)
         return folder / "image.tar"
 
-    return _made("release.tar", [RELEASE, *map(str, python_layers())], make)
+    return made("release.tar", [RELEASE, *map(str, base_layers(released_checkout()))], make)
 
 
 def prepare():
-    return python_layers(), wheels(ROOT), released_image()
+    return task_images(), base_layers(ROOT), wheels(ROOT)

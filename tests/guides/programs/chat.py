@@ -4,8 +4,12 @@ import flyte
 import flyte.app
 import grpc
 
+IMAGE = flyte.Image.from_base("dev.local/apps:1")  # APP_IMAGE of ../images.py
 env = flyte.app.AppEnvironment(
-    name="chat", port=flyte.app.Port(8080, name="h2c"), resources=flyte.Resources(cpu=("50m", 1), memory="400Mi")
+    name="chat",
+    image=IMAGE,
+    port=flyte.app.Port(8080, name="h2c"),
+    resources=flyte.Resources(cpu=("50m", 1), memory="400Mi"),
 )
 
 

@@ -1,9 +1,10 @@
 import flyte
 from flyte.app.extras import FlyteWebhookAppEnvironment
 
+IMAGE = flyte.Image.from_base("dev.local/apps:1")  # APP_IMAGE of ../images.py
 small = flyte.Resources(cpu=("50m", 1), memory=("400Mi", "3Gi"))
-app = FlyteWebhookAppEnvironment(name="hook", image=flyte.Image.from_debian_base(), resources=small)
-env = flyte.TaskEnvironment("jobs", resources=small)
+app = FlyteWebhookAppEnvironment(name="hook", image=IMAGE, resources=small)
+env = flyte.TaskEnvironment("jobs", image=IMAGE, resources=small)
 
 
 @env.task

@@ -7,15 +7,17 @@ from fastapi import FastAPI, Request, WebSocket
 from fastapi.responses import StreamingResponse
 from flyte.app.extras import FastAPIAppEnvironment
 
+IMAGE = flyte.Image.from_base("dev.local/apps:1")  # APP_IMAGE of ../images.py
 SMALL = flyte.Resources(cpu=("50m", 1), memory="400Mi")
 WARM = flyte.app.Scaling(replicas=(1, 1))
 
 stock_api = FastAPI()
-stock = FastAPIAppEnvironment(name="stock", app=stock_api, resources=SMALL)
+stock = FastAPIAppEnvironment(name="stock", app=stock_api, image=IMAGE, resources=SMALL)
 front_api = FastAPI()
 front = FastAPIAppEnvironment(
     name="front",
     app=front_api,
+    image=IMAGE,
     resources=SMALL,
     scaling=WARM,
     timeouts=flyte.app.Timeouts(request=20),
