@@ -104,7 +104,7 @@ def test_a_task_cannot_read_another_projects_secrets_or_data(shell):
     shell(f"flyte run -p sales --name denied programs/tenant.py access {inputs}")
     assert result(shell, "denied", "sales") == [["403", "403", "403"]]
     shell("flyte create secret token --value second --project sales --domain development")
-    shell("flyte deploy -p sales programs/tenant.py env")  # The server's base image has no time zones.
+    shell("flyte deploy -p sales programs/tenant.py env")
     shell("flyte run -p sales --name own programs/tenant.py read")
     assert result(shell, "own", "sales")[0][2] == "second"
 

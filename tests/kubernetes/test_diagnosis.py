@@ -1,5 +1,7 @@
 """The server side of `wingbeat doctor`, with the permissions that the chart grants."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from wingbeat.kubernetes import Client, load_credentials
@@ -9,7 +11,7 @@ from wingbeat.server.console.query import NoQuery
 from wingbeat.server.kubernetes.chart.render import render
 from wingbeat.server.kubernetes.chart.values import Values
 from wingbeat.server.kubernetes.diagnosis import Diagnosis
-from wingbeat.storage import FolderStorage
+from wingbeat.storage import FolderStorage, StorageUnavailable
 
 from .installing import install
 
@@ -55,3 +57,25 @@ async def test_missing_pull_secrets_are_named(client, namespace, tmp_path):
     assert level == "WARN" and "login in" not in detail
     await create("other", ".dockercfg")
     assert (await finding())[0] == "OK"
+
+
+@pytest.mark.parametrize(("works", "level"), [(True, "WARN"), (False, "FAIL")])
+async def test_changed_bucket_keys_call_for_a_restart(client, namespace, monkeypatch, works, level):
+    async def check():
+        if not works:
+            raise StorageUnavailable("access denied")
+
+    there, own = f"/api/v1/namespaces/{namespace}", {"name": "AWS_REGION", "value": "eu-west-1"}
+    sources = [{"secretRef": {"name": "bucket-access"}}, {"secretRef": {"name": "absent", "optional": True}}]
+    container = {"name": "server", "image": "wingbeat:1", "envFrom": sources, "env": [own]}
+    await client.request("POST", f"{there}/pods", body={"metadata": {"name": "w"}, "spec": {"containers": [container]}})
+    stored = {"AWS_ACCESS_KEY_ID": "new-key", "AWS_REGION": "overridden", "OTHER": "unrelated"}
+    await client.request("POST", f"{there}/secrets", body={"metadata": {"name": "bucket-access"}, "stringData": stored})
+    for name, value in {"POD_NAME": "w", "AWS_ACCESS_KEY_ID": "old-key", "AWS_REGION": "eu-west-1"}.items():
+        monkeypatch.setenv(name, value)
+    diagnosis = Diagnosis(client, SimpleNamespace(base_uri="s3://b/p", check=check), Settings(namespace=namespace))
+    found, detail, todo = await diagnosis.bucket()
+    assert found == level and "rollout restart" in todo and "-key" not in detail
+    assert detail.split(";")[0] == "Secret bucket-access has changed since the server started: AWS_ACCESS_KEY_ID"
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "new-key")
+    assert "restart" not in (await diagnosis.bucket())[2]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
+import os
 from collections.abc import Awaitable, Callable
 from typing import TypedDict
 
@@ -17,6 +19,7 @@ from wingbeat.server.kubernetes.chart.rbac import APP_RULES, KUEUE_RULES, SERVE_
 from wingbeat.server.kubernetes.coexistence import find
 from wingbeat.server.kubernetes.projects.namespaces import ProjectNamespaces
 from wingbeat.server.kubernetes.projects.secrets import read_secret
+from wingbeat.server.kubernetes.storage_secret import outdated_keys
 from wingbeat.server.web.routing import POST, Routes, command_errors
 from wingbeat.storage import Storage
 from wingbeat.storage.protocol import StorageUnavailable
@@ -59,10 +62,18 @@ class Diagnosis:
         }
 
     async def bucket(self) -> Result:
+        namespace, changed = self._settings.namespace, ""
+        with contextlib.suppress(Unreachable):
+            changed = await outdated_keys(self._client, namespace, self._storage.base_uri, os.environ)
+        restart = f"kubectl rollout restart -n {namespace} deployment/wingbeat"
         try:
             await self._storage.check()
         except StorageUnavailable as error:
+            if changed:
+                return "FAIL", f"{changed}; with the old values: {error}", restart
             return "FAIL", str(error), "check `storage`, and the credentials in `storageSecret`"
+        if changed:
+            return "WARN", changed, restart
         return "OK", f"the server can write, read and list {self._storage.base_uri}", ""
 
     async def permissions(self) -> Result:
