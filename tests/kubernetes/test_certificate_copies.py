@@ -55,7 +55,8 @@ async def test_copies_follow_their_ingresses_and_a_renewal(knative_resources, cl
 
         name = next(iter(owners))
         await client.request("DELETE", SECRETS.path(namespace, name))
-        status = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+        unready = {"type": "Ready", "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"}
+        status = {"status": {"conditions": [unready]}}
         await client.request(
             "PATCH", INGRESSES.path(namespace, f"app.{HOSTS[0]}/status"), body=status, content_type=MERGE
         )
