@@ -64,6 +64,10 @@ def test_training_goes_on_from_the_checkpoint_after_the_second_node_is_lost(serv
     assert "system failure 1: [NodeFailure]" in events(done)
 
 
+def test_a_rank_that_takes_long_to_exit_does_not_fail_the_attempt(server):
+    assert succeeded(server.go("training", "exits_slowly", timeout=200)) == ["trained"]
+
+
 def test_the_error_is_that_of_the_rank_that_died_and_not_of_its_peer(server):
     done = server.go("clustered", "deaths", timeout=200)
     raised, late, segfault, memory = succeeded(done)[0]

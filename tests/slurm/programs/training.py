@@ -1,8 +1,11 @@
 """Data-parallel training with flyteplugins-pytorch. With `gate`, it waits halfway for that file."""
 
+import atexit
+import ctypes
 import io
 import os
 import socket
+import threading
 import time
 from pathlib import Path
 
@@ -63,3 +66,11 @@ def on_one_node() -> tuple[list[float], list[str], int]:
 @two.task(retries=1)
 def on_two_nodes(gate: str = "", fail_at: int = -1) -> tuple[list[float], list[str], int]:
     return fit(gate, fail_at)
+
+
+@two.task
+def exits_slowly() -> str:
+    """As while a driver frees a GPU: the main thread is a zombie, and the process cannot be reaped yet."""
+    threading.Thread(target=lambda: (time.sleep(15), os._exit(0)), daemon=True).start()
+    atexit.register(ctypes.CDLL(None).pthread_exit, None)
+    return "trained"

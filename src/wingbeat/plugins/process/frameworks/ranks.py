@@ -18,6 +18,7 @@ import signal
 import socket
 import sys
 import tempfile
+import threading
 import time
 import traceback
 from collections.abc import Callable
@@ -156,6 +157,8 @@ def _pytorch(adapter: str, argv: list[str]) -> None:
     except ModuleNotFoundError as error:
         sys.exit(f"wingbeat: {error}. Add it to the task's image: .with_pip_packages('flyteplugins-pytorch')")
     plugin.elastic_launch = lambda config, entrypoint: functools.partial(_elastic_launch, adapter, entrypoint)
+    # It guards against a deadlock of torchrun's agent, and would fail the launch if it saw a rank that is just exiting.
+    plugin._start_zombie_watchdog = lambda *_, **__: threading.Event()
     _report_errors(adapter, None)
     runpy.run_path(adapter)["main"](argv)
 
