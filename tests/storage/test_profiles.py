@@ -103,7 +103,7 @@ async def test_a_profile_that_the_server_does_not_use_stays_out_of_sandboxes(aws
 
 
 def test_a_gcloud_login_reaches_sandboxes_only_if_the_server_uses_it(tmp_path, monkeypatch):
-    for name in [name for name in os.environ if name.startswith("GOOGLE_")]:
+    for name in [name for name in os.environ if name.startswith(("GOOGLE_", "GCE_"))]:
         monkeypatch.delenv(name)
     (login := tmp_path / ".config/gcloud/application_default_credentials.json").parent.mkdir(parents=True)
     login.write_text("{}")

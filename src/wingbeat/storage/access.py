@@ -7,14 +7,24 @@ The server and its tasks read the same ones: those of the Flyte SDK (`FLYTE_AWS_
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
+from pathlib import Path
 
+_AZURE = ("AZURE_", "AZURITE_BLOB_STORAGE_URL", "IDENTITY_ENDPOINT", "IDENTITY_HEADER")
 _PREFIXES = {
     "s3": ("AWS_", "FLYTE_AWS_"),
-    "gs": ("GOOGLE_",),
-    "abfs": ("AZURE_",),
-    "abfss": ("AZURE_",),
+    "gs": ("GOOGLE_", "GCE_METADATA_"),
+    "abfs": _AZURE,
+    "abfss": _AZURE,
 }
+
+AWS_FILES = ("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE")
+GOOGLE_FILES = ("GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH")
+_FILES = (*AWS_FILES, *GOOGLE_FILES, "AZURE_FEDERATED_TOKEN_FILE")
+_URLS = ("GOOGLE_BASE_URL", "AZURITE_BLOB_STORAGE_URL")
+"""The endpoints that do not have ENDPOINT in their name."""
+AZURE_KEYS = ("AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY", "AZURE_STORAGE_MASTER_KEY")
 
 _S3_CONFIG = {
     "FLYTE_AWS_ENDPOINT": "endpoint",
@@ -45,10 +55,25 @@ _KINDS = (frozenset(["FLYTE_AWS_ENDPOINT", "AWS_ENDPOINT", "AWS_ENDPOINT_URL", "
 
 
 def access_variables(storage_uri: str, environ: Mapping[str, str]) -> dict[str, str]:
-    """Those of `environ` that are about the cloud of `storage_uri`; none where the storage is a folder."""
+    """Those of `environ` that are about the cloud of `storage_uri`; none where the storage is a folder.
+
+    Paths of files become absolute, because tasks have other working and home directories.
+    """
     scheme, separator, _ = storage_uri.partition("://")
     prefixes = _PREFIXES.get(scheme, ()) if separator else ()
-    return {name: value for name, value in environ.items() if value and name.startswith(prefixes)} if prefixes else {}
+    access = {name: value for name, value in environ.items() if value and name.startswith(prefixes)}
+    paths = {name: os.path.expanduser(access[name]) for name in _FILES if name in access}  # noqa: PTH111
+    return access | {name: str(Path(path).absolute()) for name, path in paths.items() if os.path.isfile(path)}  # noqa: PTH113
+
+
+def credential_files(access: Mapping[str, str]) -> list[str]:
+    """The files that `access` names, which a sandbox or a container must therefore see."""
+    return [value for value in access.values() if value.startswith("/") and os.path.isfile(value)]  # noqa: PTH113
+
+
+def endpoints(access: Mapping[str, str]) -> list[str]:
+    """The URLs that `access` names, which a sandbox must therefore reach."""
+    return [value for name, value in access.items() if "ENDPOINT" in name or name in _URLS]
 
 
 def store_config(access: Mapping[str, str]) -> dict[str, str]:
