@@ -29,6 +29,7 @@ from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.isolation import find_slirp4netns
 from wingbeat.server.local.sandbox_credentials import sandbox_access
 from wingbeat.server.local.sandbox_storage import restore_storage_access, storage_mounts
+from wingbeat.storage.access import credential_files, endpoints
 
 _ASK_PATHS = "import json, sys; print(json.dumps([sys.prefix, sys.base_prefix, *sys.path]))"
 
@@ -39,7 +40,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
     hidden = [*private_files(settings), folder.runtime_dir, *filter(None, [settings.storage_folder])]
     hidden_paths = tuple(sorted({os.path.realpath(path) for path in hidden}))
     access = sandbox_access(settings.storage_uri)
-    endpoints = [urlsplit(value) for name, value in access.items() if "ENDPOINT" in name]
+    urls = [urlsplit(each) for each in endpoints(access)]
     named = _named_by_variables(access)
     programs = functools.cache(lambda: [*program_paths(str(settings.python)), *named])
 
@@ -67,7 +68,7 @@ def sandboxes(settings: Settings, folder: DataFolder, own_ports: Callable[[str],
     def forwards(project: str) -> list[Forward]:
         return [
             *own_ports(project),
-            *(Forward(url.hostname, url.port) for url in endpoints if url.hostname and url.port),
+            *(Forward(url.hostname, url.port) for url in urls if url.hostname and url.port),
             *(Forward("127.0.0.1", each.port) for each in ports if each.project in ("", project)),
         ]
 
@@ -114,5 +115,4 @@ def _contains(folder: str, path: str) -> bool:
 
 def _named_by_variables(access: dict[str, str]) -> list[str]:
     """Certificates, libraries and the storage's credential files."""
-    files = [value for value in access.values() if value.startswith("/") and os.path.isfile(value)]  # noqa: PTH113
-    return [*named_paths(host_variables()), *files]
+    return [*named_paths(host_variables()), *credential_files(access)]
