@@ -40,6 +40,7 @@ from wingbeat.plugins.process import Place
 from wingbeat.plugins.process.frameworks import DRIVER, ranks
 from wingbeat.sdk import worker
 from wingbeat.storage import COPYING_SCRIPT
+from wingbeat.storage.access import access_variables, credential_files
 
 _SETTINGS = re.compile(
     r"UV_(DEFAULT_INDEX|INDEX|EXTRA_INDEX_URL|NO_INDEX|INSECURE_HOST|HTTP|NATIVE_TLS|OFFLINE).*|(https?|all|no)_proxy",
@@ -197,6 +198,9 @@ def contents(spec: LaunchSpec, storage: str) -> Contents:
     command, *arguments = spec.argv
     volumes = [] if "://" in storage else [f"{storage}:{storage}"]
     volumes += [f"{SECRETS_FOLDER}:{SECRETS_FOLDER}:ro"] if spec.secret_files else []
+    # Only the server's own: a task's variables and secrets must not choose files of the host.
+    access = dict(access_variables(storage, os.environ).items() & spec.secret_env.items())
+    volumes += [f"{file}:{file}:ro" for file in sorted(set(credential_files(access)))]
     if command == "a0":
         command, arguments = "python", [str(COPYING_SCRIPT), *spec.argv]
     if str(COPYING_SCRIPT) in arguments:
