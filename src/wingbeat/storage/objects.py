@@ -8,12 +8,12 @@ import datetime as dt
 import importlib
 import os
 import re
-from typing import Any
+from typing import Any, NamedTuple
 
 import obstore
 from obstore.exceptions import BaseError, NotFoundError
 
-from wingbeat.storage.access import access_variables, aws_profile, store_config
+from wingbeat.storage.access import AZURE_KEYS, access_variables, aws_profile, store_config
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
@@ -42,16 +42,70 @@ _RETRIES = {
 }
 """Not obstore's three minutes: people wait for the answer, and the engine tries again by itself."""
 _BASE = re.compile(r"[a-z0-9]+://[A-Za-z0-9][^/?#%\\\s]*(/[^/?#%\\\s]+)*/?")
+_AZURE_ACCOUNT = re.compile(r"abfss?://[^/@]+@([^/.]+)\.")
+_LONGEST_PATH = 255
+"""A longer value is taken for a key."""
+
+
+class _SetUp(NamedTuple):
+    """What errors tell the user about a cloud."""
+
+    form: str
+    variables: str
+
+
+_AZURE = _SetUp(
+    "abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX or abfs://CONTAINER/PREFIX",
+    "the account comes from abfss://CONTAINER@ACCOUNT.dfs.core.windows.net or from AZURE_STORAGE_ACCOUNT_NAME; the "
+    "credentials come from AZURE_STORAGE_ACCOUNT_KEY, from AZURE_TENANT_ID, AZURE_CLIENT_ID and AZURE_CLIENT_SECRET, "
+    "or from a managed identity; connection strings are not read",
+)
+_SET_UP = {
+    "s3": _SetUp(
+        "s3://BUCKET/PREFIX",
+        "FLYTE_AWS_ENDPOINT, FLYTE_AWS_ACCESS_KEY_ID, FLYTE_AWS_SECRET_ACCESS_KEY and AWS_REGION, or the standard AWS "
+        "variables, set the endpoint and credentials; an AWS profile is read only when both AWS_PROFILE and "
+        "AWS_CONFIG_FILE are set",
+    ),
+    "gs": _SetUp(
+        "gs://BUCKET/PREFIX",
+        "set GOOGLE_APPLICATION_CREDENTIALS to the path of a service account's key file, or GOOGLE_SERVICE_ACCOUNT_KEY "
+        "to its JSON text; without them, gcloud's application default login or the machine's service account is used",
+    ),
+    "abfs": _AZURE,
+    "abfss": _AZURE,
+}
+
+
+def _malformed(base_uri: str) -> StorageUnavailable:
+    form = _SET_UP[base_uri.partition(":")[0]].form
+    return StorageUnavailable(f"storage {base_uri!r} is not of the form {form}, without spaces or the characters ?#%\\")
 
 
 def _hint(base_uri: str) -> str:
-    if not base_uri.startswith("s3:"):
-        return ""
-    return (
-        " (FLYTE_AWS_ENDPOINT, FLYTE_AWS_ACCESS_KEY_ID, FLYTE_AWS_SECRET_ACCESS_KEY and AWS_REGION, or the standard "
-        "AWS variables, set the endpoint and credentials; an AWS profile is read only when both AWS_PROFILE and "
-        "AWS_CONFIG_FILE are set)"
-    )
+    set_up = _SET_UP.get(base_uri.partition(":")[0])
+    return f" ({set_up.variables})" if set_up else ""
+
+
+def _without_keys(error: Exception, access: dict[str, str]) -> str:
+    """obstore quotes what it cannot open or parse, which may be a key in the wrong variable or the wrong encoding."""
+    text = str(error)
+    for name, value in access.items():
+        if "{" in value or len(value) > _LONGEST_PATH:
+            text = text.replace(value, f"the text in {name}")
+    return answer_of(ValueError(re.sub(r'string ".*"', "a string", text)))
+
+
+def _check_account(base_uri: str, access: dict[str, str]) -> None:
+    """The SDK prefers the variable's account to the URI's, so tasks would not find what the server stores."""
+    in_uri, variable = _AZURE_ACCOUNT.match(base_uri), access.get("AZURE_STORAGE_ACCOUNT_NAME")
+    # The name selects the endpoint, and is part of a signature that is made with a key.
+    matters = access.keys() & AZURE_KEYS or not access.keys() & {"AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"}
+    if in_uri and variable and variable.lower() != in_uri[1].lower() and matters:
+        raise StorageUnavailable(
+            f"the storage {base_uri} is in the account {in_uri[1]!r}, but tasks would use {variable!r}; unset "
+            "AZURE_STORAGE_ACCOUNT_NAME, or name the same account in both"
+        )
 
 
 def _profile_options(base_uri: str, access: dict[str, str], config: dict[str, str]) -> dict[str, Any]:
@@ -85,10 +139,9 @@ class ObjectStorage:
     def open(cls, base_uri: str, config: dict[str, str] | None = None) -> ObjectStorage:
         """Reaches nothing yet. Raises StorageUnavailable."""
         if not _BASE.fullmatch(base_uri):
-            raise StorageUnavailable(
-                f"storage {base_uri!r} is not of the form s3://BUCKET/PREFIX, without spaces or the characters ?#%\\"
-            )
+            raise _malformed(base_uri)
         access = access_variables(base_uri, os.environ)
+        _check_account(base_uri, access)
         config = {**store_config(access), **(config or {})}
         options = _profile_options(base_uri, access, config)
         try:
@@ -96,7 +149,11 @@ class ObjectStorage:
                 base_uri.rstrip("/"), config=config, client_options=_CLIENT, retry_config=_RETRIES, **options
             )
         except (BaseError, ValueError) as error:
-            raise StorageUnavailable(f"{base_uri} cannot be opened as storage: {error}") from error
+            if "did not match any known pattern" in str(error):
+                raise _malformed(base_uri) from error
+            reason = _without_keys(error, access)
+            # No cause: a traceback would show the keys.
+            raise StorageUnavailable(f"{base_uri} cannot be opened as storage: {reason}{_hint(base_uri)}") from None
         return cls(base_uri, store)
 
     async def check(self) -> None:
