@@ -243,18 +243,21 @@ class ObjectStorage:
         }
 
     async def delete_prefix(self, prefix: str) -> int:
-        key = self.key(prefix)
-        keys = [uri.removeprefix(self.base_uri + "/") for uri in await self.list(prefix)]
-        try:
-            if not keys:
-                await obstore.head_async(self.store, key)
-                keys = [key]
-            await obstore.delete_async(self.store, keys)
-        except (NotFoundError, FileNotFoundError):
-            return len(keys)
-        except (BaseError, OSError) as error:
-            raise self._problem(prefix, error) from error
-        return len(keys)
+        whole = f"{self.base_uri}/{self.key(prefix)}"
+        left = await self.list(whole) or [*await self.existing(whole)]
+        count = len(left)
+        while left:
+            try:
+                await obstore.delete_async(self.store, [uri.removeprefix(self.base_uri + "/") for uri in left])
+                break
+            except (NotFoundError, FileNotFoundError):
+                # Google and Azure report an object that has gone meanwhile, and obstore then skips the others.
+                before, left = left, await self.list(prefix)
+                if left == before:
+                    raise StorageUnavailable(f"{prefix} lists objects that the store cannot find to delete") from None
+            except (BaseError, OSError) as error:
+                raise self._problem(prefix, error) from error
+        return count
 
     def _problem(self, uri: str, error: Exception) -> Exception:
         if isinstance(error, (NotFoundError, FileNotFoundError)):
