@@ -1,4 +1,4 @@
-"""Files, a folder and tables through a real S3, with a step that fails once and a cached one."""
+"""Files, a folder and tables through a bucket, with a step that fails once and a cached one."""
 
 import os
 import pathlib
@@ -50,23 +50,44 @@ async def total(frame: DataFrame, table: pa.Table) -> int:
     return int(opened["n"].sum()) + sum(table["n"].to_pylist())
 
 
+@env.task
+async def double(frame: DataFrame) -> int:
+    return 2 * int((await frame.open(pd.DataFrame).all())["n"].sum())
+
+
+@env.task
+async def repack(large: File) -> File:
+    """Uploads in several parts."""
+    return await File.from_local(await large.download())
+
+
+async def twice(frame: DataFrame, n: int, arrow: bool) -> int:
+    return await (total(frame, await weigh_in_arrow(n)) if arrow else double(frame))
+
+
+@env.task
+async def count(parts: Dir) -> int:
+    return len(list(pathlib.Path(await parts.download()).rglob("*.txt")))
+
+
 @env.task(report=True)
-async def main(letter: File, large: File, n: int = 4) -> tuple[File, Dir, DataFrame, int, int]:
+async def main(letter: File, large: File, n: int = 4, arrow: bool = False) -> tuple[File, Dir, DataFrame, int, int]:
     async with letter.open("rb") as handle:
         text = bytes(await handle.read()).decode()
     parcel = await wrap(f"wrapped: {text}")
     parts = await sort(letter)
+    assert await count(parts) == len(text.split())
     frame = await weigh(n)
-    size = pathlib.Path(await large.download()).stat().st_size
+    size = pathlib.Path(await (await repack(large)).download()).stat().st_size
     await flyte.report.replace.aio(f"<h1>{text}</h1>")
     await flyte.report.flush.aio()
-    return parcel, parts, frame, await total(frame, await weigh_in_arrow(n)), size
+    return parcel, parts, frame, await twice(frame, n, arrow), size
 
 
 @env.task
-async def post(letter: File, n: int = 4) -> tuple[Dir, int]:
+async def post(letter: File, n: int = 4, arrow: bool = False) -> tuple[Dir, int]:
     """Without data frames on the outside: the CLI cannot run those by name."""
-    return await sort(letter), await total(await weigh(n), await weigh_in_arrow(n))
+    return await sort(letter), await twice(await weigh(n), n, arrow)
 
 
 @env.task
