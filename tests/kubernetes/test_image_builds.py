@@ -25,6 +25,7 @@ from .world import RUN, World, idle_world, task_action
 
 pytestmark = pytest.mark.kubernetes
 LOGIN = base64.b64encode(b"ada:lovelace").decode()
+MANIFEST = b'{"schemaVersion": 2}'
 
 
 def docker_config(host, password="lovelace"):
@@ -42,7 +43,7 @@ async def registry(unused_tcp_port):
             return web.json_response({"token": "t"}, status=200 if sent == f"Basic {LOGIN}" else 401)
         if sent != "Bearer t":
             return web.Response(status=401, headers={"www-authenticate": f'Bearer realm="http://{host}/token"'})
-        return web.Response(body=b"manifest", status=200 if pushed else 404)
+        return web.Response(body=MANIFEST, status=200 if pushed else 404)
 
     runner = web.ServerRunner(web.Server(handle))
     await runner.setup()
@@ -107,7 +108,7 @@ async def test_requests_share_a_build_across_a_change_of_leader_and_a_lost_pod(w
     await world.client.request("DELETE", f"/api/v1/namespaces/{world.namespace}-builds/pods/{pod['metadata']['name']}")
     for name in ("a0", "other"):
         await world.phase(ActionPhase.SUCCEEDED, RUN.action(name))
-    assert await world.images.built("a:1", "p") == f"{host}/built/p@sha256:{hashlib.sha256(b'manifest').hexdigest()}"
+    assert await world.images.built("a:1", "p") == f"{host}/built/p@sha256:{hashlib.sha256(MANIFEST).hexdigest()}"
     assert await world.objects("pods") == await world.objects("secrets") == []
 
 
@@ -137,6 +138,19 @@ async def test_a_missing_or_wrong_login_fails_before_a_pod_is_created(world, reg
         await world.create(name, task_type=TASK_TYPE)
         assert advice in (await world.phase(ActionPhase.FAILED, RUN.action(name))).error.message
     assert await world.objects("pods") == []
+
+
+async def test_a_renewed_login_is_used_without_a_restart(world, registry):
+    host, pushed = registry
+    pushed.append(True)
+    await world.login(docker_config(host, "expired"))
+    await world.create("a0", task_type=TASK_TYPE)
+    assert "has not expired" in (await world.phase(ActionPhase.FAILED, RUN.action("a0"))).error.message
+    await world.client.request("DELETE", f"/api/v1/namespaces/{world.namespace}/secrets/login")
+    await world.login(docker_config(host))
+    assert await world.images.built("a:1", "p")
+    await world.create("again", task_type=TASK_TYPE)
+    await world.phase(ActionPhase.SUCCEEDED, RUN.action("again"))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])

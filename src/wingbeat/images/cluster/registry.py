@@ -16,6 +16,7 @@ from wingbeat.images.recipe import digest_of
 TIMEOUT = 10.0
 _MANIFESTS = "application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
 _COMPONENT = re.compile(r"[a-z0-9]+((\.|_|-+)[a-z0-9]+)*")
+_HUB, _HUB_API = "docker.io", "registry-1.docker.io"
 Logins = dict[str, dict[str, str]]
 """The `auths` of a Docker configuration."""
 
@@ -26,6 +27,11 @@ class RegistryError(Exception):
         self.permanent = permanent
 
 
+def _canonical(name: str) -> str:
+    """The host or repository, with one of Docker Hub's three host names."""
+    return re.sub(r"^(index|registry-1)\.docker\.io(?=/|$)", _HUB, name)
+
+
 def parse_logins(config: bytes) -> Logins:
     """By host or repository, each with `auth`, as Buildah needs them. Empty if it is not a Docker configuration."""
     logins = {}
@@ -34,7 +40,7 @@ def parse_logins(config: bytes) -> Logins:
             name = httpx.URL(key).netloc.decode() if "://" in key else key.rstrip("/")
             pair = f"{login['username']}:{login.get('password', '')}" if "username" in login else ""
             if auth := str(login.get("auth") or base64.b64encode(pair.encode()).decode()):
-                logins["docker.io" if name == "index.docker.io" else name] = {"auth": auth}
+                logins[_canonical(name)] = {"auth": auth}
     except (ValueError, LookupError, TypeError, AttributeError, httpx.InvalidURL):
         return {}
     return logins
@@ -59,15 +65,20 @@ class Registry:
 
     async def logins(self) -> Logins:
         """Our own is also under `prefix`, where a user's login for the same host does not replace it."""
-        logins = parse_logins(await self._config())
-        own = max((key for key in logins if f"{self.prefix}/".startswith(f"{key}/")), key=len, default="")
+        logins, prefix = parse_logins(await self._config()), _canonical(self.prefix)
+        own = max((key for key in logins if f"{prefix}/".startswith(f"{key}/")), key=len, default="")
         return logins | ({self.prefix: logins[own]} if own else {})
 
     async def find(self, target: str) -> str:
         """The image's reference by digest, or an empty string. Raises RegistryError."""
         repository, _, tag = target.rpartition(":")
         path = repository.partition("/")[2]
-        url = f"{'http' if self.insecure else 'https'}://{self.host}/v2/{path}/manifests/{tag}"
+        on_hub = _canonical(self.host) == _HUB
+        if on_hub and path.count("/") != 1:
+            message = f"Docker Hub cannot have the repository {path}: set `registry` to {_HUB}/ACCOUNT"
+            raise RegistryError(message, permanent=True)
+        api = _HUB_API if on_hub else self.host
+        url = f"{'http' if self.insecure else 'https'}://{api}/v2/{path}/manifests/{tag}"
         login, headers = (await self.logins()).get(self.prefix), {"accept": _MANIFESTS}
         try:
             async with httpx.AsyncClient(timeout=TIMEOUT, follow_redirects=True) as http:
@@ -80,12 +91,33 @@ class Registry:
                 response.raise_for_status()
         except httpx.HTTPStatusError as error:
             status = error.response.status_code
-            advice = f"check that `registrySecret` has a login for {repository}" if status in (401, 403) else url
-            message = f"the registry {self.host} answered with status {status}: {advice}"
+            check = f"check that `registrySecret` has a login for {repository}, and that its password has not expired"
+            advice = check if status in (401, 403) else url
+            message = f"the registry {self.host} answered with status {status}{_explanation(error.response)}: {advice}"
             raise RegistryError(message, permanent=status < 500 and status != 429) from error
         except (httpx.HTTPError, ValueError, LookupError) as error:
             raise RegistryError(f"cannot query the registry at {url}: {error!r}") from error
+        if _json(response).get("schemaVersion") != 2:
+            kind = response.headers.get("content-type", "something").partition(";")[0]
+            message = f"{url} answered with {kind} instead of a manifest: check `registry`, and any proxy on the way"
+            raise RegistryError(message, permanent=True)
         return f"{repository}@sha256:{hashlib.sha256(response.content).hexdigest()}"
+
+
+def _json(response: httpx.Response) -> dict[str, Any]:
+    """Empty unless the body is a JSON object."""
+    try:
+        body = response.json()
+    except ValueError:
+        return {}
+    return body if isinstance(body, dict) else {}
+
+
+def _explanation(response: httpx.Response) -> str:
+    match _json(response):
+        case {"errors": [{"message": str(message)}, *_]}:
+            return f" ({message[:200]})"
+    return ""
 
 
 async def _authorize(http: httpx.AsyncClient, challenge: str, path: str, login: Any) -> dict[str, str]:
@@ -96,5 +128,5 @@ async def _authorize(http: httpx.AsyncClient, challenge: str, path: str, login: 
     fields = dict(re.findall(r'(\w+)="([^"]*)"', challenge))
     # Some registries refuse a token for only pulling from a repository that does not exist yet.
     query = {"service": fields.get("service", ""), "scope": f"repository:{path}:pull,push"}
-    issued = (await http.get(fields["realm"], params=query, headers=basic)).raise_for_status().json()
+    issued = _json((await http.get(fields["realm"], params=query, headers=basic)).raise_for_status())
     return {"authorization": f"Bearer {issued.get('token') or issued['access_token']}"}
