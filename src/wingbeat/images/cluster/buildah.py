@@ -7,6 +7,7 @@ import base64
 import contextlib
 import os
 import re
+import resource
 import shutil
 import sys
 import tempfile
@@ -33,6 +34,8 @@ from wingbeat.storage import open_storage
 BUILD_FILE, LOGINS_FILE = "build.json", "auth.json"
 _STEP = re.compile(r"^ *STEP (\d+)/(\d+): .*", re.MULTILINE)
 _FAILED_STEP = re.compile(r'building at STEP ".*": ')
+_CACHE_REFUSED = "failed pushing cache"
+"""Buildah ends a build with this, and has no option to go on."""
 _UV = {"UV_COMPILE_BYTECODE": "1", "UV_PYTHON_INSTALL_DIR": "/opt/python"}
 """Tasks may run as a user who can neither write bytecode nor enter /root."""
 _FOREVER = 365 * 86400.0
@@ -99,25 +102,37 @@ class Buildah:
         for number, (name, value) in enumerate(values.items()):
             (path := self._folder / f"secret-{number}").write_bytes(value.encode())
             secrets.append(f"--secret=id={name},src={path}")
-        cache = [f"--cache-to={repository}/cache", "--no-cache" if build.force else f"--cache-from={repository}/cache"]
-        options = ["--isolation=chroot", "--layers", "--file=Containerfile", f"--tag={build.target}"]
-        self._run(["build", *options, *cache, *secrets, "context"], NEXT)
+        options = ["--isolation=chroot", "--layers", "--file=Containerfile", f"--tag={build.target}", *secrets]
+        options += ["--no-cache" if build.force else f"--cache-from={repository}", *_own_limits()]
+        ended = self._run("build", *options, f"--cache-to={repository}", "context")
+        if ended.code and _CACHE_REFUSED in ended.said:
+            self.log.say("the registry did not accept a layer for the cache; building without storing layers")
+            ended = self._run("build", *options, "context")
+        self._check(ended, NEXT)
         self.log.current = f"pushing {build.target}"
         self.log.say(self.log.current)
-        advice = "\nAsk the administrator to check `registry` and `registrySecret`"
-        self._run(["push", "--quiet", "--digestfile=digest", build.target], advice)
+        advice = "\nAsk the administrator to check `registry`, and that the login in `registrySecret` is still valid"
+        self._check(self._run("push", "--quiet", "--digestfile=digest", build.target), advice)
         self.log.say("the image is ready")
         return f"{repository}@{(self._folder / 'digest').read_text().strip()}"
 
-    def _run(self, arguments: list[str], advice: str) -> None:
+    def _run(self, *arguments: str) -> running.Ended:
         env, deadline = self._env, time.monotonic() + _FOREVER
         command = ["buildah", *arguments]
-        ended = running.run(command, log=self.log, limits=DEFAULTS, deadline=deadline, env=env, cwd=self._folder)
+        return running.run(command, log=self.log, limits=DEFAULTS, deadline=deadline, env=env, cwd=self._folder)
+
+    def _check(self, ended: running.Ended, advice: str) -> None:
         if ended.code:
             output = _FAILED_STEP.sub("", _STEP.split(ended.said)[-1]).strip()
             if NO_ROOM.lower() in output.lower():
                 advice = "\nAsk the administrator for more ephemeral-storage in `builds.resources`"
             raise BuildFailed(f"{self.log.current}:\n{tail(output)}{advice}")
+
+
+def _own_limits() -> list[str]:
+    """With SYS_ADMIN, Buildah would raise these limits above the pod's, which it may not."""
+    kinds = {"nofile": resource.RLIMIT_NOFILE, "nproc": resource.RLIMIT_NPROC}
+    return [f"--ulimit={name}={resource.getrlimit(kind)[1]}" for name, kind in kinds.items()]
 
 
 def _allow_http(host: str) -> None:
