@@ -29,11 +29,9 @@ for _ in range({times}):
 def shell(cluster, user):
     shell = cluster.shell
     cluster.provide_minio_client()
-    shell.follow("install.md", "1. Build the image", "2. Create the namespace and its Secrets")
     (shell.folder / "mirrors.json").write_text(json.dumps({"builds": builder.provide(cluster)}))
-    shell(blocks("install.md", "3. Install the chart")[0].strip() + " -f mirrors.json")
+    user.install("--values mirrors.json")
     shell.follow("images.md", "Enable builds")
-    shell(blocks("install.md", "4. Connect and verify")[0])
     for block in blocks("apps.md", None):
         shell(block)
     user.reconnect()
