@@ -1,3 +1,5 @@
+import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import flyte
@@ -17,6 +19,11 @@ def talk(requests, context):
     yield b"welcome"
     for request in requests:
         yield request.upper()
+
+
+@env.on_startup
+def exit_on_sigterm():
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 
 
 @env.server
