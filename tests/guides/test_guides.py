@@ -125,7 +125,7 @@ def hosts(cluster, user):
 
 
 def test_no_deployment_cuts_requests(cluster, user, hosts):
-    with uninterrupted(user, hosts):
+    with uninterrupted(user, hosts, replaced=hosts[0]):
         cluster.shell("flyte serve programs/chat.py env")
         cluster.shell("kubectl annotate ksvc/catalog example.org/release=2")
         cluster.shell("flyte delete app chat; flyte delete app stock")
@@ -176,7 +176,7 @@ def test_drain(cluster, user, hosts):
         until(lambda: launches_of_long() == 1, PATIENCE, "the long task runs", 1)
         user.start("drained", "main --seconds 45")
         action, _ = user.child_running("drained")
-    with uninterrupted(user, hosts):
+    with uninterrupted(user, hosts, replaced=CUSTOM_DOMAIN):
         cluster.shell(blocks("pods.md", "Node maintenance")[0].replace("NODE", "node2"), timeout=300)
     user.reconnect()
     assert user.result("drained") == [92]

@@ -5,6 +5,7 @@ import threading
 import time
 from collections import Counter
 
+from websockets import CloseCode, ConnectionClosed
 from websockets.sync.client import connect
 
 SECONDS = 35
@@ -31,8 +32,10 @@ def websocket(user, host):
 
 
 @contextlib.contextmanager
-def uninterrupted(user, hosts):
-    """Within the block, each kind starts on each host every 12 seconds. All of them must finish."""
+def uninterrupted(user, hosts, replaced=""):
+    """Within the block, each kind starts on each host every 12 seconds. All of them must finish.
+
+    Only the host whose own replica is `replaced` may close WebSockets, with the code that asks to reconnect."""
     stop, threads, failures, finished = threading.Event(), [], [], Counter()
 
     def call(kind, host):
@@ -41,6 +44,9 @@ def uninterrupted(user, hosts):
             kind(user, host)
             finished[kind.__name__, host] += 1
         except Exception as error:
+            closed = error.rcvd if isinstance(error, ConnectionClosed) else None
+            if host == replaced and closed and closed.code == CloseCode.SERVICE_RESTART:
+                return
             failures.append(f"{kind.__name__} to {host}, {began} to {time.strftime('%T')}: {error!r}")
 
     def start():
