@@ -60,7 +60,7 @@ def manifests(
     from wingbeat.server.kubernetes import manifests as made
     from wingbeat.server.kubernetes.chart.values import Values
 
-    given = read_values(values, msgspec.to_builtins(Values())) if values else {"mode": "controller"}
+    given = read_values(values) if values else {"mode": "controller"}
     if serve:
         given["mode"] = "serve"
     if options["apps_url"]:
@@ -103,11 +103,13 @@ def check_values(given: dict[str, Any], namespace: str, pods: Path | None = None
     return objects
 
 
-def read_values(path: Path, defaults: dict[str, Any]) -> dict[str, Any]:
-    """Merged into the defaults, as Helm does."""
+def read_values(path: Path, defaults: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Merged into `defaults`, or else into the chart's, as Helm does."""
     check_packages()
     from wingbeat.server.config.pod_file import mapping, merged
+    from wingbeat.server.kubernetes.chart.values import Values
 
+    defaults = msgspec.to_builtins(Values()) if defaults is None else defaults
     try:
         return merged(defaults, mapping(yaml.safe_load(read_text(path))))
     except (OSError, ValueError, yaml.YAMLError) as error:

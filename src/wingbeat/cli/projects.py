@@ -13,7 +13,7 @@ import yaml  # type: ignore[import-untyped]
 
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.errors import EXIT_USAGE, CliError
-from wingbeat.cli.manifests import _read_values
+from wingbeat.cli.manifests import read_values
 
 _values = click.option(
     "--values",
@@ -56,7 +56,7 @@ def policy(project: str, values: Path) -> None:
 @contextlib.contextmanager
 def _loaded(path: Path, **arguments: str) -> Iterator[tuple[Any, Any]]:
     """The values, and their settings. `arguments` are validated as the settings of the same names."""
-    given = _read_values(path)
+    given = read_values(path)
     from wingbeat.server.config.settings import SettingsError, validated
     from wingbeat.server.kubernetes.chart.parsing import parse_values
 
