@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 import shutil
+import sys
 import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -18,6 +19,7 @@ from typing import Any
 import pytest
 from tests.docs.pictures import take_pictures
 from tests.support.commands import run_command
+from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[2]
 INSTALL = ("python3 -m venv ~/wingbeat-env && . ~/wingbeat-env/bin/activate", "pip install .")
@@ -33,7 +35,7 @@ class Reader:
         self.home, self.cwd, self.port, self.apps_port = home, home / "checkout", port, apps_port
         shutil.copytree(ROOT / "examples", self.cwd / "examples", ignore=shutil.ignore_patterns(".*", "__pycache__"))
         self.env = {
-            "PATH": os.environ["PATH"],
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "HOME": str(home),
             "COLUMNS": "200",
             "DO_NOT_TRACK": "1",
@@ -56,6 +58,9 @@ class Reader:
         words = shlex.split(command.replace(":30081", f":{self.apps_port}"), comments=True)
         words = [str(self.home / word[2:]) if word.startswith("~/") else word for word in words]
         match words:
+            case ["kill", *_]:
+                words = ["bash", "-c", command]
+                self.unfinished_at_kill = [each for each in self.statuses("third") if "endTime" not in each]
             case ["cd", folder]:
                 self.cwd /= folder
                 return ""
@@ -67,14 +72,16 @@ class Reader:
         return done.stdout
 
     def statuses(self, run: str) -> list[dict[str, Any]]:
-        """The status of each action of a run."""
+        return [action["status"] for action in self.actions(run)]
+
+    def actions(self, run: str) -> list[dict[str, Any]]:
         request = urllib.request.Request(
             f"http://127.0.0.1:{self.port}/flyteidl2.workflow.RunService/ListActions",
             json.dumps({"runId": {"project": "default", "domain": "development", "name": run}}).encode(),
             {"content-type": "application/json"},
         )
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
-            return [action["status"] for action in json.load(response)["actions"]]
+            return json.load(response)["actions"]
 
 
 @pytest.fixture
@@ -92,6 +99,15 @@ def test_the_quick_start_runs_and_survives_backup_and_restore(reader: Reader) ->
     assert not list(reader.home.glob("*.tar.gz"))
     assert "[0, 1], in sum 1" in reader.run("flyte get logs kept")
     assert "[0, 1], in sum 1" in reader.run("flyte rerun kept --follow")
+
+
+def test_the_readmes_approval_waits_without_a_process(reader: Reader) -> None:
+    for command in ("wingbeat up --detach", "cd examples", "wingbeat init", "flyte run --name r approval.py release"):
+        reader.run(command)
+    until(lambda: "suspended" in reader.run("wingbeat why r"), 120, "it is suspended", 1)
+    (condition,) = (each["id"]["name"] for each in reader.actions("r") if "PAUSED" in each["status"]["phase"])
+    reader.run(f"flyte signal condition r {condition} true")
+    until(lambda: "shipped" in reader.run("flyte get io r"), 120, "it has its result", 1)
 
 
 def test_the_project_settings_example_reports_what_applies(reader: Reader) -> None:
@@ -113,7 +129,10 @@ def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
     cache = Counter(status.get("cacheStatus") for status in statuses)
     assert (cache["CACHE_HIT"], cache["CACHE_POPULATED"]) == (3, 2)
     reports = (reader.home / ".local/share/wingbeat/storage").rglob("report.html")
-    assert sorted(report.read_text().count("<tr><td>") for report in reports) == [2, 4]
+    assert sorted(report.read_text().count("<tr><td>") for report in reports) == [2, 4, 20]
+    assert reader.unfinished_at_kill
+    third = [(status["phase"], status["attempts"]) for status in reader.statuses("third")]
+    assert third == [("ACTION_PHASE_SUCCEEDED", 1)] * 23
 
 
 @pytest.mark.browser
@@ -121,6 +140,6 @@ def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
 def test_the_console_shows_what_the_tutorial_pictures(reader: Reader, tmp_path: Path) -> None:
     """`make pictures` runs this to replace the pictures."""
     folder = ROOT / os.environ.get("TUTORIAL_PICTURES", tmp_path)
-    reader.follow("docs/start/tutorial.md", until="## 6. Stop")
+    reader.follow("docs/start/tutorial.md", until="## 6. ")
     taken = take_pictures(f"http://127.0.0.1:{reader.port}", folder)
     assert taken == re.findall(r"\(\.\./images/(.+?)\)", (ROOT / "docs/start/tutorial.md").read_text())
