@@ -37,7 +37,7 @@ Once Wingbeat has the lease it keeps it, even if you uninstall this release. To 
 
   wingbeat handback --namespace {{ $ns }}
 {{- else if .Values.auth }}
-Create the first user:
+If there is no user yet, create the first one (`wingbeat install` does that):
 
   kubectl exec -n {{ $ns }} deployment/wingbeat -- sh -c 'ADD_ADMIN' | tar -x
   source wingbeat-admin/activate

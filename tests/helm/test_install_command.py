@@ -60,7 +60,9 @@ def test_a_failed_installation_names_the_servers_error_and_can_be_repeated(cli, 
     assert b"second" in base64.b64decode(get(api_server, f"{there}/secrets/postgres")["data"]["url"])
 
 
-def test_a_release_that_has_run_is_left_alone(cli, namespace, api_server):
+def test_a_release_that_has_run_is_left_alone(cli, namespace, api_server, tmp_path, monkeypatch):
+    (tmp_path / "wingbeat-admin").mkdir()
+    monkeypatch.chdir(tmp_path)
     values = {"image": "wingbeat:0", "storage": "s3://b/p"}
     helm("install", "wingbeat", "-n", namespace, f"--kubeconfig={api_server.kubeconfig}", values=values)
     result = install(cli, namespace, "--database", "postgresql://db/w")

@@ -78,8 +78,10 @@ def install(
             raise click.BadParameter("it must start with postgresql://", param_hint="--database")
         secrets[DATABASE_SECRET] = {"url": database}
     auth = chosen.get("auth", True)
-    _check_workstation(chart, auth=auth)
+    _check_tools(chart)
     _refuse_existing(namespace, chart)
+    if auth:
+        _check_admin_folder()
     click.echo(f"Installing in namespace {namespace} ...")
     _create_namespace(namespace, restricted=chosen["restrictedTasks"])
     for name, variables in secrets.items():
@@ -89,7 +91,7 @@ def install(
         _add_admin(namespace)
     click.echo(f"Wingbeat is running{f', and {ADMIN_FOLDER} has the key of its first user' if auth else ''}. Next:")
     if not chosen.get("publicUrl") and not chosen.get("ingress", {}).get("enabled"):
-        click.echo(f"  kubectl port-forward -n {namespace} service/wingbeat 8090 8091 >/dev/null &")
+        click.echo(f"  kubectl port-forward -n {namespace} service/wingbeat 8090 8091 >/dev/null & FORWARD=$!")
     click.echo(f"  source {ADMIN_FOLDER}/activate" if auth else f"  helm get notes {RELEASE} -n {namespace}")
 
 
@@ -121,17 +123,20 @@ def _read_variables(file: Path) -> dict[str, str]:
     return variables
 
 
-def _check_workstation(chart: Path, *, auth: bool) -> None:
+def _check_tools(chart: Path) -> None:
     if missing := [name for name in ("kubectl", "helm") if shutil.which(name) is None]:
         raise CliError(f"install {' and '.join(missing)} first, which this command runs", _HELP, EXIT_USAGE)
     if not chart.exists():
         raise CliError(
             f"there is no chart at {chart}; run this in Wingbeat's checkout, or set --chart", _HELP, EXIT_USAGE
         )
-    if auth and os.path.lexists(ADMIN_FOLDER):
+
+
+def _check_admin_folder() -> None:
+    if os.path.lexists(ADMIN_FOLDER):
         message = f"{ADMIN_FOLDER} exists already, and the first user's key would go there"
         raise CliError(message, command("mv", ADMIN_FOLDER, f"{ADMIN_FOLDER}.old"), EXIT_USAGE)
-    if auth and not os.access(".", os.W_OK):
+    if not os.access(".", os.W_OK):
         raise CliError("this folder is not writable, and the first user's key would go here", _HELP, EXIT_USAGE)
 
 
@@ -181,7 +186,8 @@ def _install_chart(namespace: str, chart: Path, values: dict[str, Any], timeout:
     try:
         _run("helm", "install", RELEASE, chart.absolute(), *options, "-f", "-", send=values, advice=pods)
     except CliError as error:
-        raise CliError("\n".join([error.message, *_warnings(namespace)]), pods) from None
+        again = "Correct the options, or the files that they name, and run this command again."
+        raise CliError("\n".join([*_warnings(namespace), error.message, again]), pods) from None
 
 
 def _warnings(namespace: str) -> list[str]:

@@ -88,7 +88,8 @@ def convert(documents: list[Document], source: str, pods: Path | None) -> Import
 def pods_schema() -> Document:
     """The part of `check_pods` that Helm can do: a mapping is a Flyte file, a manifest, or has only known keys."""
     foreign = [{"required": [key]} for key in sorted({*_SECTIONS, "kind"})]
-    return {"if": {"anyOf": foreign}, "else": {"propertyNames": {"pattern": f"(?i)^({'|'.join(known_keys())})$"}}}
+    known = {"patternProperties": {f"(?i)^({'|'.join(known_keys())})$": True}, "additionalProperties": False}
+    return {"if": {"anyOf": foreign}, "else": known}
 
 
 def check_pods(value: Document | str | None) -> None:
