@@ -14,12 +14,11 @@ from collections.abc import Callable
 import msgspec
 import structlog
 
-from wingbeat.apps.knative.objects import Object
+from wingbeat.apps.knative.objects import INGRESSES, Object
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Resource, Unreachable
 
 log = structlog.get_logger("wingbeat.apps")
 
-INGRESSES = Resource("networking.internal.knative.dev", "v1alpha1", "ingresses")
 SECRETS = Resource("", "v1", "secrets")
 PREFIX = "wingbeat-tls-"
 RENEWAL_SECONDS = 30.0

@@ -15,8 +15,8 @@ import msgspec
 
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.knative import objects
-from wingbeat.apps.knative.certificates import INGRESSES as INGRESSES
 from wingbeat.apps.knative.certificates import copy_name
+from wingbeat.apps.knative.objects import INGRESSES as INGRESSES
 from wingbeat.apps.knative.objects import KOURIER, SERVICES, Object
 from wingbeat.apps.knative.template import Json
 from wingbeat.control.rpc.errors import InvalidRequest

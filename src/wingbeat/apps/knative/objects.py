@@ -24,6 +24,7 @@ from wingbeat.resources import normalize_org
 GROUP = "serving.knative.dev"
 SERVICES = Resource(GROUP, "v1", "services")
 REVISIONS = Resource(GROUP, "v1", "revisions")
+INGRESSES = Resource("networking.internal.knative.dev", "v1alpha1", "ingresses")
 PODS = Resource("", "v1", "pods")
 
 MANAGED = "flyte.org/app-managed"

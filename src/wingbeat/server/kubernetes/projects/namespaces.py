@@ -33,7 +33,6 @@ _ACCOUNTS = Resource("", "v1", "serviceaccounts")
 _KINDS = TEMPLATE_KINDS | {"Namespace": ("", "namespaces"), "RoleBinding": (RBAC, "rolebindings")}
 _MALFORMED = ("failed to create typed patch", "failed to convert")
 """Server-side apply reports these mistakes with status 500."""
-_APPLY = {"fieldManager": "wingbeat", "force": "true", "fieldValidation": "Strict"}
 
 
 def load_template(settings: Settings) -> Template | None:
@@ -195,9 +194,7 @@ class ProjectNamespaces:
         path = kind.path(metadata.get("namespace", ""), metadata["name"])
         for delay in (0.1, 0.5, None):
             try:
-                applied = await self._client.request(
-                    "PATCH", path, query=_APPLY | query, body=body, content_type="application/apply-patch+yaml"
-                )
+                applied = await self._client.apply(path, body, query=query)
                 break
             except Unreachable as error:
                 cause = error.__cause__
