@@ -12,18 +12,19 @@ from .cluster import REGISTRY
 from .official_python import made
 
 PRIVATE = "registry.example.com:5001"
+PACKAGES = ("scikit-learn", "fastapi", "uvicorn")
 HTPASSWD = "tests:$2b$04$OanxNnRDzSdyvo2gi2gYbuddZIKzAwSrWZZCJQLlHxZ.Tp3RoH92C\n"  # The password is `tests`.
 
 
 def package_index():
     def make(folder):
-        subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "-w", folder, "scikit-learn"], check=True)
+        subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "-w", folder, *PACKAGES], check=True)
         for wheel in folder.glob("*.whl"):
-            (target := folder / "index" / wheel.name.split("-")[0].replace("_", "-")).mkdir(parents=True)
+            (target := folder / "index" / wheel.name.split("-")[0].replace("_", "-").lower()).mkdir(parents=True)
             wheel.rename(target / wheel.name)
         return folder / "index"
 
-    return made("index", ["scikit-learn"], make)
+    return made("index", PACKAGES, make)
 
 
 def provide(cluster):

@@ -14,7 +14,7 @@ from . import builder
 from .shell import blocks
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(2400)]
-IMAGE = 'flyte.Image.from_debian_base().with_pip_packages("scikit-learn")'
+IMAGE = f"flyte.Image.from_debian_base().with_pip_packages(*{builder.PACKAGES})"
 CLIENT = f"PATH={Path(sys.executable).parent}"
 """Without Podman or Docker."""
 BUILD = """
@@ -91,5 +91,5 @@ def test_a_project_with_its_own_namespace_builds_and_pulls_with_its_own_credenti
 
 
 def test_a_failed_build_names_its_step(shell):
-    program = BUILD.format(times=1, image=IMAGE.replace("scikit-learn", "no-such-package"), wait=True)
+    program = BUILD.format(times=1, image=IMAGE.replace(str(builder.PACKAGES), "['no-such-package']"), wait=True)
     assert blocks("images.md", "How a build runs", "text")[0].strip() in shell("! python - 2>&1", input=program)
