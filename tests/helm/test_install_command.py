@@ -34,7 +34,8 @@ def get(api_server, path):
 def test_a_failed_installation_names_the_servers_error_and_can_be_repeated(cli, api_server, namespace, tmp_path):
     new, file = f"{namespace}-new", tmp_path / "bucket.env"
     file.write_text(KEYS, encoding="utf-16", newline="\r\n")
-    options = ("--storage-env", file, "--database", "postgresql://u:first@db/w")
+    (values := tmp_path / "values.yaml").write_text("env: [{name: SINCE, value: 2026-01-01}]")
+    options = ("--values", values, "--storage-env", file, "--database", "postgresql://u:first@db/w")
     assert "`helm install` failed" in install(cli, new, *options).err
     there = f"/api/v1/namespaces/{new}"
     assert get(api_server, there)["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] == "restricted"

@@ -142,7 +142,8 @@ def _check_admin_folder() -> None:
 
 def _run(*words: str | Path, send: Any = None, advice: str = "kubectl auth can-i --list") -> bytes:
     """`send` goes to standard input as JSON, which keeps secrets out of the process list."""
-    done = subprocess.run(words, input=json.dumps(send).encode(), capture_output=True, check=False)
+    data = json.dumps(send, default=str).encode()  # YAML has dates, which Helm takes as text.
+    done = subprocess.run(words, input=data, capture_output=True, check=False)
     if done.returncode:
         raise CliError(f"`{words[0]} {words[1]}` failed: {done.stderr.decode(errors='replace').strip()}", advice)
     return done.stdout
