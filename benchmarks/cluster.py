@@ -18,7 +18,7 @@ from benchmarks.processes import peak
 from benchmarks.table import Row
 from wingbeat.control.workflow.feed import Feed
 from wingbeat.database import open_database
-from wingbeat.engine import Controller, Policy, settled, utc_now
+from wingbeat.engine import Controller, Policy, finalized, utc_now
 from wingbeat.engine.collector import completed_time
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import Client, list_page, load_credentials
@@ -26,7 +26,7 @@ from wingbeat.plugins import PluginRegistry, Transition
 from wingbeat.resources import ActionId, Condition, PluginPhase, RunId, TaskActionStatus
 from wingbeat.resources.crd import definition
 from wingbeat.resources.taskaction import LABEL_COMPLETED_TIME, LABEL_TERMINATION_STATUS
-from wingbeat.server.kubernetes.cluster import GATHER_RUNS, GATHER_STARTS
+from wingbeat.server.kubernetes.cluster import COALESCE_RUNS, COALESCE_STARTS
 from wingbeat.server.local.app import configure_logging
 from wingbeat.server.wiring import context_builder
 from wingbeat.stores import Informer
@@ -50,12 +50,12 @@ class Played:
 
     def __init__(self, phases: Mapping[PluginPhase, float]) -> None:
         self.phases = phases
-        self.wake: Callable[[ActionId], None]
+        self.requeue: Callable[[ActionId], None]
         self._reached: dict[ActionId, PluginPhase] = {}
 
     def _reach(self, id: ActionId, phase: PluginPhase) -> None:
         self._reached[id] = phase
-        self.wake(id)
+        self.requeue(id)
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         if context.state is None:
@@ -86,9 +86,9 @@ class ClusterRig(Rig):
         self.db = await open_database(self._home / "wingbeat.db")
         self.store = KubernetesStore(self.client, RecordReceiver(self.db), namespace="flyte")  # type: ignore[assignment]
         build = context_builder(root="/bench", raw_data_prefix="/bench/raw")
-        policy = Policy(gather_starts=GATHER_STARTS, gather_runs=GATHER_RUNS)
+        policy = Policy(gather_starts=COALESCE_STARTS, gather_runs=COALESCE_RUNS)
         self.controller = Controller(self.store, PluginRegistry([self._plugin]), build, policy=policy)
-        self.played.wake = self.controller.wake
+        self.played.requeue = self.controller.requeue
         await self.controller.start()
         self.feed = Feed(self.db)
         self.feed.start()
@@ -141,7 +141,7 @@ async def _requests(
     runs = PluginPhase.RUNNING.wire_name
     await _seen(informer, lambda: (it := informer.get(parent.id)) is not None and it.status.plugin_phase == runs)
     # Otherwise the last writes of earlier rounds would be counted.
-    await _seen(informer, lambda: all(settled(each) for each in informer.items() if each.terminal))
+    await _seen(informer, lambda: all(finalized(each) for each in informer.items() if each.terminal))
     before = rig.client.requests.copy()
 
     async def create(number: int) -> None:
@@ -151,7 +151,7 @@ async def _requests(
         await rig.store.create(action, record=record, spec=b"spec")
 
     await asyncio.gather(*map(create, range(count)))
-    await _seen(informer, lambda: sum(map(settled, informer.children(parent.id))) == count)
+    await _seen(informer, lambda: sum(map(finalized, informer.children(parent.id))) == count)
     sent = {method: number - before.get(method, 0) for method, number in rig.client.requests.items()}
     reads = sent.pop("GET", 0)
     return sum(sent.values()) / count - 1, reads / count

@@ -27,7 +27,7 @@ from benchmarks.simulated_cluster import (
     writes_of_others,
 )
 from benchmarks.table import Row
-from wingbeat.engine import settled
+from wingbeat.engine import finalized
 from wingbeat.kubernetes import Client, follow, list_page, load_credentials
 from wingbeat.resources import PluginPhase, RunId
 from wingbeat.stores.kubernetes.objects import TASKACTIONS, creation, decode
@@ -68,7 +68,7 @@ async def _drive(client: Client, namespace: str, storage: Path, count: int) -> N
                 raise RuntimeError(action.status.error_state)
             if action.status.plugin_phase == PluginPhase.RUNNING.wire_name:
                 patcher.finish(action.id.action)
-            if settled(action):
+            if finalized(action):
                 done.add(action.id)
             if len(done) == count:
                 break

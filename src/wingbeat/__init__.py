@@ -1,4 +1,4 @@
-"""Wingbeat runs Flyte 2 work: engine, control plane and apps in one Python program."""
+"""Wingbeat, a back end for the Flyte 2 SDK: the engine, the control plane and app serving."""
 
 import sys
 

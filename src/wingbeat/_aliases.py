@@ -1,4 +1,4 @@
-"""Released import paths of modules and names that have moved. An old path gives the same object as the new one.
+"""Released import paths of moved and renamed modules and names. An old path gives the same object as the new one.
 
 This is the only way into `wingbeat._legacy`, which is imported when one of its names is first used.
 """
@@ -26,7 +26,7 @@ _MOVES = (
     ("machine", "_legacy", "launches memory sockets"),
     ("machine", "machine.launch", "confinement facts variables"),
     ("machine", "machine.pool", "preloading warm_pool zygotes"),
-    ("machine", "machine.system", "cgroups delegation gpus host kill limits processes redirect scratch seen"),
+    ("machine", "machine.system", "cgroups delegation gpus host kill limits processes redirect scratch"),
     ("machine", "scheduling", "reservations"),
     ("server", "server.config", "quantities settings settings_yaml"),
     ("server", "server.kubernetes", "cluster cluster_actions cluster_apps manifests podlogs"),
@@ -75,6 +75,20 @@ _MERGES = {
     "server.pages.artifacts server.pages.run",
 }
 ALIASES |= {f"wingbeat.{old}": f"wingbeat.{new}" for new, olds in _MERGES.items() for old in olds.split()}
+_RENAMED_MODULES = {
+    "apps.keeper": "apps.reconciler",
+    "apps.knative.sight": "apps.knative.observed_status",
+    "apps.local.proxy.door": "apps.local.proxy.listener",
+    "apps.local.sight": "apps.local.observed_status",
+    "apps.local.troubles": "apps.local.backoff",
+    "control.rounds": "control.periodic",
+    "engine.gathering": "engine.coalescing",
+    "engine.patience": "engine.call_timeout",
+    "engine.settling": "engine.gc_labels",
+    "machine.seen": "machine.system.mount_namespace",
+    "machine.system.seen": "machine.system.mount_namespace",
+}
+ALIASES |= {f"wingbeat.{old}": f"wingbeat.{new}" for old, new in _RENAMED_MODULES.items()}
 
 _NAME_MOVES = (
     # from, to, names; `*` is every public name
@@ -86,7 +100,7 @@ _NAME_MOVES = (
     ("apps.local.envoy.plane", "apps.local.envoy.process", "ENVIRONMENT FIRST_LOOK LAST_LOOK START_SECONDS"),
     ("apps.local.envoy.plane", "apps.local.envoy.process", "TAKE_UP_SECONDS find_envoy"),
     ("apps.local.proxy.application", "_legacy.helpers", "BELIEVED"),
-    ("apps.local.proxy.door", "apps.local.proxy.http1", "MAX_HEAD"),
+    ("apps.local.proxy.listener", "apps.local.proxy.http1", "MAX_HEAD"),
     ("apps.local.proxy.logins", "apps.access", "take_bearer take_session"),
     ("backup.files", "_legacy.backup", "walk"),
     ("cli.cluster", "_legacy.commands", "cluster_options on_cluster pod_settings"),
@@ -173,6 +187,46 @@ NAMES: dict[str, dict[str, str]] = {}
 for _old, _new, _names in _NAME_MOVES:
     NAMES.setdefault(f"wingbeat.{_old}", {}).update(dict.fromkeys(_names.split(), f"wingbeat.{_new}"))
 
+_RENAMED_NAMES = {
+    # module: old=new
+    "apps.local.backoff": "Trouble=CrashLoop Troubles=CrashLoopBackoff",
+    "apps.local.envoy.plane": "PATIENCE=ACTIVATION_TIMEOUT",
+    "apps.local.envoy.process": "FIRST_LOOK=FIRST_POLL LAST_LOOK=LAST_POLL",
+    "apps.local.envoy.routes": "Door=Listener",
+    "apps.local.logs": "LOOK_SECONDS=POLL_SECONDS",
+    "apps.local.observed_status": "Sight=Snapshot",
+    "apps.local.proxy.directory": "PATIENCE=ACTIVATION_TIMEOUT",
+    "apps.local.proxy.listener": "Door=Listener",
+    "apps.local.replica": "LOOK_SECONDS=PROBE_SECONDS LOOKS=MAX_FAILED_PROBES QUICK_LOOKS=QUICK_PROBES "
+    "DRAIN_LOOK=DRAIN_POLL",
+    "apps.reconciler": "Keeper=AppReconciler SETTLE_SECONDS=RECONCILE_SECONDS",
+    "cli.apps": "PATIENCE=TIMEOUT_SECONDS",
+    "control.data.bundles": "LOOK_SECONDS=INSPECT_SECONDS LOOK_BYTES=INSPECT_BYTES",
+    "control.periodic": "Rounds=PeriodicTask",
+    "control.workflow.taskactions": "ITS_TURN=WAITING_TO_BE_SCHEDULED",
+    "engine.caching": "PATIENCE=TIMEOUT_SECONDS",
+    "engine.call_timeout": "Patience=CallTimeout OutOfPatience=CallTimedOut",
+    "engine.coalescing": "Gathering=WriteCoalescer",
+    "engine.collector": "settled=finalized",
+    "engine.gc_labels": "Settling=GcLabeler GATHER_SECONDS=COALESCE_SECONDS",
+    "machine.launch.spawner": "SEEN=MOUNT_NAMESPACE_SCRIPT",
+    "machine.system.kill": "PATIENCE=MAX_FAILED_POLLS",
+    "plugins.connector.client": "AWAY=UNAVAILABLE_CODES",
+    "plugins.connector.plugin": "FIRST_LOOK=FIRST_POLL LAST_LOOK=LAST_POLL MOST_FAILED_LOOKS=MAX_FAILED_POLLS "
+    "ConnectorAway=ConnectorUnavailable",
+    "plugins.operators.plugin": "LOOK_AGAIN=RECHECK_SECONDS",
+    "plugins.operators.shared": "LOOK_EVERY=RECONCILE_SECONDS",
+    "plugins.pod.launches": "LOOK_AGAIN=RECHECK_SECONDS",
+    "plugins.process.plugin": "LOOK_AGAIN=RECHECK_SECONDS BUILD_LOOK_AGAIN=BUILD_RECHECK_SECONDS",
+    "plugins.reusable.warm": "LOOK_SECONDS=RECONCILE_SECONDS PlaceTaken=SlotTaken",
+    "plugins.shared_pods.workers": "LOOK_AGAIN=RECHECK_SECONDS",
+    "plugins.state": "LOOK_AGAIN=RECHECK_SECONDS",
+    "server.kubernetes.cluster": "GATHER_STARTS=COALESCE_STARTS GATHER_RUNS=COALESCE_RUNS",
+    "stores.selection": "settled=finalized UNSETTLED=UNFINALIZED",
+}
+RENAMED = {f"wingbeat.{key}": dict(x.split("=") for x in pairs.split()) for key, pairs in _RENAMED_NAMES.items()}
+"""By module, the present name for each of its former names."""
+
 
 class Importer:
     """The finder and loader of the old paths. It does not subclass importlib.abc, which is slow to import."""
@@ -186,7 +240,8 @@ class Importer:
     def exec_module(self, module: ModuleType) -> None:
         new = ALIASES[module.__name__]
         sys.modules[module.__name__] = import_module(new)
-        if new in NAMES:  # Modules of `wingbeat.sdk` run without Wingbeat, and cannot make this call themselves.
+        # Modules of `wingbeat.sdk` and `machine.system` run without Wingbeat, and cannot make this call themselves.
+        if new in NAMES or new in RENAMED:
             forward_attributes(new)
 
 
@@ -195,8 +250,8 @@ def _public(module: ModuleType) -> list[str]:
 
 
 def forward_attributes(package: str) -> None:
-    """Make what has moved out of `package`, a package or a module, reachable as its attributes."""
-    owner, moved = sys.modules[package], NAMES.get(package, {})
+    """Make the former names of `package`, a package or a module, reachable as its attributes."""
+    owner, moved, renamed = sys.modules[package], NAMES.get(package, {}), RENAMED.get(package, {})
 
     def sources() -> dict[str, str]:
         return dict.fromkeys(_public(import_module(moved["*"])), moved["*"]) if "*" in moved else moved
@@ -204,8 +259,10 @@ def forward_attributes(package: str) -> None:
     def attribute(name: str) -> object:
         if f"{package}.{name}" in ALIASES:
             return import_module(f"{package}.{name}")
-        if name == "__all__" and moved:  # for `from package import *`
-            return [*_public(owner), *sources()]
+        if name == "__all__" and (moved or renamed):  # for `from package import *`
+            return [*_public(owner), *sources(), *renamed]
+        if name in renamed:
+            return getattr(owner, renamed[name])
         if not name.startswith("_") and (source := sources().get(name)):
             return getattr(import_module(source), name)
         raise AttributeError(f"module {package!r} has no attribute {name!r}")

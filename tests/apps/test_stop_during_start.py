@@ -3,7 +3,7 @@
 import asyncio
 from unittest.mock import AsyncMock, MagicMock
 
-from wingbeat.apps.keeper import Keeper
+from wingbeat.apps.reconciler import AppReconciler
 
 
 async def test_a_back_end_that_is_still_starting_is_closed():
@@ -14,7 +14,7 @@ async def test_a_back_end_that_is_still_starting_is_closed():
         await proceed.wait()
 
     backend = MagicMock(start=start, close=AsyncMock())
-    keeper = Keeper(None, backend, None, None, None)
+    keeper = AppReconciler(None, backend, None, None, None)
     starting = asyncio.create_task(keeper.ready())
     await entered.wait()
     asyncio.get_running_loop().call_later(0.01, proceed.set)

@@ -10,7 +10,7 @@ import pytest
 
 from wingbeat.apps.local.certificates import Authority
 from wingbeat.cli.running import wait_until
-from wingbeat.machine.system import seen
+from wingbeat.machine.system import mount_namespace
 
 from .conftest import PROGRAMS
 
@@ -93,7 +93,7 @@ def test_an_unprivileged_task_cannot_uncover_hidden_files(tmp_path):
     (tmp_path / "settings").write_text("password")
     program = f"""
 import ctypes, os, runpy
-seen = runpy.run_path({seen.__file__!r})
+seen = runpy.run_path({mount_namespace.__file__!r})
 seen["enter"]("unused")
 seen["hide"]([{str(data)!r}, {str(tmp_path / "settings")!r}], [os.getcwd()])
 print(ctypes.CDLL(None).umount2({bytes(data)!r}, 2), os.listdir(".."), repr(open("../../settings").read()))

@@ -8,7 +8,7 @@ from importlib import import_module
 import pytest
 from tests.compatibility.surface import SOURCE
 
-from wingbeat._aliases import ALIASES, NAMES
+from wingbeat._aliases import ALIASES, NAMES, RENAMED
 
 OLD_PATHS = {new: old for old, new in ALIASES.items()}
 
@@ -29,6 +29,16 @@ def test_a_moved_name_is_the_same_object_by_attribute_import_and_star_import(mod
         assert getattr(import_module(source), name) is getattr(sys.modules[module], name) is named[name]
         assert starred[name] is named[name]
     assert not hasattr(sys.modules[module], "never_released")
+
+
+@pytest.mark.parametrize("module", sorted(RENAMED))
+def test_a_renamed_name_is_the_same_object_by_import_and_star_import(module):
+    path, starred = OLD_PATHS.get(module, module), {}
+    exec(f"from {path} import *", starred)
+    for old, new in RENAMED[module].items():
+        named = {}
+        exec(f"from {path} import {old}", named)
+        assert vars(sys.modules[module])[new] is named[old] is starred[old] is starred[new]
 
 
 def test_the_zygote_module_has_the_names_of_the_forkserver():

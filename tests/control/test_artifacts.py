@@ -497,7 +497,7 @@ async def test_a_task_whose_outputs_cannot_be_read_now_holds_up_nobody(plane, ma
     folder = await leave_outputs(plane, "r1", Metadata(name="model"))
     await publish(plane, "events", "1", partitions={"date": DAY, "region": "us"})
     await plane.succeeds("r1", output_uri=folder)
-    assert not await Publisher(plane.db, Away(), plane.control.submission, "ada").look()
+    assert not await Publisher(plane.db, Away(), plane.control.submission, "ada").reconcile()
     assert await plane.db.read(lambda c: c.query("SELECT version FROM artifact_firings")) == []
     assert len(await started(plane)) == 1
     assert await listed(plane, "model") == ["r1-a0-0"]

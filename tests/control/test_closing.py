@@ -14,7 +14,7 @@ async def test_what_goes_on_by_itself_stops_while_it_is_woken(plane, steps):
         await plane.db.read(lambda c: None)  # until all have looked, and wait
     await control.scheduler.changed()
     control.notifier._changed(RecordChange(plane.id("r1")))
-    control.publisher._rounds.wake()
+    control.publisher._periodic.wake()
     for _ in range(steps):
         await asyncio.sleep(0)
     async with asyncio.timeout(5):

@@ -288,7 +288,7 @@ async def test_a_bundle_that_is_no_archive_is_refused(plane, make, cut):
     assert f"{uri} is not a tar archive" in error.message and "flyte delete local-cache" in error.message
 
 
-@pytest.mark.parametrize("limit", ["LOOK_SECONDS", "LOOK_BYTES"])
+@pytest.mark.parametrize("limit", ["INSPECT_SECONDS", "INSPECT_BYTES"])
 async def test_looking_at_a_bundle_has_an_end(plane, make, monkeypatch, limit):
     monkeypatch.setattr(bundles, limit, -1)
     uri = plane.storage.join("uploads", "code.tar.gz")

@@ -144,7 +144,7 @@ async def test_a_starting_engine_waits_for_the_pauses_while_the_database_is_down
 @pytest.mark.parametrize("database_at", ["postgresql"], indirect=True)
 async def test_a_change_through_one_replica_is_pushed_to_the_leader(pauses, database_at, monkeypatch):
     monkeypatch.setattr(pause_feed, "LONGEST", 3600)
-    monkeypatch.setattr("wingbeat.control.rounds.LONGEST", 3600)
+    monkeypatch.setattr("wingbeat.control.periodic.LONGEST", 3600)
     leader, sets = await open_database(database_at), asyncio.Queue()
     await leader.listening.wait()
     feed = PauseFeed(leader, sets.put_nowait)

@@ -33,9 +33,9 @@ async def test_a_changed_trigger_wakes_the_scheduler_of_another_replica(plane, o
     async with Supervisor(leader=False):  # Its loop does not run, so the wake-up stays visible.
         scheduler = Scheduler(other, None)
         scheduler.start()
-        assert not scheduler._rounds.woken
+        assert not scheduler._periodic.woken
         await plane.control.scheduler.changed()
-        await asyncio.wait_for(scheduler._rounds._wake.wait(), 30)
+        await asyncio.wait_for(scheduler._periodic._wake.wait(), 30)
 
 
 async def test_a_resync_reads_only_what_changed(plane, other):

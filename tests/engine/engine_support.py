@@ -11,7 +11,7 @@ from flyteidl2.core import tasks_pb2
 
 from wingbeat.database import Records
 from wingbeat.engine import Controller, Policy
-from wingbeat.engine.collector import settled
+from wingbeat.engine.collector import finalized
 from wingbeat.execution import TaskExecutionContext, attempt_paths
 from wingbeat.plugins import PluginRegistry, Transition
 from wingbeat.resources import (
@@ -167,7 +167,7 @@ class World:
 
     async def settled(self, name: str) -> bool:
         """Whether the engine has nothing left to do for it."""
-        return settled(await self.store.get(RUN.action(name)))
+        return finalized(await self.store.get(RUN.action(name)))
 
     async def phase(self, name: str, phase: ActionPhase) -> ActionRecord:
         async def check():

@@ -51,7 +51,7 @@ async def reaches(world, action, phase, reason=""):
 
 def report(world, action, *transitions):
     world.plugin.say[action.id.action, 1] = list(transitions)
-    world.controller.wake(action.id)
+    world.controller.requeue(action.id)
 
 
 async def test_a_queue_limit_holds_across_a_restart(world):
@@ -96,12 +96,12 @@ async def test_a_task_that_waits_for_a_child_or_another_run_holds_no_slot(world)
 
 @pytest.mark.parametrize("noted", [False, True])
 async def test_a_released_plugin_that_wraps_itself_is_counted_once(world, noted):
-    slots = ConcurrencySlots.of(Budget(Capacity(queues=QUEUES)), lambda id: world.controller.wake(id))
+    slots = ConcurrencySlots.of(Budget(Capacity(queues=QUEUES)), lambda id: world.controller.requeue(id))
     inner, world.plugin = world.plugin, InTurn(world.plugin, slots, noted=noted)
     await restart(world, Backend(slots=slots))
     first, second = await submit(world, "a", RUNNING), await submit(world, "b", WAITING)
     inner.say["a", 1] = [SUCCESS]
-    world.controller.wake(first.id)
+    world.controller.requeue(first.id)
     await reaches(world, second, RUNNING)
 
 
@@ -199,5 +199,5 @@ async def test_paused_time_counts_toward_the_deadline_but_not_the_queue_timeout(
     state = read_state(await world.store.get(patient.id))
     assert (now() - state.queued_at, state.paused_at) == (dt.timedelta(seconds=40), None)
     elapsed = 9060
-    world.controller.wake(patient.id)
+    world.controller.requeue(patient.id)
     await reaches(world, patient, ActionPhase.TIMED_OUT)

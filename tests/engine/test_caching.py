@@ -76,11 +76,11 @@ class CachedWorld(World):
         await self.storage.put(prefix + "/outputs.pb", text)
         await self.storage.put(prefix + "/report.html", b"report")
         self.plugin.say[name, attempt] = [Transition(phase=PluginPhase.SUCCESS, output_uri=prefix)]
-        self.controller.wake(RUN.action(name))
+        self.controller.requeue(RUN.action(name))
 
     async def fails(self, name: str, attempt: int = 1) -> None:
         self.plugin.say[name, attempt] = [USER]
-        self.controller.wake(RUN.action(name))
+        self.controller.requeue(RUN.action(name))
 
     async def waits(self, name: str) -> str:
         """Why it does."""
@@ -189,7 +189,7 @@ async def test_a_catalog_that_is_down_delays_nothing_and_each_failure_is_reporte
 
 
 async def test_a_catalog_that_hangs_is_left_alone_for_a_while(world, monkeypatch):
-    monkeypatch.setattr(caching, "PATIENCE", 0.01)
+    monkeypatch.setattr(caching, "TIMEOUT_SECONDS", 0.01)
     world.catalog.hangs = True
     await world.task("first")
     assert (await world.phase("first", ActionPhase.RUNNING)).cache_status is CacheStatus.LOOKUP_FAILURE
@@ -272,7 +272,7 @@ async def test_a_reservation_is_free_after_three_missed_heartbeats_and_who_lost_
     world.catalog.later = 58
     assert await world.catalog.reserve(second, 30) == first.id, "a heartbeat keeps it"
     world.catalog.later = 60
-    world.controller.wake(second.id)
+    world.controller.requeue(second.id)
     await world.phase("second", ActionPhase.RUNNING)
     await world.controller._caching.beat()
     await world.ends("first")
@@ -352,7 +352,7 @@ async def test_a_running_attempt_is_not_ended_by_outputs_that_come_from_elsewher
     await world.task("second")
     await world.ends("second")
     await world.phase("second", ActionPhase.SUCCEEDED)
-    world.controller.wake(RUN.action("first"))
+    world.controller.requeue(RUN.action("first"))
     await world.ends("first")
     assert (await world.phase("first", ActionPhase.SUCCEEDED)).cache_status is CacheStatus.POPULATED
     assert world.catalog.asked.count("lookup") == 2

@@ -74,7 +74,7 @@ async def reasons(world, words: str) -> list[str]:
 async def test_the_webhook_is_told_once_when_the_pause_is_on_record(world, hook):
     await ask(world)
     assert await reasons(world, "notified http://hook") == ["notified http://hook"]
-    world.controller.wake(RUN.action("ask"))
+    world.controller.requeue(RUN.action("ask"))
     await answer(world)
     await world.phase("ask", ActionPhase.SUCCEEDED)
     assert hook.told == ["ask"]

@@ -23,7 +23,7 @@ async def test_an_action_gets_a_finalizer_runs_and_is_labelled_when_it_is_done(w
     await world.create(new_action("a0"))
     await world.phase("a0", ActionPhase.RUNNING)
     assert FINALIZER in (await world.store.get(RUN.action("a0"))).metadata.finalizers
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     record = await world.phase("a0", ActionPhase.SUCCEEDED)
     assert record.output_uri == "/data/o"
 
@@ -122,7 +122,7 @@ async def test_children_go_on_when_an_attempt_of_their_parent_is_made_again(worl
     await world.create(new_action("c1", parent=root))
     await world.phase("c1", ActionPhase.RUNNING)
     world.plugin.say["a0", 1] = [RuntimeError("lost"), Transition(phase=PluginPhase.RUNNING)]
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
 
     async def again():
         return "a0/1/1" in world.plugin.launched
@@ -131,7 +131,7 @@ async def test_children_go_on_when_an_attempt_of_their_parent_is_made_again(worl
     assert (await world.records.get(RUN.action("c1"))).phase is ActionPhase.RUNNING
     assert "c1/1/0" not in world.plugin.aborted
     world.plugin.say["c1", 1] = [SUCCESS]
-    world.controller.wake(RUN.action("c1"))
+    world.controller.requeue(RUN.action("c1"))
     await world.phase("c1", ActionPhase.SUCCEEDED)
 
 
@@ -141,7 +141,7 @@ async def test_children_left_behind_by_a_finished_parent_are_stopped_r21_41(worl
     await world.create(new_action("c1", parent=root))
     await world.phase("c1", ActionPhase.RUNNING)
     world.plugin.say["a0", 1] = [SUCCESS]
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     record = await world.phase("c1", ActionPhase.ABORTED)
     assert "a0 has ended" in record.abort_reason
 
@@ -285,7 +285,7 @@ async def test_a_child_that_the_engine_hears_of_only_after_its_parent_has_ended_
     parent = await world.create(new_action("a0"))
     await world.phase("a0", ActionPhase.RUNNING)
     await world.create(new_action("b0", parent=parent))
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
 
     async def labelled():
         action = await world.store.get(RUN.action("a0"))

@@ -81,7 +81,7 @@ def test_deletion_comes_before_everything_else():
 def test_a_terminal_action_is_only_settled():
     act = after(action(), step(action(), Transition(phase=PluginPhase.SUCCESS)))
     assert act.terminal
-    assert plan(act, problem="broken") is Step.SETTLE
+    assert plan(act, problem="broken") is Step.FINALIZE
 
 
 def test_an_invalid_spec_is_rejected_before_a_finalizer_is_added():

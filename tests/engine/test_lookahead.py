@@ -29,7 +29,7 @@ async def test_the_next_of_a_kind_is_looked_at_when_the_one_before_has_started(o
     await world.create(new_action("other", retries=1))
     await world.phase("other", ActionPhase.RUNNING)
     assert list(world.plugin.launched) == ["n0/1/0", "other/1/0"]
-    world.controller.wake(RUN.action("n0"))
+    world.controller.requeue(RUN.action("n0"))
     await world.phase("n2", ActionPhase.RUNNING)
     assert list(world.plugin.launched) == ["n0/1/0", "other/1/0", "n1/1/0", "n2/1/0"]
 
@@ -58,7 +58,7 @@ async def test_what_was_held_back_when_the_engine_ended_is_found_by_the_next(one
     world.controller = world.new_controller()
     await world.controller.start()
     world.plugin.say["n0", 1] = [SUCCESS]
-    world.controller.wake(RUN.action("n0"))
+    world.controller.requeue(RUN.action("n0"))
     for number in (1, 2):
         await world.phase(f"n{number}", ActionPhase.RUNNING)
 

@@ -107,7 +107,7 @@ class VirtualWorld(World):
 
     async def report(self, name, transition, seconds=1):
         self.plugin.say[name, 1] = [transition]
-        self.controller.wake(RUN.action(name))
+        self.controller.requeue(RUN.action(name))
         await asyncio.sleep(seconds)
 
     async def record(self, name="a0"):
@@ -231,7 +231,7 @@ async def test_setting_the_clock_does_not_move_a_delayed_relaunch(world, jump):
     names = await world.family(51)
     await world.report(names[0], SUCCESS)
     world.jump = jump
-    world.controller.wake(A0)
+    world.controller.requeue(A0)
     await asyncio.sleep(60)
     assert world.relaunched_at == [2 + 5]
 

@@ -199,7 +199,7 @@ async def test_a_clock_that_is_set_back_while_no_server_runs_makes_nothing_wait_
     world.controller = world.new_controller(clock=times.clock())
     await world.controller.start()
     times.passes(1)
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     await world.phase("a0", ActionPhase.SUCCEEDED)
 
 
@@ -231,7 +231,7 @@ async def test_a_clock_that_was_set_back_once_moves_limits_once_however_often_se
         await world.phase(name, ActionPhase.RUNNING)
         assert (await world.records.get(RUN.action("a0"))).phase is ActionPhase.RUNNING
     times.passes(26)
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     assert (await world.phase("a0", ActionPhase.TIMED_OUT)).error.code == "MAX_RUNTIME_EXCEEDED"
 
 
@@ -255,12 +255,12 @@ async def test_a_computer_that_slept_does_not_time_its_tasks_out(world):
     await world.create(new_action("a0", metadata={"timeout": Duration(seconds=30)}))
     await world.phase("a0", ActionPhase.RUNNING)
     times.passes(10, 8 * 3600)
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     await world.create(new_action("after"))
     await world.phase("after", ActionPhase.RUNNING)
     assert (await world.records.get(RUN.action("a0"))).phase is ActionPhase.RUNNING
     times.passes(21)
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     assert (await world.phase("a0", ActionPhase.TIMED_OUT)).error.code == "MAX_RUNTIME_EXCEEDED"
 
 
@@ -280,7 +280,7 @@ async def test_a_computer_that_sleeps_while_a_task_is_looked_at_does_not_time_it
     await world.controller.start()
     await world.create(new_action("a0", metadata={"timeout": Duration(seconds=30)}))
     await world.phase("a0", ActionPhase.RUNNING)
-    world.controller.wake(RUN.action("a0"))
+    world.controller.requeue(RUN.action("a0"))
     await world.create(new_action("after"))
     await world.phase("after", ActionPhase.RUNNING)
     assert (await world.records.get(RUN.action("a0"))).phase is ActionPhase.RUNNING

@@ -66,7 +66,7 @@ async def test_a_pod_that_saves_and_exits_during_a_reconcile_is_resumed(cluster,
         return await handle(context)
 
     monkeypatch.setattr(cluster.plugin, "handle", delayed)
-    cluster.controller.wake(action.id)
+    cluster.controller.requeue(action.id)
     assert await checkpoints(cluster, "r1-a0-0-g1") == [own, own]
 
 

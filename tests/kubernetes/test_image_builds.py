@@ -60,7 +60,7 @@ class Building(World):
             return []
         tasks = self.plugin.cluster
         plugin = self.images.plugin(replace(tasks, secrets=ClusterSecrets(self.own, self.namespace)))
-        plugin.on_change(lambda id: self.controller.wake(id))
+        plugin.on_change(lambda id: self.controller.requeue(id))
         return [plugin]
 
     async def objects(self, kind):

@@ -166,7 +166,7 @@ async def test_a_pod_that_ends_while_the_storage_is_down_keeps_its_result(cluste
         patch.setattr(cluster.storage, "existing", down)
         await cluster.ends()
         await why(cluster, "the storage is unavailable (503)")
-    cluster.controller.wake(ROOT)
+    cluster.controller.requeue(ROOT)
     await cluster.phase(ActionPhase.SUCCEEDED)
     assert await cluster.pods() == [POD]
 

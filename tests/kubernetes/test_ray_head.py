@@ -33,7 +33,7 @@ async def delete_head(cluster):
 async def test_a_head_that_crashes_at_start_up_fails_the_task_although_it_is_replaced(cluster, monkeypatch):
     kuberay = await start(cluster, "Initializing", ActionPhase.INITIALIZING)
     with monkeypatch.context() as patch:  # The pod is gone before the next reconcile.
-        patch.setattr(cluster.plugin.cluster.pods, "wake", lambda uid: None)
+        patch.setattr(cluster.plugin.cluster.pods, "requeue", lambda uid: None)
         await cluster.ends("head", container="ray-head", exit_code=127, message="ray: command not found")
         await delete_head(cluster)
     await kuberay.says(message="replacing the head")

@@ -48,12 +48,12 @@ class Shared(World):
         build = context_builder(root=self.storage.base_uri, raw_data_prefix=self.storage.raw_data_prefix)
         registry = PluginRegistry([self.shared, self.plugin])
         self.controller = Controller(self.store, registry, build, policy=self.policy, storage=self.storage)
-        self.plugin.on_change(self.controller.wake)
+        self.plugin.on_change(self.controller.requeue)
 
         def has_children(id: Any) -> bool:
             return any(not child.terminal for child in self.controller.informer.children(id))
 
-        self.shared.start(self.controller.wake, has_children=has_children, keep=3600)
+        self.shared.start(self.controller.requeue, has_children=has_children, keep=3600)
 
     async def start(self) -> None:
         await super().start()
@@ -185,14 +185,14 @@ async def test_a_new_engine_leaves_a_pod_alone_that_is_too_busy_to_answer(
 
     monkeypatch.setattr(its, "_shared_secret", read_later)
     await cluster.start()
-    its._looked()
+    its._reconcile()
 
     async def called() -> bool:
         return its.connections[pod].open
 
     await cluster.until(called, "the engine has called the pod")
     monkeypatch.setattr(workers, "UNREACHABLE_SECONDS", 0)
-    its._looked()
+    its._reconcile()
     assert not its.unable, "pods are shared as before"
     os.kill(int(number), signal.SIGCONT)
     cluster.tell("a")
@@ -333,7 +333,7 @@ async def test_a_crash_is_told_apart_although_the_pod_was_silent_before_its_node
     cluster.tell("a", "crash")
     await cluster.until(lambda: asyncio.sleep(0, not connection.ready.is_set()), "the pod is silent")
     for name in "ab":
-        cluster.controller.wake(RUN.action(name))
+        cluster.controller.requeue(RUN.action(name))
     await asked.wait()
     cluster.node_tells_ends.set()
     record = await cluster.phase(ActionPhase.FAILED, RUN.action("a"))

@@ -142,7 +142,7 @@ class World:
             storage=self.storage,
             backend=backend,
         )
-        self.plugin.on_change(self.controller.wake)
+        self.plugin.on_change(self.controller.requeue)
 
     async def start(self) -> None:
         self._watches = [asyncio.create_task(each.run()) for each in (self.plugin, *self.operators)]

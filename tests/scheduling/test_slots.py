@@ -63,7 +63,7 @@ def test_who_waits_for_children_leaves_its_slot_to_them() -> None:
 
 def test_after_a_restart_those_that_had_their_slot_have_it_whatever_the_limit() -> None:
     world = World()
-    assert [world.ask(name, had=True) for name in ("a", "b", "c")] == ["", "", ""]
+    assert [world.ask(name, held=True) for name in ("a", "b", "c")] == ["", "", ""]
     assert world.ask("d")
 
 

@@ -16,10 +16,10 @@ from wingbeat.engine import (
     caching,
     checkpoints,
     cleanup,
+    coalescing,
     controller,
     decide,
     draft,
-    gathering,
     suspension,
     tracking,
 )
@@ -199,8 +199,8 @@ def the_change_of_somebody_else_is_taken_for_our_own() -> Iterator[None]:
 @mutant
 def news_that_waits_outlives_what_somebody_else_has_written() -> Iterator[None]:
     with (
-        mock.patch.object(gathering.Gathering, "_of", lambda self, action: self._kept.get(action.id)),
-        mock.patch.object(gathering.Gathering, "drop", lambda self, id: None),
+        mock.patch.object(coalescing.WriteCoalescer, "_of", lambda self, action: self._kept.get(action.id)),
+        mock.patch.object(coalescing.WriteCoalescer, "drop", lambda self, id: None),
     ):
         yield
 

@@ -226,7 +226,7 @@ class Simulation:
     def _wake(self, id: ActionId) -> None:
         """What the machine tells may be lost: then the next look has to find it."""
         if self.controller is not None and not self.faults.happens("lost answer"):
-            self.controller.wake(id)
+            self.controller.requeue(id)
 
     def _context(self, action: TaskAction, state: Any, template: Any, now: dt.datetime) -> TaskExecutionContext:
         paths = attempt_paths(

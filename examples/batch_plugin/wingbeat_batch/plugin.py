@@ -46,7 +46,7 @@ class BatchPlugin:
             await asyncio.sleep(POLL_SECONDS)
             for action, (job, offset) in list(self.watched.items()):
                 if not job.running() or job.output(offset):
-                    self.services.wake(action)
+                    self.services.requeue(action)
 
     def job(self, context: TaskExecutionContext) -> BatchJob:
         """Its name follows from what the engine has stored, so a restarted server does not submit it again."""

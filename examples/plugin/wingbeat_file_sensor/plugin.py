@@ -10,7 +10,7 @@ from wingbeat.plugins import PermanentPluginError, Transition
 from wingbeat.plugins.loading import CommonServices
 from wingbeat.resources import PluginPhase
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 
 
 class FileSensorPlugin:
@@ -30,7 +30,7 @@ class FileSensorPlugin:
                 phase=PluginPhase.RUNNING,
                 reason=f"waiting for {path}",
                 state={**state, "looks": state["looks"] + 1},
-                check_after=dict(context.template.custom.items()).get("poll_seconds", LOOK_SECONDS),
+                check_after=dict(context.template.custom.items()).get("poll_seconds", POLL_SECONDS),
             )
         outputs = Outputs()
         text = Literal()

@@ -1,4 +1,4 @@
-"""App serving: names, URLs, revisions, status and records, above a back end that runs the replicas."""
+"""App serving: names, URLs, revisions, status and records. A back end runs the replicas."""
 
 from wingbeat.apps.backend import (
     AppBackend,

@@ -21,8 +21,8 @@ from flyteidl2.app.app_service_connect import AppService
 from wingbeat.apps import messages, records, specs
 from wingbeat.apps.addresses import find_owner
 from wingbeat.apps.backend import AppId
-from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.lifecycle import Deployment, Lifecycle
+from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.watches import Watches
@@ -63,7 +63,7 @@ class AppApi(AppService):  # type: ignore[misc]
         self,
         db: Database,
         lifecycle: Lifecycle,
-        keeper: Keeper,
+        keeper: AppReconciler,
         watches: Watches,
         settings: AppSettings,
         grants: Grants | None = None,
@@ -71,12 +71,12 @@ class AppApi(AppService):  # type: ignore[misc]
         self._grants = grants or Grants()
         self._db = db
         self._lifecycle = lifecycle
-        self._keeper = keeper
+        self._reconciler = keeper
         self._watches = watches
         self._settings = settings
 
     def render(self, record: AppRecord) -> Any:
-        app = messages.app(record, self._keeper.seen(record.id), self._settings)
+        app = messages.app(record, self._reconciler.last_observation(record.id), self._settings)
         take_grant(app.metadata.labels)
         return app
 

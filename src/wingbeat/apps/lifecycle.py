@@ -1,5 +1,5 @@
 """What can be done with an app: deploy, stop, start, roll back, delete. Each is one transaction that writes what shall
-be, and then a word to the keeper, who sees to it. All of them can be repeated without harm.
+be, and then a call of the reconciler, which applies it. All of them can be repeated without harm.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from wingbeat.apps import addresses, policy, records, specs
 from wingbeat.apps.backend import AppId, Observation, Revision, Share
 from wingbeat.apps.conditions import S, Told, extend, judge
-from wingbeat.apps.keeper import Keeper
+from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.apps.records import AppRecord, RevisionRecord
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.traffic import check
@@ -52,13 +52,13 @@ class Lifecycle:
         self,
         db: Database,
         projects: Projects,
-        keeper: Keeper,
+        keeper: AppReconciler,
         settings: AppSettings,
         clock: Callable[[], dt.datetime],
     ) -> None:
         self._db = db
         self._projects = projects
-        self._keeper = keeper
+        self._reconciler = keeper
         self._settings = settings
         self._clock = clock
 
@@ -84,12 +84,12 @@ class Lifecycle:
         await self._projects.check(app.org, app.project, app.domain)
         if old is None:
             specs.check_name(app.name)
-        await self._keeper.check(made)
+        await self._reconciler.check(made)
         if old is not None and old.deleting:
-            await self._keeper.settle(app)
+            await self._reconciler.reconcile(app)
         user = caller_name(self._settings.user)
         await self._db.write(lambda c: self._deploy(c, wanted, made, user))
-        return await self._settled(app)
+        return await self._reconciled(app)
 
     def _deploy(self, c: Connection, wanted: Deployment, made: Revision, user: str) -> None:
         app, at = wanted.app, self._clock()
@@ -198,7 +198,7 @@ class Lifecycle:
             records.put(c, msgspec.structs.replace(record, traffic=tuple(shares), updated_at=at))
 
         await self._db.write(job)
-        return await self._settled(app)
+        return await self._reconciled(app)
 
     async def was(self, wanted: Deployment) -> bool:
         """Whether the revision that this was made from was just that: then it asks for no change but to be started."""
@@ -213,7 +213,7 @@ class Lifecycle:
     async def start(self, app: AppId) -> AppRecord:
         """As before it was stopped; an app whose newest revision has failed tries again. Raises Missing, NotNow."""
         record = await self.get(app)
-        await self._keeper.ready()
+        await self._reconciler.ready()
         if record.status == S.DEPLOYMENT_STATUS_FAILED:
             spec, meta = specs.parse(record.spec), specs.parse_meta(record.meta)
             return await self.deploy(Deployment(app=app, spec=spec, meta=meta, reason="restarted after a failure"))
@@ -229,7 +229,7 @@ class Lifecycle:
             self._set_running(c, old, running, user)
 
         await self._db.write(job)
-        return await self._settled(app)
+        return await self._reconciled(app)
 
     def _set_running(self, c: Connection, old: AppRecord, running: bool, user: str) -> None:
         if old.running == running:
@@ -252,7 +252,7 @@ class Lifecycle:
         running = records.select(c, "org = ? AND project = ? AND running = 1", (org, project))
         for record in running:
             self._set_running(c, record, False, user or self._settings.user)
-        return lambda: asyncio.gather(*(self._keeper.settle(record.id) for record in running))
+        return lambda: asyncio.gather(*(self._reconciler.reconcile(record.id) for record in running))
 
     async def roll_back(self, app: AppId, to: int = 0) -> AppRecord:
         """A new revision that is like an old one: number `to`, or the last before the newest that has served. Raises
@@ -292,10 +292,10 @@ class Lifecycle:
             records.put(c, msgspec.structs.replace(old, deleting=True, running=False, updated_at=self._clock()))
 
         await self._db.write(job)
-        await self._keeper.settle(app)
+        await self._reconciler.reconcile(app)
 
-    async def _settled(self, app: AppId) -> AppRecord:
-        await self._keeper.settle(app)
+    async def _reconciled(self, app: AppId) -> AppRecord:
+        await self._reconciler.reconcile(app)
         return await self.get(app)
 
 

@@ -12,11 +12,11 @@ from flyteidl2.app.app_service_connect import AppServiceASGIApplication
 
 from wingbeat.apps.api import AppApi
 from wingbeat.apps.backend import AppBackend, AppId, ReplicaLogLine
-from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.keys import ALL, Keys
 from wingbeat.apps.lifecycle import Lifecycle
 from wingbeat.apps.overview import AppView, view
 from wingbeat.apps.policy import violations
+from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.apps.records import RevisionRecord, everything
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.tails import AppLogsApi
@@ -51,12 +51,13 @@ class AppServing:
         self.settings = settings
         projects.setting_checks.append(lambda c: violations(c, settings))
         self.keys = Keys(db, vault)
-        self.keeper = Keeper(db, backend, self.keys, settings, clock)
-        self.lifecycle = Lifecycle(db, projects, self.keeper, settings, clock)
+        self.reconciler = AppReconciler(db, backend, self.keys, settings, clock)
+        self.keeper = self.reconciler  # its released name
+        self.lifecycle = Lifecycle(db, projects, self.reconciler, settings, clock)
         projects.archive_hooks.append(self.lifecycle.stop_project)
         self.watches = Watches(db, lambda record: api.render(record), settings.heartbeat_seconds)
-        api = AppApi(db, self.lifecycle, self.keeper, self.watches, settings, grants)
-        logs = AppLogsApi(backend, self.lifecycle, self.keeper, settings.heartbeat_seconds)
+        api = AppApi(db, self.lifecycle, self.reconciler, self.watches, settings, grants)
+        logs = AppLogsApi(backend, self.lifecycle, self.reconciler, settings.heartbeat_seconds)
         interceptors = (ErrorInterceptor(),)
         self.apps: list[Any] = [
             mount(AppServiceASGIApplication, api, interceptors),
@@ -65,22 +66,22 @@ class AppServing:
 
     async def start(self) -> None:
         """Take up the apps that there are. The back end is started when there is one."""
-        await self.keeper.start()
+        await self.reconciler.start()
 
     async def close(self, *, keep: bool) -> None:
         """With `keep`, apps go on serving without us."""
-        await self.keeper.close(keep=keep)
+        await self.reconciler.close(keep=keep)
 
     async def overview(self) -> list[AppView]:
         """The apps that the caller may see."""
         found = [record for record in await everything(self._db) if not record.deleting]
         found = [record for record in found if caller().may(Role.VIEWER, record.id.project)]
-        return [view(record, await self.keeper.look(record.id), self.settings) for record in found]
+        return [view(record, await self.reconciler.observe(record.id), self.settings) for record in found]
 
     async def view(self, app: AppId) -> AppView:
         """Raises Missing."""
         record = await self.lifecycle.get(app)
-        return view(record, await self.keeper.look(app), self.settings)
+        return view(record, await self.reconciler.observe(app), self.settings)
 
     async def revisions(self, app: AppId) -> list[RevisionRecord]:
         """Those that one can roll back to, the newest first. Raises Missing."""
@@ -105,4 +106,4 @@ class AppServing:
     async def _open(self, app: AppId) -> None:
         """Tell the back end which keys there are now."""
         apps = [record.id for record in await everything(self._db)] if app == ALL else [app]
-        await asyncio.gather(*[self.keeper.settle(each) for each in apps])
+        await asyncio.gather(*[self.reconciler.reconcile(each) for each in apps])

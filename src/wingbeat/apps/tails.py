@@ -16,8 +16,8 @@ from flyteidl2.logs.dataplane.payload_pb2 import LogLine, LogLineOriginator, Log
 
 from wingbeat.apps import messages, specs
 from wingbeat.apps.backend import AppBackend, AppId, ReplicaLogLine
-from wingbeat.apps.keeper import Keeper
 from wingbeat.apps.lifecycle import Lifecycle
+from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.control.data.logs import in_batches
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
@@ -30,10 +30,10 @@ TICK = dt.timedelta(microseconds=1)
 
 
 class AppLogsApi(AppLogsService):  # type: ignore[misc]
-    def __init__(self, backend: AppBackend, lifecycle: Lifecycle, keeper: Keeper, heartbeat: float) -> None:
+    def __init__(self, backend: AppBackend, lifecycle: Lifecycle, keeper: AppReconciler, heartbeat: float) -> None:
         self._backend = backend
         self._lifecycle = lifecycle
-        self._keeper = keeper
+        self._reconciler = keeper
         self._heartbeat = heartbeat
         self._open = 0
 
@@ -63,7 +63,7 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
             self._open -= 1
 
     async def _tail(self, app: AppId, replica: str, source: int) -> AsyncIterator[Any]:
-        seen = await self._keeper.look(app)
+        seen = await self._reconciler.observe(app)
         names = {replica: None} if replica else dict.fromkeys(r.name for r in seen.replicas)
         yield _names(app, names)
         lines = self._backend.logs(

@@ -1,4 +1,4 @@
-"""Cached outputs: what an earlier execution with the same key left, by scope."""
+"""The task cache: outputs of earlier executions, by cache key and scope."""
 
 from wingbeat.catalog.outputs import OutputCatalog
 

@@ -1,8 +1,8 @@
-"""`wingbeat`: start, look at, stop and mend the server of this computer. Importing this costs nothing."""
+"""The `wingbeat` command. This file imports nothing until `main` is called, to keep start-up fast."""
 
 
 def main() -> None:
-    """The entry point of the command."""
+    """Run the `wingbeat` command with `sys.argv`, and exit."""
     import gc
     import sys
 

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import click
 from click.core import ParameterSource
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
 from wingbeat.cli.command_groups import CommandGroup
@@ -27,7 +28,7 @@ from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.web.gate import is_loopback
 from wingbeat.text import read_text
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 """Seconds for an answer."""
 _COLOURS = {"running": "green", "idle": "green", "waking": "green", "failed": "red", "stopped": "bright_black"}
 
@@ -94,12 +95,12 @@ class Server:
     def ask(self, verb: str, **ask: Any) -> Json:
         return self.post(f"/wingbeat/apps/{verb}", ask)
 
-    def post(self, path: str, ask: Json, patience: float | None = PATIENCE) -> Json:
+    def post(self, path: str, ask: Json, patience: float | None = TIMEOUT_SECONDS) -> Json:
         """What the server answers. Raises CliError with its own words."""
         return self._request(path, json.dumps(ask).encode(), patience)
 
     def get(self, path: str) -> Json:
-        return self._request(urlsplit(self.endpoint).path + path, None, PATIENCE)
+        return self._request(urlsplit(self.endpoint).path + path, None, TIMEOUT_SECONDS)
 
     def _request(self, path: str, body: bytes | None, patience: float | None) -> Json:
         try:
@@ -260,7 +261,7 @@ def _say(server: Server, app: Json) -> None:
         app = server.ask("show", **identity)
         return app["state"] not in ("waiting", "starting")
 
-    wait_until(settled, PATIENCE)
+    wait_until(settled, TIMEOUT_SECONDS)
     more = f": {app['note']}" if app["note"] else ""
     failed = app["state"] == "failed"
     state = "has failed" if failed else f"is {app['state']}"
@@ -413,3 +414,6 @@ def remove(server: Server, name: str, app: str) -> None:
     """Revoke an API key."""
     server.ask("remove-key", key=name, **(server.identity(app) if app else {}))
     click.echo(f"Revoked the API key {name}.")
+
+
+forward_attributes(__name__)

@@ -288,7 +288,7 @@ def _memory_limits(settings: Settings) -> Iterator[Finding]:
 def _namespaces(settings: Settings) -> Iterator[Finding]:
     from wingbeat.images import sandbox
     from wingbeat.machine import SECRETS_FOLDER
-    from wingbeat.machine.system import seen
+    from wingbeat.machine.system import mount_namespace
 
     if shutil.which("bwrap") is None:
         yield Finding("sandbox", Level.OK, "none; image commands and sandboxed container tasks need bubblewrap")
@@ -298,7 +298,7 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
         yield Finding("sandbox", Level.OK, "bubblewrap works")
     # Tried separately: an AppArmor profile for bubblewrap does not cover Python.
     with tempfile.TemporaryDirectory() as scratch:
-        trial = [sys.executable, "-I", seen.__file__, SECRETS_FOLDER, f"{scratch}/view"]
+        trial = [sys.executable, "-I", mount_namespace.__file__, SECRETS_FOLDER, f"{scratch}/view"]
         done = subprocess.run(trial, capture_output=True, text=True)
     if done.stdout or done.returncode:
         detail = "tasks cannot use file secrets, or image files at absolute paths"
@@ -310,7 +310,7 @@ def _namespaces(settings: Settings) -> Iterator[Finding]:
 def _apptainer(settings: Settings) -> Iterator[Finding]:
     if "apptainer" not in (settings.images, settings.containers):
         return
-    from wingbeat.machine.system import seen
+    from wingbeat.machine.system import mount_namespace
     from wingbeat.plugins.container import INSTALL, apptainer, works
 
     level = Level.WARN if settings.slurm_folder else Level.FAIL  # A login node may only have to pull.
@@ -320,7 +320,7 @@ def _apptainer(settings: Settings) -> Iterator[Finding]:
         yield Finding("apptainer", Level.WARN, "its libfuse 3.18 can make tasks hang", INSTALL["apptainer"])
     elif not os.access("/dev/fuse", os.R_OK | os.W_OK):
         yield Finding("apptainer", level, "this user cannot open /dev/fuse to mount images", "sudo chmod 666 /dev/fuse")
-    elif problem := seen.mount_problem(seen.AT_THE_TOP, tempfile.gettempdir()):
+    elif problem := mount_namespace.mount_problem(mount_namespace.AT_THE_TOP, tempfile.gettempdir()):
         yield Finding("apptainer", level, "its containers need user namespaces", problem)
     else:
         yield Finding("apptainer", Level.OK, "installed, with FUSE and user namespaces")

@@ -16,7 +16,7 @@ from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
 
 PAUSE = 0.05
-"""Seconds between two looks."""
+"""Seconds between two polls."""
 PAUSES_PATH = "/wingbeat/v1/pauses"
 
 

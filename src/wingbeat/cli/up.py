@@ -248,13 +248,13 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
     """The lock, or the server that has it; one that is just starting or ending is waited for."""
     found: list[ExitStack | ServerInfo] = []
 
-    def look() -> bool:
+    def check() -> bool:
         answer = folder.lock() or folder.server()
         if answer is not None:
             found.append(answer)
         return bool(found)
 
-    if not wait_until(look, 30):
+    if not wait_until(check, 30):
         raise CliError(
             f"an unidentified process holds the lock {folder.lock_file}",
             command("fuser", "-v", folder.lock_file),
@@ -327,14 +327,14 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
         )
     ready: list[ServerInfo] = []
 
-    def look() -> bool:
+    def check() -> bool:
         ended = child.poll() is not None
         info = folder.server()
         if info is not None and (info.pid == child.pid or ended) and readiness(info.endpoint)[0]:
             ready.append(info)
         return bool(ready) or ended
 
-    in_time = wait_until(look, READY_SECONDS)
+    in_time = wait_until(check, READY_SECONDS)
     if ready:
         said = "is ready" if ready[0].pid == child.pid else "is already running"
         stop = command("wingbeat", "stop", "--data-dir", folder.path)

@@ -1,4 +1,4 @@
-"""The Flyte services: what the SDK, the CLI and running tasks talk to."""
+"""The control plane: Flyte's RPC services, which the SDK, the CLI and running tasks call."""
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.images import Builder

@@ -1,4 +1,4 @@
-"""The database: one writer with group commit behind a small protocol, migrations, and the records of actions."""
+"""The database layer: connections, group commit through one writer, migrations, and action records."""
 
 from wingbeat.database.errors import CorruptDatabase, NewerDatabase, RecordNotFound
 from wingbeat.database.factory import open_database

@@ -15,7 +15,7 @@ BUSY_SECONDS = 30.0
 """How long a writer waits for the write lock of another process."""
 
 _CORRUPT = {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
-_AWAY = {
+_UNAVAILABLE = {
     sqlite3.SQLITE_FULL: "the disk is full; free some space, then try again",
     sqlite3.SQLITE_IOERR: "disk I/O error; check the system log",
     sqlite3.SQLITE_CANTOPEN: "the file cannot be opened; check its folder and permissions",
@@ -125,7 +125,7 @@ class SqliteSession(Session):
                 f"the database {self._path} is corrupt or is not a database ({error}). Stop the server, move the file "
                 f"away and start again; pre-upgrade backups are next to it as {self._path.name}.before-*"
             )
-        advice = _AWAY.get(code & 0xFF)
+        advice = _UNAVAILABLE.get(code & 0xFF)
         if advice is None:
             return None
         return DatabaseUnavailable(f"the database {self._path} cannot be used: {advice} ({error})")

@@ -1,13 +1,15 @@
-"""Reconciling TaskActions: the rules (pure) and the shell that carries them out."""
+"""The TaskAction reconciler: pure functions that decide, and the controller that applies their decisions."""
 
 from wingbeat.engine.caching import Catalog, CatalogAnswer
 from wingbeat.engine.clock import Clock, utc_now
-from wingbeat.engine.collector import Collector, settled
+from wingbeat.engine.collector import Collector, finalized
 from wingbeat.engine.controller import Controller
 from wingbeat.engine.decide import Policy
 from wingbeat.engine.draft import Decision
 from wingbeat.engine.facts import TaskFacts, parse_template, task_facts
 from wingbeat.engine.state import EngineState, read_state
+
+settled = finalized  # its released name
 
 __all__ = [
     "Catalog",
@@ -19,6 +21,7 @@ __all__ = [
     "EngineState",
     "Policy",
     "TaskFacts",
+    "finalized",
     "parse_template",
     "read_state",
     "settled",

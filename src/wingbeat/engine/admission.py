@@ -120,7 +120,9 @@ class Admission:
         pending = self._slots.budget.settings.pending and plugin.id in self._backend.pod_plugins
         scheduled = PluginPhase.of_wire_name(action.status.plugin_phase) not in _PENDING and state.plugin is not None
         request = _request(action, state, _pending_group(action) if pending and not scheduled else None)
-        return self._slots.acquire(request, had=self._has_slot(action, state)) if self._slots.limits(request) else ""
+        return (
+            self._slots.acquire(request, held=self._has_slot(action, state)) if self._slots.is_limited(request) else ""
+        )
 
     def is_limited(self, action: TaskAction) -> bool:
         """Whether the limit of its run or queue applies."""

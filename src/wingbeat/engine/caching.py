@@ -16,6 +16,7 @@ from typing import Protocol, TypeVar
 import msgspec
 import structlog
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.engine.draft import Decision, Draft
 from wingbeat.engine.facts import InvalidTemplate, TaskFacts, task_facts
 from wingbeat.engine.state import EngineState
@@ -25,10 +26,10 @@ from wingbeat.resources import ActionId, CacheStatus, PluginPhase, Reason, TaskA
 log = structlog.get_logger("wingbeat.engine")
 
 HEARTBEAT = 10.0
-"""Seconds between two signs of life of who holds a reservation, and between two looks of those who wait."""
+"""Seconds between two heartbeats of a reservation's holder, and between two reconciles of its waiters."""
 MISSED = 3
 """Heartbeats after which a reservation is free for others."""
-PATIENCE = 10.0
+TIMEOUT_SECONDS = 10.0
 """Seconds that an attempt waits for the catalog to answer."""
 LEFT_ALONE = 30.0
 """Seconds for which a catalog that hung is not asked again."""
@@ -75,7 +76,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     wait: Transition | None = None
 
 
-class _Away(Exception):
+class _Unavailable(Exception):
     """The catalog does not answer; the text says why."""
 
 
@@ -104,7 +105,7 @@ def decide_give_up_reservation(action: TaskAction, state: EngineState, *, now: d
 
 
 class Caching:
-    """The engine's side of a catalog. `wake` has an action looked at again; `find` knows actions by identity."""
+    """The engine's side of a catalog. `wake` requeues an action; `find` knows actions by identity."""
 
     def __init__(
         self,
@@ -115,7 +116,7 @@ class Caching:
         clock: Callable[[], dt.datetime],
     ) -> None:
         self._catalog = catalog
-        self._wake = wake
+        self._requeue = wake
         self._find = find
         self._clock = clock
         self._held: dict[ActionId, TaskAction] = {}
@@ -133,13 +134,13 @@ class Caching:
             if answer.status is CacheStatus.HIT:
                 return Verdict(status=answer.status, hit=answer)
             status = answer.status
-        except _Away as error:
+        except _Unavailable as error:
             log.warning("cache lookup failed", run=action.id.run, action=action.id.action, error=str(error))
         if not reserves(action):
             return Verdict(status=status)
         try:
             holder = await self._ask(lambda: self._catalog.reserve(action, HEARTBEAT * MISSED))
-        except _Away as error:
+        except _Unavailable as error:
             reason = f"waiting for the cache, which is unavailable (the task's cache is serialized): {error}"
             return Verdict(status=status, wait=_waits(reason))
         if holder is None or self._descends(action, holder):
@@ -156,7 +157,7 @@ class Caching:
             return CacheStatus(action.status.cache_status), success
         try:
             await self._ask(lambda: self._catalog.put(action, success.output_uri))
-        except _Away as error:
+        except _Unavailable as error:
             log.warning("cache write failed", run=action.id.run, action=action.id.action, error=str(error))
             words = f"the outputs could not be written to the cache: {error}"
             told = Reason(message=words, occurred_at=self._clock(), warning=True)
@@ -177,10 +178,10 @@ class Caching:
         self._held.pop(action.id, None)
         try:
             await self._ask(lambda: self._catalog.release(action))
-        except _Away as error:
+        except _Unavailable as error:
             log.warning("cache reservation not released", run=action.id.run, action=action.id.action, error=str(error))
         for waiting in self._waiting.pop(action.id, ()):
-            self._wake(waiting)
+            self._requeue(waiting)
 
     async def beat(self) -> None:
         """Tell the catalog of all that is held that it still is."""
@@ -189,7 +190,7 @@ class Caching:
             return
         try:
             lost = await self._ask(lambda: self._catalog.extend(held, HEARTBEAT * MISSED))
-        except _Away as error:
+        except _Unavailable as error:
             log.warning("cache reservations not extended", count=len(held), error=str(error))
             return
         for id in lost:
@@ -217,16 +218,19 @@ class Caching:
     async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
         now = asyncio.get_running_loop().time()
         if now < self._alone_until:
-            raise _Away("a recent cache request failed")
+            raise _Unavailable("a recent cache request failed")
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 return await question()
         except TimeoutError:
-            self._alone_until = now + PATIENCE + LEFT_ALONE
-            raise _Away(f"the request timed out after {PATIENCE:g} s") from None
+            self._alone_until = now + TIMEOUT_SECONDS + LEFT_ALONE
+            raise _Unavailable(f"the request timed out after {TIMEOUT_SECONDS:g} s") from None
         except Exception as error:
-            raise _Away(f"{type(error).__name__}: {error}") from error
+            raise _Unavailable(f"{type(error).__name__}: {error}") from error
 
 
 def _waits(reason: str) -> Transition:
     return Transition(phase=PluginPhase.WAITING_FOR_CACHE, reason=reason, check_after=HEARTBEAT)
+
+
+forward_attributes(__name__)

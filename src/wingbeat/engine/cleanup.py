@@ -11,7 +11,7 @@ import structlog
 
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine.caching import Caching
-from wingbeat.engine.collector import finished_at, settled
+from wingbeat.engine.collector import finalized, finished_at
 from wingbeat.engine.state import EngineState, is_placeholder
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import Workload, Workloads
@@ -51,7 +51,7 @@ class Cleanup:
 
     async def finalize_ended_attempt(self, action: TaskAction, state: EngineState, now: dt.datetime) -> EngineState:
         """Finalize the attempt in `state.ended`, once in each process. Returns the state without it."""
-        if (ended := state.ended) is None or settled(action):
+        if (ended := state.ended) is None or finalized(action):
             return state
         if (tracked := self._tracker.tracked[action.id]).finalized != ended:
             then = action.having(status=msgspec.structs.replace(action.status, attempts=ended.attempt))
@@ -63,7 +63,7 @@ class Cleanup:
 
     async def complete(self, action: TaskAction, now: dt.datetime) -> None:
         """For a terminal action: abort the children that it left running, and label it for garbage collection."""
-        if not settled(action):
+        if not finalized(action):
             await self._abort_children(action.id, f"its parent {action.id.action} has ended")
             await self.release_cache_key(action)  # A crash may have come between the result and its release.
             self._tracker.label_for_collection(action, finished_at(action) or now)

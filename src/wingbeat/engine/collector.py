@@ -14,9 +14,10 @@ from collections.abc import Callable, Iterable, Sequence
 import structlog
 from prometheus_client import Counter, Histogram
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionId, RunId, TaskAction
 from wingbeat.stores import Conflict, Informer, NotFound, Store, Unavailable
-from wingbeat.stores.selection import settled as seen_to
+from wingbeat.stores.selection import finalized as is_labelled
 
 log = structlog.get_logger("wingbeat.collector")
 
@@ -46,9 +47,9 @@ def finished_at(action: TaskAction) -> dt.datetime | None:
     return max(times, default=None)
 
 
-def settled(action: TaskAction) -> bool:
-    """Nothing is left to do: it has ended, and its end has been seen to."""
-    return seen_to(action.metadata) and action.terminal
+def finalized(action: TaskAction) -> bool:
+    """Whether the action is terminal, and labelled as finalized."""
+    return is_labelled(action.metadata) and action.terminal
 
 
 def completed_time(at: dt.datetime) -> str:
@@ -117,7 +118,7 @@ class Collector:
         return await self._remove_all(versions)
 
     async def _remove_all(self, versions: Sequence[str]) -> int:
-        """What is settled needs nobody to look after it any more."""
+        """Finalized actions need no further reconciles."""
         loop = asyncio.get_running_loop()
         begin, gone, done = loop.time(), 0, 0
         while done < len(versions):
@@ -156,3 +157,6 @@ class Collector:
                 for id in chosen[first : first + self._page]:
                     group.create_task(delete(id))
         return len(chosen)
+
+
+forward_attributes(__name__)

@@ -95,7 +95,7 @@ class Conditions:
 
     def __init__(self, announce: Announce | None, wake: Callable[[ActionId], None]) -> None:
         self._announce = announce
-        self._wake = wake
+        self._requeue = wake
         self._calls: dict[ActionId, asyncio.Task[str]] = {}
 
     def reconcile(self, action: TaskAction, state: EngineState, now: dt.datetime) -> Decision:
@@ -126,7 +126,7 @@ class Conditions:
                 soonest = min(state.not_before, decision.wake_at or state.not_before)
                 return msgspec.structs.replace(decision, wake_at=soonest)
             call = asyncio.create_task(self._call(self._announce, action, spec), name=f"webhook of {action.id}")
-            call.add_done_callback(lambda _: self._wake(action.id))
+            call.add_done_callback(lambda _: self._requeue(action.id))
             self._calls[action.id] = call
         return decision
 

@@ -171,7 +171,7 @@ class Controller:
         if step is Step.ABORT:
             await self._cleanup.delete(action, state, now)
             self._admission.release(id)  # Another finalizer may keep the action in the store.
-        elif step is Step.SETTLE:
+        elif step is Step.FINALIZE:
             await self._cleanup.complete(action, self._clock())
         else:
             r = _Reconcile(action, state, facts, now, CacheStatus(action.status.cache_status))
@@ -445,9 +445,11 @@ class Controller:
         await self._tracker.close()
         await cancel(*self._background)
 
-    def wake(self, id: ActionId) -> None:
+    def requeue(self, id: ActionId) -> None:
         """Requeue an action."""
         self._queue.add(id)
+
+    wake = requeue  # its released name
 
     def set_pauses(self, pauses: Iterable[Pause]) -> None:
         """Replace the set of pauses. It may be called at any time, also before `start`."""

@@ -231,7 +231,7 @@ def _succeeded(
     draft.state.plugin = None
     draft.state.logs_available = draft.state.logs_available or transition.logs_available
     if draft.state.started_at is None:
-        # It came and went between two looks: say that it ran, so that every attempt has a start.
+        # It came and went between two reconciles: say that it ran, so that every attempt has a start.
         draft.state.started_at = at
     show_phase(draft.status, PluginPhase.SUCCESS, "", at)
     draft.event(

@@ -20,7 +20,7 @@ from wingbeat.resources import (
 
 
 class Decision(msgspec.Struct, frozen=True, kw_only=True):
-    """What the shell must do, in this order: abort, persist status with events, finalize, wake."""
+    """What the shell must do, in this order: abort, persist status with events, finalize, requeue."""
 
     status: TaskActionStatus | None = None
     """The status to persist; None: nothing changed."""

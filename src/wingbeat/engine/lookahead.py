@@ -1,7 +1,7 @@
 """Of thousands of new actions that are alike, the engine looks at the first ones only.
 
-What waits for room costs a look, two writes and a launch that is prepared, and starts no sooner for it: what is alike
-starts in the order in which it came. So a plugin may say how many of a kind it wants to know of before they run. The
+A pending action costs a reconcile, two writes and a prepared launch, and starts no sooner for it: similar actions
+start in the order in which they came. So a plugin may say how many of a kind it wants to know of before they run. The
 others are held back, in memory alone, until one of those ahead of them has moved on. After a restart they are found
 again like everything else that nobody has looked at yet.
 """

@@ -12,8 +12,9 @@ from wingbeat.resources.taskaction import FINALIZER
 
 
 class Step(enum.Enum):
-    SETTLE = "settle"
+    FINALIZE = "settle"
     """The action is terminal."""
+    SETTLE = FINALIZE  # its released name
     ABORT = "abort"
     REJECT = "reject"
     CONDITION = "condition"
@@ -31,7 +32,7 @@ def next_step(
     if action.deleting:
         return Step.ABORT
     if action.terminal:
-        return Step.SETTLE
+        return Step.FINALIZE
     if problem:
         return Step.REJECT
     if FINALIZER not in action.metadata.finalizers:

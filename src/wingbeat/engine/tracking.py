@@ -8,11 +8,11 @@ from collections.abc import Awaitable
 
 import msgspec
 
-from wingbeat.engine.collector import settled
+from wingbeat.engine.coalescing import WriteCoalescer
+from wingbeat.engine.collector import finalized
 from wingbeat.engine.draft import Decision
-from wingbeat.engine.gathering import Gathering
+from wingbeat.engine.gc_labels import GcLabeler
 from wingbeat.engine.lookahead import Lookahead
-from wingbeat.engine.settling import Settling
 from wingbeat.engine.state import EndedAttempt
 from wingbeat.plugins import PluginRegistry
 from wingbeat.resources import ActionId, TaskAction
@@ -45,8 +45,8 @@ class Tracker:
         self.informer.add_handler(self._changed)
         self.tracked: defaultdict[ActionId, Tracked] = defaultdict(Tracked)
         self._lookahead = Lookahead(registry, queue.add)
-        self._pending = Gathering(queue.add_after)
-        self._labels = Settling(store, written=self.informer.observe, failed=self._label_failed)
+        self._pending = WriteCoalescer(queue.add_after)
+        self._labels = GcLabeler(store, written=self.informer.observe, failed=self._label_failed)
 
     async def close(self) -> None:
         await self._labels.close()
@@ -111,7 +111,7 @@ class Tracker:
         if old is not None:
             self._pending.drop(id)
         admitted, tracked = self._lookahead.admits(new), self.tracked.get(id)
-        if settled(new) or (tracked is not None and tracked.own_version == version):
+        if finalized(new) or (tracked is not None and tracked.own_version == version):
             return
         if tracked is not None and tracked.watched_version is not None:
             # Probably our own write, delivered before its response. `write` decides.

@@ -39,7 +39,7 @@ class Step(msgspec.Struct, frozen=True):
         return f"{was} > {_label(self.after, self.retried)}"
 
 
-_FIRST_LOOK = (
+_FIRST_RECONCILE = (
     Step(None, P.QUEUED, "it was created"),
     Step(None, P.WAITING_FOR_RESOURCES, "another action is computing outputs with the same cache key"),
     Step(None, P.INITIALIZING, "a server launched it and crashed before recording that", shortcut=True),
@@ -98,7 +98,7 @@ def _forward() -> tuple[Step, ...]:
     return tuple(steps)
 
 
-STEPS: tuple[Step, ...] = (*_FIRST_LOOK, *_CONDITION, *_forward())
+STEPS: tuple[Step, ...] = (*_FIRST_RECONCILE, *_CONDITION, *_forward())
 
 
 def _label(phase: P, retried: bool) -> str:

@@ -14,9 +14,9 @@ import msgspec
 import structlog
 
 from wingbeat.crashpoints import crash_point
+from wingbeat.engine.call_timeout import CallTimedOut, CallTimeout
 from wingbeat.engine.checkpoints import newest_checkpoint, resuming_from
 from wingbeat.engine.facts import parse_template
-from wingbeat.engine.patience import OutOfPatience, Patience
 from wingbeat.engine.state import EngineState, read_state
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
@@ -62,7 +62,7 @@ class Workload(msgspec.Struct):
 class Workloads:
     def __init__(self, registry: PluginRegistry, context: ContextBuilder, timeout: float, kill_timeout: float) -> None:
         self.registry, self._context = registry, context
-        self._timeout, self._kill_timeout = Patience(timeout), kill_timeout
+        self._timeout, self._kill_timeout = CallTimeout(timeout), kill_timeout
 
     def plugin_of(self, action: TaskAction, state: EngineState) -> Current | None:
         return None if action.is_condition else self.registry.for_action(action, state.plugin)
@@ -95,7 +95,7 @@ class Workloads:
         except Exception as error:
             log.warning("plugin failed", run=context.id.run, action=context.id.action, exc_info=True)
             message = f"{type(error).__name__}: {error}"
-            if isinstance(error, OutOfPatience):
+            if isinstance(error, CallTimedOut):
                 message = f"plugin {plugin.id} timed out after {self._timeout.seconds:g} s"
             phase, info = PluginPhase.RETRYABLE_FAILURE, ErrorInfo(message, code="PluginError", kind=ErrorKind.SYSTEM)
         return Transition(phase=phase, error=info)

@@ -1,4 +1,4 @@
-"""What a plugin sees of the world: one attempt's context, its paths, its variables."""
+"""The context that a plugin receives for one attempt: its identity, storage paths and environment variables."""
 
 from wingbeat.execution.arguments import BadArguments, literal_text, render_inputs
 from wingbeat.execution.context import TaskExecutionContext

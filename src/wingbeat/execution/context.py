@@ -14,8 +14,8 @@ from wingbeat.resources.taskaction import ANNOTATION_DEPTH, ANNOTATION_QUEUE, AN
 
 
 class TaskExecutionContext(msgspec.Struct, kw_only=True):
-    """Everything about one attempt of one action. `state` is what the plugin last returned, or None at the start of
-    an attempt; `generation` grows with every launch of the action, retries and system failures alike."""
+    """Describes one attempt of one action. `state` is the state that the plugin last returned, or None at the start of
+    an attempt. `generation` increases with every launch of the action, after a retry or a system failure."""
 
     action: TaskAction
     template: Any
@@ -28,7 +28,8 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     paths: AttemptPaths
     run_start_time: dt.datetime
     environment: dict[str, str]
-    """Variables of the contract and of the run; the plugin adds what is its own."""
+    """The SDK's and the run's environment variables. To run the task's command, use `Attempts.prepare`, which adds
+    those of the server."""
     state: dict[str, Any] | None = None
     now: dt.datetime
     memory_raises: int = 0
@@ -50,12 +51,12 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
 
     @property
     def queue(self) -> str:
-        """The named queue that it waits in; empty for none."""
+        """The name of the action's queue; empty if it has none."""
         return self.action.metadata.annotations.get(ANNOTATION_QUEUE, "")
 
     @property
     def run_limit(self) -> int:
-        """How many actions of the run may be active at once; 0: any number."""
+        """The maximum number of the run's actions that may be active at once; 0 is no limit."""
         return int(self.action.metadata.annotations.get(ANNOTATION_RUN_LIMIT, "0"))
 
     @property
@@ -65,4 +66,5 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
 
     @property
     def depth(self) -> int:
+        """The action's nesting depth; 0 for the root action."""
         return int(self.action.metadata.annotations.get(ANNOTATION_DEPTH, "0"))

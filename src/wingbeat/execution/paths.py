@@ -33,7 +33,7 @@ class BadOutputBase(ValueError):
 
 
 class AttemptPaths(msgspec.Struct, frozen=True):
-    """URIs of one attempt. Two attempts of one action never share a prefix."""
+    """The storage URIs of one attempt. Each attempt has its own prefix."""
 
     prefix: str
     previous_checkpoint: str

@@ -1,4 +1,4 @@
-"""Environments made of image specifications, without containers: recipes, builds, and the store of what was built."""
+"""Builds Python environments from image specifications without containers, and stores them."""
 
 from wingbeat.images.containers import Containers
 from wingbeat.images.environments import Environments

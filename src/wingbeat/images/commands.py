@@ -100,12 +100,12 @@ class CommandRunner:
 
 
 def _process_watch(limits: Limits) -> Callable[[int], str]:
-    def look(pid: int) -> str:
+    def check(pid: int) -> str:
         if len(_descendants(pid, limits.processes + 1)) > limits.processes:
             return f"it started more than {limits.processes} processes and was terminated"
         return ""
 
-    return look
+    return check
 
 
 def _descendants(pid: int, most: int) -> list[int]:

@@ -18,7 +18,7 @@ from pathlib import Path
 from wingbeat.images import mount_overlay, sandbox
 from wingbeat.images.inherited import for_interpreter
 from wingbeat.images.trees import copy_shared_files
-from wingbeat.machine.system import seen
+from wingbeat.machine.system import mount_namespace
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.sdk.walker import WRITE, grant, raise_errors, walk
 
@@ -65,7 +65,7 @@ def overlay_problem(work: Path) -> str:
 def _prepare(lower: Path, work: Path) -> list[str]:
     for folder in (work.parent, work, work / "upper", work / "work"):
         folder.mkdir(mode=0o700, exist_ok=True)
-    return [sys.executable, "-I", "-S", mount_overlay.__file__, seen.__file__, str(lower), str(work)]
+    return [sys.executable, "-I", "-S", mount_overlay.__file__, mount_namespace.__file__, str(lower), str(work)]
 
 
 def _merge(upper: Path, directory: Path) -> None:

@@ -1,7 +1,7 @@
-"""`mount_overlay.py SEEN FOLDER WORK COMMAND...` runs a command whose changes to FOLDER go to WORK/upper.
+"""`mount_overlay.py SCRIPT FOLDER WORK COMMAND...` runs a command whose changes to FOLDER go to WORK/upper.
 
-SEEN is the path of machine/system/seen.py. bubblewrap mounts overlays itself only from version 0.11, and then syncs the
-whole disk when it unmounts them. Standard library only.
+SCRIPT is the path of machine/system/mount_namespace.py. bubblewrap mounts overlays itself only from version 0.11,
+and then syncs the whole disk when it unmounts them. Standard library only.
 """
 
 import os

@@ -74,7 +74,7 @@ class OnDemand:
         self._interpreter = interpreter
         self._logs = logs
         self._private = private
-        self._wake = wake
+        self._requeue = wake
         self._memory_limit = memory_limit
         self._mounts = mounts
         self._slots = asyncio.Semaphore(AT_ONCE)
@@ -142,7 +142,7 @@ class OnDemand:
             self._last_failures.pop(job.key, None)
             log.info("an environment was built", build=job.title)
         for waiter in waiters:
-            self._wake(waiter)
+            self._requeue(waiter)
 
     async def _run(self, job: Job) -> str:
         path = self.log_path(job.key)

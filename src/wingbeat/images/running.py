@@ -18,7 +18,7 @@ from wingbeat.images.failures import BuildFailed
 from wingbeat.images.limits import Limits, size_text
 from wingbeat.sdk.secret_forms import forms
 
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 PROGRESS_SECONDS = 10.0
 """The longest that a build's log is silent."""
 _LONGEST_LINE = 1 << 16
@@ -144,7 +144,7 @@ def _read(
     os.set_blocking(process.stdout.fileno(), False)
     rest, total, dropped = b"", 0, False
     begin = time.monotonic()
-    next_look = begin + _LOOK_SECONDS
+    next_poll = begin + _POLL_SECONDS
 
     def tell(line: bytes) -> None:
         nonlocal dropped
@@ -162,7 +162,7 @@ def _read(
             now = time.monotonic()
             if now >= deadline:
                 raise _too_long(limits)
-            ready = selector.select(max(0.0, min(next_look, deadline) - now))
+            ready = selector.select(max(0.0, min(next_poll, deadline) - now))
             if ready:
                 chunk = process.stdout.read(1 << 16)
                 if chunk == b"":
@@ -178,12 +178,12 @@ def _read(
                     rest = b""
             elif process.poll() is not None:
                 break  # something that it started holds the pipe open; it is ended with it
-            if time.monotonic() >= next_look:
+            if time.monotonic() >= next_poll:
                 log.progress(lambda: f"still running after {time.monotonic() - begin:.0f} s")
                 for watch in watches:
                     if why := watch(process.pid):
                         raise BuildFailed(why)
-                next_look = time.monotonic() + _LOOK_SECONDS
+                next_poll = time.monotonic() + _POLL_SECONDS
     if rest:
         tell(rest)
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from wingbeat.machine.sandbox import bubblewrap, layout
 from wingbeat.machine.sandbox.bubblewrap import Entry
-from wingbeat.machine.system.seen import explain
+from wingbeat.machine.system.mount_namespace import explain
 
 VENV = "/opt/venv"
 PROGRAMS = "/run/wingbeat/bin"

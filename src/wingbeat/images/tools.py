@@ -142,17 +142,17 @@ class Tools:
             remove_tree(root)
 
     def size_watch(self, site: Site) -> Callable[[int], str]:
-        next_look = time.monotonic() + _MEASURE_SECONDS
+        next_poll = time.monotonic() + _MEASURE_SECONDS
 
-        def look(pid: int) -> str:
-            nonlocal next_look
-            if time.monotonic() < next_look:
+        def check(pid: int) -> str:
+            nonlocal next_poll
+            if time.monotonic() < next_poll:
                 return ""
-            next_look = time.monotonic() + _MEASURE_SECONDS
+            next_poll = time.monotonic() + _MEASURE_SECONDS
             folders = filter(None, (site.directory, site.work))
             return size_problem(sum(disk_size(folder, shared=True) for folder in folders), self.limits)
 
-        return look
+        return check
 
 
 def code_text(code: int) -> str:

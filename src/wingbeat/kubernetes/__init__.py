@@ -1,6 +1,6 @@
-"""A light client of the Kubernetes API: requests, lists and watches, leases, Events.
+"""A small Kubernetes API client: requests, lists and watches, leader election and Events.
 
-Needs the packages of `wingbeat[kubernetes]`; nothing that starts on a laptop imports it.
+Needs `wingbeat[kubernetes]`, so `wingbeat up` must not import it.
 """
 
 from wingbeat.kubernetes.cache import ObjectCache

@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 CONFIGURATIONS = Resource("admissionregistration.k8s.io", "v1", "mutatingwebhookconfigurations")
 LASTS = dt.timedelta(days=90)
 EVERY = 60.0
-"""Seconds between two looks."""
+"""Seconds between two checks."""
 _TRIES = 5
 
 

@@ -30,11 +30,11 @@ _TCP_KEEPALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 
 
 class Unreachable(Exception):
-    """The API server did not answer, or cannot serve now. Whether a write was done is unknown."""
+    """The API server did not respond, or is unavailable. A write may or may not have been applied."""
 
 
 class ApiError(Exception):
-    """The API server refused. `reason` is Kubernetes' own word for it, e.g. `AlreadyExists`."""
+    """The API server rejected the request. `reason` is the Kubernetes status reason, such as `AlreadyExists`."""
 
     def __init__(self, status: int, reason: str, message: str, causes: tuple[str, ...] = ()) -> None:
         super().__init__(message or f"{reason or 'refused'} (HTTP {status})")
@@ -142,7 +142,7 @@ class Client:
         content_type: str = JSON,
         timeout: float = TIMEOUT_SECONDS,
     ) -> bytes:
-        """The body of the answer. Raises ApiError and Unreachable."""
+        """Send a request, and return the response body. Raises ApiError and Unreachable."""
         data = body if body is None or isinstance(body, bytes) else msgspec.json.encode(body)
         renewed = False
         tries = 0

@@ -129,7 +129,7 @@ class Election:
         # A renewal that was cancelled may be written all the same, even between the read and the write.
         for last_try in (False, True):
             try:
-                await self._look()
+                await self._reconcile()
                 if self._spec().get("holderIdentity") == self._identity:
                     holder, seconds = (VACANT, PINNED) if self._pin else ("", 1)
                     self._spec().update(holderIdentity=holder, leaseDurationSeconds=seconds, renewTime=_now())
@@ -153,7 +153,7 @@ class Election:
     async def _try(self) -> bool:
         """Take the lease, or renew it, if that may be now."""
         if self._lease is None or not self.leading:
-            await self._look()
+            await self._reconcile()
         spec = self._spec()
         holder = spec.get("holderIdentity", "")
         mine = holder == self._identity
@@ -179,7 +179,7 @@ class Election:
             if error.status not in (404, 409) or no_namespace:
                 raise
             # Somebody else was faster; what is there now decides.
-            await self._look()
+            await self._reconcile()
             if self.leading and self._spec().get("holderIdentity") == self._identity:
                 return await self._try()  # Only a label changed, or a renewal whose response was lost.
             self.leading = False
@@ -188,7 +188,7 @@ class Election:
         FOREIGN.set(0)
         return True
 
-    async def _look(self) -> None:
+    async def _reconcile(self) -> None:
         before = self._lease
         try:
             found = json.loads(await self._client.request("GET", f"{self._path}/{self._name}"))

@@ -1,4 +1,4 @@
-"""This computer as a place to run tasks and apps: launches, zygotes and resource limits."""
+"""Runs tasks and apps as local processes: launches, zygotes and resource limits."""
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.machine.budget import BudgetSettings as BudgetSettings

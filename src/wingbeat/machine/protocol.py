@@ -38,12 +38,12 @@ class ProcessState(enum.StrEnum):
     UNKNOWN = "unknown"
     """Never launched, or forgotten."""
     WAITING = "waiting"
-    """Accepted, waits for its share of the machine; `reason` says for what."""
+    """Queued until the budget has room. `ProcessStatus.reason` names the missing resource."""
     STARTING = "starting"
     RUNNING = "running"
     EXITED = "exited"
     LOST = "lost"
-    """It was started and is gone, and nobody saw how (the zygote died too, or the machine restarted)."""
+    """It started and no longer exists, and its exit status is unknown: the zygote died too, or the host rebooted."""
 
 
 class Mount(msgspec.Struct, frozen=True, array_like=True):
@@ -90,21 +90,21 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """All that a launch needs; written to disk before anything is started."""
+    """Describes a process to start. It is written to disk before the process starts."""
 
     token: str
     """Letters, digits, `-`, `_`, `.`; safe as a file name; at most 120 characters."""
     action: ActionId
     attempt: int
-    """Counted from 1; 0 where there is no such thing (apps)."""
+    """The attempt's number, from 1; 0 for apps."""
     interpreter: str
-    """The environment's Python; it has the SDK installed."""
+    """The path of a Python interpreter that has the SDK installed."""
     argv: tuple[str, ...]
-    """Its own argument list. `a0 ...` (a task) and `fserve ...` (an app) run in a fork of the zygote (or a spawned
-    interpreter); anything else is executed as a command found on the environment's PATH."""
+    """The command. `a0 ...` (a task) and `fserve ...` (an app) run in a fork of the zygote, or in a new interpreter;
+    any other program is found on the environment's PATH."""
     env: dict[str, str]
-    """The whole environment of the process, except what the machine itself adds (its marker, PATH of the
-    environment, HOME, TMPDIR and those of launch/variables.py)."""
+    """All its environment variables. The machine adds only its marker, PATH, HOME, TMPDIR and those of
+    launch/variables.py."""
     cpus: float = 1.0
     threads: int = 0
     """Default size of thread pools; 0 leaves it to the libraries."""
@@ -118,11 +118,11 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     depth: int = 0
     """Nesting depth of the action (root 0)."""
     queue: str = ""
-    """The named queue that it waits in."""
+    """The name of its queue; empty if it has none."""
     run_limit: int = 0
-    """Launches of its run that may be active at once; 0: any number."""
+    """The maximum number of the run's launches that may be active at once; 0 is no limit."""
     user: str = ""
-    """Who started its run. Users take turns."""
+    """The user who started the run, for fair sharing between users."""
     shared: bool = False
     """It runs actions that have concurrency slots of their own (`Machine.turns`), and so needs none."""
     log_path: str
@@ -131,7 +131,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Folders whose content is copied into the working folder before the start, and where below it (`.`: itself)."""
     view: tuple[tuple[str, str], ...] = ()
     """Folders, and the absolute paths that the process tree sees them at as well, where the kernel allows it
-    (see system/seen.py, also for pairs with an empty part)."""
+    (see system/mount_namespace.py, also for pairs with an empty part)."""
     caches: dict[str, str] = {}
     """Caches that its image has. Each replaces the machine's default for that variable, if there is one."""
     secret_env: dict[str, str] = {}
@@ -176,6 +176,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The status of a launch, as `Machine.observe` returns it."""
+
     state: ProcessState
     reason: str = ""
     imports: str = ""
@@ -211,35 +213,38 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 class Machine(Protocol):
+    """Runs processes for plugins and apps, within a resource budget. Each launch is identified by its token."""
+
     @property
     def turns(self) -> ConcurrencySlots:
         """The concurrency slots in this machine's budget. The engine acquires them for every plugin."""
 
     async def start(self) -> None:
-        """Take up what an earlier server left running; afterwards `observe` is right about every token."""
+        """Adopt the processes that an earlier server left running. Call it before `observe`."""
 
     async def stop(self, *, keep: bool) -> None:
-        """Let go of everything; with `keep` children and zygotes live on for the next server, else all are ended."""
+        """Shut down. With `keep`, processes and zygotes keep running for the next server; otherwise they are killed."""
 
     async def tokens(self) -> list[str]:
-        """Every launch that anything is kept of, whoever asked for it."""
+        """The tokens of all launches that have not been forgotten."""
 
     async def launch(self, spec: LaunchSpec) -> None:
-        """Accept a process. The start waits for the budget, and a restart forgets a launch that is still waiting.
-        Raises LaunchError where it can never start (no such interpreter, over the machine's size), and OSError where
-        it cannot start now (the disk is full)."""
+        """Queue a process, which starts once the budget has room. A server restart drops launches that are still
+        queued. Raises LaunchError if it can never start (the interpreter is missing, or it requests more than the
+        machine has), and OSError if it cannot start now (the disk is full)."""
 
-    async def observe(self, token: str) -> ProcessStatus: ...
+    async def observe(self, token: str) -> ProcessStatus:
+        """Return the current status of a launch."""
 
     def had_memory_kill(self, token: str) -> bool:
         """Whether the kernel has killed a process of this running launch at its memory limit."""
 
     async def kill(self, token: str, *, why: str, grace: float = 5.0) -> None:
-        """SIGTERM to the main process, and SIGKILL to all when it exits or after `grace` seconds. Waits for that.
-        Also takes a waiting one out of the queue. Unknown tokens are fine."""
+        """Send SIGTERM to the main process, then SIGKILL to the whole tree once it exits or after `grace` seconds, and
+        wait for that. A queued launch is cancelled, and an unknown token is ignored."""
 
     async def forget(self, token: str, *, keep_work: bool = False) -> None:
-        """Remove what is kept of an ended process (its working folder, unless `keep_work`)."""
+        """Delete the records of a finished process, and its working folder unless `keep_work` is set."""
 
     async def no_redirects(self, interpreter: str, preload: tuple[str, ...] = ()) -> str:
         """Why `LaunchSpec.ports` does not work on this computer; empty when it does. Also has the zygote started that

@@ -1,4 +1,4 @@
-"""Plugins do the work of actions: the protocol, and one folder for each kind."""
+"""Plugins run the attempts of actions. This package has the protocol, and a subpackage for each built-in plugin."""
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.protocol import UNCHARGED, PermanentPluginError, Plugin, Transition

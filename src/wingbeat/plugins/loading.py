@@ -62,17 +62,21 @@ class Hooks(msgspec.Struct):
 
 
 class CommonServices(msgspec.Struct, frozen=True, kw_only=True):
-    """What a plugin can use under every command."""
+    """The services that a plugin's entry point receives under `up`, `serve` and `controller`."""
 
     storage: Storage
     secrets: Secrets
     data_dir: Path
-    """Of the server. A plugin keeps what it must keep in a folder of its own below it."""
+    """The server's data folder. A plugin that needs files should create its own subfolder."""
     wake: Callable[[ActionId], None]
-    """Have the engine look at an action soon, because there is news of it."""
+    """The released name of `requeue`."""
     attempts: Attempts = None  # type: ignore[assignment]  # Released callers construct this class without it.
-    """For running a task's own command."""
+    """Prepares, logs and finishes attempts that run the task's own command."""
     hooks: Hooks = msgspec.field(default_factory=Hooks)
+
+    def requeue(self, id: ActionId) -> None:
+        """Have the engine call `handle` for the action soon. Call it on the event loop, when the work has changed."""
+        self.wake(id)
 
     def on_start(self, hook: Hook) -> None:
         """Await `hook` before the engine first calls a plugin; on a cluster, when this replica becomes the leader."""
@@ -91,9 +95,9 @@ class Services(CommonServices, frozen=True, kw_only=True):
     """The services under `wingbeat up`."""
 
     machine: Machine
-    """Starts processes on this computer, within its budget."""
+    """Starts local processes within the machine's CPU, memory and GPU budget."""
     processes: ProcessSettings
-    """How tasks are run as processes: for plugins that build on `ProcessPlugin`."""
+    """The settings of task processes, for plugins that extend `ProcessPlugin`."""
 
 
 class ClusterServices(CommonServices, frozen=True, kw_only=True):

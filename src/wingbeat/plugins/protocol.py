@@ -41,24 +41,24 @@ class Waits(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Transition(msgspec.Struct, frozen=True, kw_only=True):
-    """What a plugin says after one look: the phase, and what the engine should keep and do."""
+    """The result of `Plugin.handle`: the attempt's phase, the state to persist, and when to reconcile it next."""
 
     phase: PluginPhase
     version: int = 0
-    """Distinguishes reports of the same phase (a changed reason, more logs)."""
+    """Increase it to report an update within the same phase, such as a new reason."""
     reason: str = ""
     error: ErrorInfo | None = None
     occurred_at: dt.datetime | None = None
-    """When the phase was reached, if the plugin knows better than the engine's clock."""
+    """When the attempt entered the phase. The default is the time of this reconcile."""
     state: dict[str, Any] | None = None
     """The new state, or None to keep the old one."""
     again: bool = False
-    """Call again at once, as soon as this is persisted."""
+    """Call `handle` again as soon as this transition is persisted."""
     can_wait: bool = False
-    """A plugin that has lost this, and its state, would find it all again by looking. So the engine may keep it in mind
-    for a moment, and write it down together with what comes next."""
+    """The plugin could observe this transition and its state again if they were lost, so the engine may delay the write
+    and coalesce it with the next."""
     check_after: float | None = None
-    """Call again after so many seconds even if nothing happens; None trusts the plugin's own wake-ups."""
+    """Seconds until the next call of `handle`. With None, the plugin must call `services.requeue`."""
     reasons: tuple[Reason, ...] = ()
     output_uri: str = ""
     report_uri: str = ""
@@ -69,40 +69,43 @@ class Transition(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Plugin(Protocol):
+    """Runs the attempts of some task types. The engine calls it, and persists its state between calls."""
+
     id: str
 
     @property
     def task_types(self) -> tuple[str, ...]:
-        """Task types this plugin serves by default; `*` serves whatever no other plugin does."""
+        """The task types that this plugin runs by default. `*` matches every type that has no other plugin."""
 
     state_version: int
 
-    # A plugin may also have `lookahead: int`. Of new actions that are alike (the same run, task, queue and depth) it is
-    # then told of so many at a time that do not run yet. For one that starts them in that order anyway, the rest would
-    # only cost. Without it, or with 0, it is told of all.
+    # Optional members:
     #
-    # And `resume(context)`: called for each attempt of its that is there when an engine starts, before any is handled.
-    # For one that counts what is under way.
+    # `lookahead: int` limits how many pending actions with the same run, task, queue and depth are passed to `handle`
+    # at a time. It saves work for a plugin that starts them in order anyway. The default, 0, is no limit.
     #
-    # And `uses_machine = True`, if each attempt is one `Machine.launch` and nothing else. That launch then waits for
-    # the action's concurrency slot and its resources together, and the engine does not wait for the slot first.
+    # `resume(context)` is called for each of the plugin's existing attempts when the engine starts, before any call of
+    # `handle`. Use it to rebuild counters.
     #
-    # And `alternative_to`, the id of another plugin, with `accepts(action, state)`: it takes over the actions of that
-    # plugin which it accepts. For an attempt with a state, the answer must not change.
+    # `uses_machine = True` declares that each attempt is exactly one `Machine.launch`. That launch then waits for the
+    # action's concurrency slot and its resources together, and the engine does not wait for the slot first.
+    #
+    # `alternative_to`, the id of another plugin, with `accepts(action, state)`: this plugin runs those of the other's
+    # actions that it accepts. Once an attempt has a state, the result must not change.
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
-        """Look, do at most one idempotent thing, say how it stands. An exception is a system failure, except
-        PermanentPluginError, which ends the action at once."""
+        """Reconcile the attempt once: observe it, take at most one idempotent step, and return its status. An exception
+        counts as a system failure, except PermanentPluginError, which fails the action without a retry."""
 
     async def abort(self, context: TaskExecutionContext) -> None:
-        """End what runs for this attempt. Returns when it is gone. Idempotent."""
+        """Terminate the attempt's work, and return once it has stopped. Must be idempotent."""
 
     async def finalize(self, context: TaskExecutionContext) -> None:
-        """Free what the attempt holds; called at the end of every attempt. Idempotent."""
+        """Release the attempt's resources. Called at the end of every attempt; must be idempotent."""
 
 
 class PermanentPluginError(Exception):
-    """A failure that no retry can mend (a bad task specification). `code` reaches the client."""
+    """A failure that a retry cannot fix, such as a bad task specification. The client receives `code`."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)

@@ -13,11 +13,12 @@ from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.protocol import Plugin, Transition
 from wingbeat.resources import PluginPhase
 
-LOOK_AGAIN = 30.0
+RECHECK_SECONDS = 30.0
 
 
 @runtime_checkable
@@ -75,7 +76,7 @@ class Current:
         try:
             seen = self._seen(context)
         except NewerState as error:
-            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=str(error), check_after=LOOK_AGAIN)
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=str(error), check_after=RECHECK_SECONDS)
         return await self.plugin.handle(seen)
 
     async def abort(self, context: TaskExecutionContext) -> None:
@@ -83,3 +84,6 @@ class Current:
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         await self.plugin.finalize(self._seen(context))
+
+
+forward_attributes(__name__)

@@ -25,7 +25,7 @@ _ENDS = (PluginPhase.SUCCESS, PluginPhase.RETRYABLE_FAILURE, PluginPhase.PERMANE
 async def make_context(
     storage: Storage, template: TaskTemplate, inputs: Mapping[str, Any] | None = None, *, attempt: int = 1
 ) -> TaskExecutionContext:
-    """What a plugin sees of an attempt of a task with this template; `inputs` holds literals by name."""
+    """Build the context of an attempt of a task with this template. `inputs` holds literals by name."""
     given = Inputs()
     for name, value in (inputs or {}).items():
         given.literals.add(name=name, value=value)
@@ -65,8 +65,8 @@ async def make_context(
 
 
 async def drive(plugin: Plugin, context: TaskExecutionContext, *, most: int = 100) -> list[Transition]:
-    """Call `handle` as the engine does, until the attempt has ended or `most` times; all that the plugin said. The
-    clock moves on by what the plugin asks to wait. The context has the last state afterwards."""
+    """Call `handle` as the engine does, until the attempt ends or `most` times, and return the transitions. The clock
+    advances by each `check_after`. Afterwards, the context holds the last state."""
     said, current = [], Current(plugin)
     for _ in range(most):
         transition = validated(plugin.id, await current.handle(context))

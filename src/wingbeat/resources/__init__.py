@@ -1,4 +1,4 @@
-"""Pure data: identities, phases, the TaskAction resource, records and events. Imports nothing else of Wingbeat."""
+"""The data types: identifiers, phases, TaskActions, records and events. Imports no other Wingbeat package."""
 
 from wingbeat.resources.ids import DEFAULT_ORG, ROOT_ACTION, ActionId, RunId, TaskId, normalize_org
 from wingbeat.resources.phases import TERMINAL_PHASES, ActionPhase, CacheStatus, ErrorKind, PluginPhase

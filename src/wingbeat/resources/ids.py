@@ -34,7 +34,7 @@ class RunId(msgspec.Struct, frozen=True, order=True, cache_hash=True, gc=False):
 
 
 class ActionId(msgspec.Struct, frozen=True, order=True, cache_hash=True, gc=False):
-    """One action of one run. Hashable and ordered, so it can be a key."""
+    """Identifies one action of one run. Hashable and ordered."""
 
     org: str
     project: str

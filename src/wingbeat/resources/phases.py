@@ -31,7 +31,7 @@ TERMINAL_PHASES = frozenset(
 
 
 class PluginPhase(enum.IntEnum):
-    """What a plugin says of the work it looks after; numbers and names are those of Flyte's executor."""
+    """The phase of an attempt, as its plugin reports it. The names and numbers match Flyte's executor."""
 
     UNDEFINED = 0
     NOT_READY = 1
@@ -47,12 +47,12 @@ class PluginPhase(enum.IntEnum):
 
     @property
     def wire_name(self) -> str:
-        """The text kept in `status.pluginPhase`, e.g. `PhaseRunning`."""
+        """The value stored in `status.pluginPhase`, such as `PhaseRunning`."""
         return _WIRE_NAMES[self]
 
     @classmethod
     def of_wire_name(cls, text: str) -> PluginPhase:
-        """The phase that was kept as `text`; QUEUED for none."""
+        """The phase with that `wire_name`, or QUEUED if there is none."""
         return next((phase for phase in cls if phase.wire_name == text), cls.QUEUED)
 
 
@@ -73,7 +73,7 @@ class CacheStatus(enum.IntEnum):
 
 
 class ErrorKind(enum.StrEnum):
-    """Who must act on an error: the author of the task, or whoever runs the machine."""
+    """Whether the task (`USER`) or the platform (`SYSTEM`) caused an error. Each has its own retry budget."""
 
     USER = "USER"
     SYSTEM = "SYSTEM"

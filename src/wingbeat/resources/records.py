@@ -40,7 +40,7 @@ class ErrorInfo(msgspec.Struct, gc=False, frozen=True, omit_defaults=True):
     kind: str = ""
     recoverable: bool | None = None
     traceback: str = ""
-    """The user's own, for people; a parent that catches the failure of a child gets the message alone."""
+    """The traceback of the task's code, for display. A parent that catches the failure receives only the message."""
 
 
 class Reason(msgspec.Struct, gc=False, frozen=True, omit_defaults=True):

@@ -34,7 +34,7 @@ _SLACK = 1e-9  # rounding in sums of fractional CPUs
 
 
 class LaunchError(Exception):
-    """A launch that can never work. `code` and `message` are for the user who wrote the task."""
+    """The process can never start. `code` and `message` are shown to the task's author."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)

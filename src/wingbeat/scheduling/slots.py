@@ -60,20 +60,20 @@ class ConcurrencySlots:
         slots = cls(budget, admit, requeue)
         return slots
 
-    def limits(self, turn: SlotRequest) -> bool:
+    def is_limited(self, request: SlotRequest) -> bool:
         """Whether a limit applies to the request."""
-        return turn.pending_group is not None or self.budget.limits(turn.queue, turn.run_limit)
+        return request.pending_group is not None or self.budget.limits(request.queue, request.run_limit)
 
     def token_of(self, action: ActionId) -> str:
         """Of its slot or request; empty if it has neither."""
         return self._tokens.get(action, "")
 
-    def acquire(self, turn: SlotRequest, *, had: bool = False) -> str:
+    def acquire(self, request: SlotRequest, *, held: bool = False) -> str:
         """Queue the request, once. Returns why it must wait; empty when it holds a slot or needs none. An attempt
-        that `had` a slot before a restart keeps it, even above the limit."""
-        if not self.limits(turn):
+        that `held` a slot before a restart keeps it, even above the limit."""
+        if not self.is_limited(request):
             return ""
-        token, action = turn.token, turn.action
+        token, action = request.token, request.action
         by_engine = token.startswith(ENGINE_TOKEN)
         if not by_engine and self.token_of(action).startswith(ENGINE_TOKEN):
             return ""
@@ -84,25 +84,25 @@ class ConcurrencySlots:
                 name=f"{action.run}/{action.action}",
                 run=str(action.run_id),
                 project=action.project,
-                user=turn.user,
+                user=request.user,
                 cpus=0.0,
                 memory=0,
-                depth=turn.depth,
-                queue=turn.queue,
-                run_limit=turn.run_limit,
+                depth=request.depth,
+                queue=request.queue,
+                run_limit=request.run_limit,
                 bodiless=True,
                 action=action,
-                pending_group=turn.pending_group,
+                pending_group=request.pending_group,
             )
             self._actions[token], self._tokens[action] = action, token
             if action in self._launches:
                 return ""
             self.budget.add(self._claims[token])
-            if not had and not self.budget.is_held(token):
+            if not held and not self.budget.is_held(token):
                 self._requesting = token if by_engine else ""  # The engine sees a grant without being requeued.
                 self.admit()
                 self._requesting = ""
-        if had and self.budget.is_queued(token):
+        if held and self.budget.is_queued(token):
             self._adopt(token)
         return self.budget.reason(token)
 
@@ -172,4 +172,11 @@ class ConcurrencySlots:
         if action in self._tokens:
             self.budget.set_waiting(self._tokens[action], waiting)
 
-    ask, leave, saw, came = acquire, release, on_watch_event, grant  # released names, reachable as `Machine.turns`
+    # Released names, reachable as `Machine.turns`.
+    leave, saw, came = release, on_watch_event, grant
+
+    def ask(self, turn: SlotRequest, *, had: bool = False) -> str:
+        return self.acquire(turn, held=had)
+
+    def limits(self, turn: SlotRequest) -> bool:
+        return self.is_limited(turn)

@@ -94,7 +94,7 @@ class Tracing:
 
     @contextmanager
     def reconcile(self, action: TaskAction) -> Iterator[None]:
-        """A span for one look at the action, below that of its attempt."""
+        """A span for one reconcile of the action, below that of its attempt."""
         attributes = _attributes(action.id, action.attempt)
         above = _below(action.id.run_id, span_id(action.id, action.attempt))
         with self._tracer.start_as_current_span("reconcile", above, attributes=attributes):

@@ -17,7 +17,7 @@ from wingbeat.slurm.files import JobFiles
 from wingbeat.slurm.jobs import Job, refusal
 from wingbeat.slurm.table import JobTable
 
-QUIET_SECONDS, GATHER_SECONDS = 0.1, 1.0
+QUIET_SECONDS, COALESCE_SECONDS = 0.1, 1.0
 """A group is complete when nothing has joined it for the first, or after the second."""
 HOLD_SECONDS = 30.0
 """The longest that a small group waits to grow while more of its kind are pending in Slurm anyway."""
@@ -70,7 +70,7 @@ class Submitter:
                 groups.setdefault(job.spec.job, []).append(job)
         for kind, jobs in groups.items():
             first, last, limit = jobs[0].changed_at, jobs[-1].changed_at, self._limits.get(kind)
-            due = min(last + QUIET_SECONDS, first + GATHER_SECONDS)
+            due = min(last + QUIET_SECONDS, first + COALESCE_SECONDS)
             if limit and limit.full:
                 freed = table.last_end + AFTER_END_SECONDS
                 due = min(limit.at + self._retry, freed if freed > limit.at else math.inf)

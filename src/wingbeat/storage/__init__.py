@@ -1,4 +1,4 @@
-"""Blobs: the storage, signed URLs to it, and the process that serves them."""
+"""Object storage in a folder or a bucket, signed URLs, and the process that serves them."""
 
 from pathlib import Path
 

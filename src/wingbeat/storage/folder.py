@@ -57,7 +57,7 @@ def _without_scheme(uri: str) -> str:
 
 
 class FolderStorage:
-    """See the `Storage` protocol. The folder is made where it is missing (mode 0700)."""
+    """A `Storage` in a local folder, which is created with mode 0700 if it does not exist."""
 
     isolated_domains: Sequence[str] = ()
     """The server's domains, if tasks see only their own project's folders. Links are then followed only for reading,

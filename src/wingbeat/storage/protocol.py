@@ -20,15 +20,15 @@ class ObjectInfo(msgspec.Struct, frozen=True):
 
 
 class ObjectMissing(Exception):
-    """Nothing is stored there."""
+    """No object has that URI."""
 
 
 class OutsideStorage(Exception):
-    """The URI is not below a base this server serves: never read, never written."""
+    """The URI is outside the server's storage, so the server neither reads nor writes it."""
 
 
 class StorageUnavailable(Exception):
-    """The storage cannot be used now; the message says why and what to do."""
+    """The storage is unreachable or full. The message gives the cause and the remedy."""
 
 
 class StorageUnusable(StorageUnavailable):
@@ -68,20 +68,23 @@ ELSEWHERE = "the server's only storage location. To use another: wingbeat up --s
 
 
 class Storage(Protocol):
+    """The server's object storage: a folder or a bucket."""
+
     base_uri: str
-    """Everything of ours is below it; no trailing slash."""
+    """The root of all the server's objects, without a trailing slash."""
     raw_data_prefix: str
     """Default prefix for raw data of runs."""
 
     async def check(self) -> None:
-        """Whether it can be used as it is set up. Raises StorageUnavailable, which says why not."""
+        """Raise StorageUnavailable if the storage cannot be used with its settings."""
 
     def join(self, *parts: str) -> str:
-        """A URI below the base; each part is one path element or more, `..` and empty elements are refused
-        (OutsideStorage)."""
+        """Return a URI below `base_uri`. A part may contain slashes. Raises OutsideStorage for `..` or an empty path
+        element."""
 
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
-        """The whole object. Raises ObjectMissing, OutsideStorage; ValueError past `limit` bytes (0: no limit)."""
+        """Read a whole object. Raises ObjectMissing, OutsideStorage, or ValueError if it is larger than `limit` bytes
+        (0 is no limit)."""
 
     async def get_range(self, uri: str, start: int, length: int) -> bytes:
         """At most `length` bytes from `start`. Raises ObjectMissing, OutsideStorage."""
@@ -93,7 +96,7 @@ class Storage(Protocol):
         """Raises ObjectMissing."""
 
     async def existing(self, *uris: str) -> set[str]:
-        """Those of `uris` that are objects of this storage, by one look."""
+        """Return those of `uris` that exist, checked together."""
 
     async def copy(self, source: str, target: str) -> None:
         """Raises ObjectMissing; the target is replaced atomically."""
@@ -102,7 +105,7 @@ class Storage(Protocol):
         """The URIs of all objects in the folder `prefix` and below it, sorted; empty where there is none."""
 
     async def stored(self) -> dict[str, ObjectInfo]:
-        """Everything that is there, by URI."""
+        """List all objects, by URI."""
 
     async def delete_prefix(self, prefix: str) -> int:
         """Remove the object `prefix` or all objects below it; the number removed. The base itself is refused."""

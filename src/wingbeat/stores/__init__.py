@@ -1,4 +1,4 @@
-"""Where TaskActions live: the protocol, and one folder for each kind of store."""
+"""TaskAction stores: the protocol, and a subpackage for each implementation."""
 
 from wingbeat.stores.cache import Informer
 from wingbeat.stores.protocol import (

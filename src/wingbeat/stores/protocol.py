@@ -62,7 +62,7 @@ class Selector(msgspec.Struct, frozen=True, kw_only=True):
     """Only direct children of this action."""
     owner_uid: str = ""
     unsettled: bool = False
-    """Not what has ended and been seen to, unless it is being deleted. Only for stores whose `work` says so."""
+    """Exclude finalized actions, unless they are being deleted. Only for stores whose `work` selects this."""
 
 
 class ListPage(msgspec.Struct, frozen=True):
@@ -123,7 +123,7 @@ class Store(Protocol):
 
     @property
     def work(self) -> Selector:
-        """What an engine has to know of: everything, unless this store can collect by itself what is settled."""
+        """What an engine has to know of: everything, unless this store can collect by itself what is finalized."""
 
     async def get(self, id: ActionId) -> TaskAction:
         """The action now. Raises NotFound."""
@@ -166,13 +166,13 @@ class Store(Protocol):
         transaction. Raises NotFound, Conflict. Deleting what is already deleting is fine."""
 
     async def expired(self, before: str) -> Sequence[str] | None:
-        """The resource versions of what is settled and can go, the oldest first: all of a run, once every one of its
+        """The resource versions of what is finalized and can go, the oldest first: all of a run, once every one of its
         actions has ended in a minute before this (as in the label `flyte.org/completed-time`; "~": in any). None where
         others may have finalizers of their own: whoever collects looks for himself there, and asks for deletion."""
 
     async def remove(self, versions: Sequence[str]) -> int:
-        """Take away at once, finalizers or not, what is settled and still at one of these versions; returns how many
-        went. Nothing where `expired` is None. A watch that selects settled actions does not hear of each, it is
+        """Take away at once, finalizers or not, what is finalized and still at one of these versions; returns how many
+        went. Nothing where `expired` is None. A watch that selects finalized actions does not hear of each, it is
         Expired."""
 
     async def delete_run(self, run: RunId, *, annotations: dict[str, str] | None = None) -> int:

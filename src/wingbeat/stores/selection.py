@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionId, ObjectMeta, TaskAction
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
 from wingbeat.stores.protocol import Selector
 
 EVERYTHING = Selector()
-UNSETTLED = Selector(unsettled=True)
+UNFINALIZED = Selector(unsettled=True)
 
 
-def settled(metadata: ObjectMeta) -> bool:
-    """The action has ended and been seen to: there is nothing left to do for it, until somebody deletes it."""
+def finalized(metadata: ObjectMeta) -> bool:
+    """Whether the action is terminal and finalized: the engine has no work for it until it is deleted."""
     return metadata.labels.get(LABEL_TERMINATION_STATUS) == "terminated" and metadata.deletion_timestamp is None
 
 
@@ -40,9 +41,12 @@ def owner_uid_of(action: TaskAction) -> str:
 def matches(selector: Selector, action: TaskAction) -> bool:
     if selector is EVERYTHING:
         return True
-    if selector.unsettled and settled(action.metadata):
+    if selector.unsettled and finalized(action.metadata):
         return False
-    return selector is UNSETTLED or (
+    return selector is UNFINALIZED or (
         matches_labels(selector, action.metadata.labels)
         and matches_place(selector, action.id, action.spec.parent_action_name, owner_uid_of(action))
     )
+
+
+forward_attributes(__name__)

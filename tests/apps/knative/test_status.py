@@ -7,7 +7,7 @@ import pytest
 
 from wingbeat.apps.backend import AppId, ReplicaState, RevisionPhase
 from wingbeat.apps.conditions import extend, judge
-from wingbeat.apps.knative import objects, sight
+from wingbeat.apps.knative import objects, observed_status
 from wingbeat.apps.overview import state_of
 from wingbeat.plugins.pod import decode_pod
 
@@ -25,7 +25,9 @@ def pod(state, restarts=0):
 def status(*pods, ready="Unknown", reason="Deploying", message=""):
     condition = {"type": "Ready", "status": ready, "reason": reason, "message": message}
     revision = objects.decode(json.dumps({"metadata": NUMBERED, "status": {"conditions": [condition]}}).encode())
-    (found,) = sight.see(AppId("local", "shop", "development", "web"), objects.Object(), [revision], pods).revisions
+    (found,) = observed_status.see(
+        AppId("local", "shop", "development", "web"), objects.Object(), [revision], pods
+    ).revisions
     return found.phase, found.message
 
 
@@ -65,7 +67,7 @@ def test_a_replica_on_a_lost_node_is_not_counted_and_its_node_is_named(healthy, 
     conditions = [{"type": each, "status": "True"} for each in ("Ready", "RoutesReady", "ConfigurationsReady")]
     ready = decoded(objects.decode, status={"conditions": conditions})
     app = AppId("local", "shop", "development", "web")
-    seen = sight.see(app, ready, [ready], [replica("False"), *[replica("True")] * healthy])
+    seen = observed_status.see(app, ready, [ready], [replica("False"), *[replica("True")] * healthy])
     assert sum(each.state is ReplicaState.ACTIVE for each in seen.replicas) == healthy
     (last,) = extend([], judge(app, True, 1, seen), dt.datetime.now(dt.UTC), revision=1, deployment_id="")
     assert (state_of(last), last.note) == (state, "node node2 of pod web is unreachable")

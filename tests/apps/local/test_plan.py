@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from wingbeat.apps.backend import Scale
+from wingbeat.apps.local.backoff import CrashLoopBackoff
 from wingbeat.apps.local.endings import Ending
 from wingbeat.apps.local.plan import Member, Plan, View, plan
-from wingbeat.apps.local.troubles import Troubles
 
 BROAD = Scale(minimum=0, maximum=10)
 
@@ -127,7 +127,7 @@ def test_plan(view: View, decided: Plan) -> None:
 
 
 def test_failures_in_a_row_are_tried_again_ever_later() -> None:
-    troubles = Troubles()
+    troubles = CrashLoopBackoff()
     crashed = Ending(reason="Crashed", message="it crashed")
     pauses = []
     for _ in range(9):
@@ -139,7 +139,7 @@ def test_failures_in_a_row_are_tried_again_ever_later() -> None:
 
 
 def test_a_revision_that_never_worked_is_given_up_until_somebody_asks_for_it() -> None:
-    troubles = Troubles()
+    troubles = CrashLoopBackoff()
     for _ in range(3):
         troubles.note(1, Ending(reason="Crashed", message="it crashed"), 100.0, steady=False, proven=False)
     trouble = troubles.of(1)

@@ -1,4 +1,4 @@
-"""Apps as Knative Services of a Kubernetes cluster. Needs the packages of `wingbeat[kubernetes]`."""
+"""Apps on Kubernetes, as Knative Services. Needs `wingbeat[kubernetes]`."""
 
 from wingbeat._aliases import forward_attributes
 

@@ -24,7 +24,7 @@ from wingbeat.apps.backend import (
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import ingress, logs, objects, routing, sight
+from wingbeat.apps.knative import ingress, logs, objects, observed_status, routing
 from wingbeat.apps.knative.addresses import AppAddresses
 from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.parts import Parts
@@ -337,7 +337,7 @@ class KnativeBackend:
         if service is None:
             return Observation(revisions=(refused,) if refused else ())
         name = service.metadata.name
-        seen = sight.see(app, service, self._revisions.of(name), self._pods.of(name))
+        seen = observed_status.see(app, service, self._revisions.of(name), self._pods.of(name))
         waiting, notes = self.addresses.problems(app, name)
         if notes and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
             phase = RevisionPhase.DEPLOYING if waiting else RevisionPhase.READY

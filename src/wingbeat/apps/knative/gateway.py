@@ -49,11 +49,11 @@ async def running(
         envoy.trim_log()
         try:
             await envoy.restart()  # This also ends the Envoy of a server that was killed.
-            keeper = supervise("app gateway", envoy.keep_alive)
+            restarts = supervise("app gateway", envoy.keep_alive)
             try:
                 yield
             finally:
-                await cancel(keeper)
+                await cancel(restarts)
                 await _drain(envoy, drain_seconds)
         finally:
             await envoy.end()

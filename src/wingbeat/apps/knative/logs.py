@@ -11,7 +11,7 @@ from contextlib import aclosing
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaLogLine
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative.sight import PROXY
+from wingbeat.apps.knative.observed_status import PROXY
 from wingbeat.kubernetes import Client
 from wingbeat.logs.base import Cursor, Lines, Log, LogUnavailable, last
 from wingbeat.logs.launches import unavailable

@@ -1,1 +1,1 @@
-"""Apps on this machine: replicas as processes, behind Envoy, woken by requests and scaled by Knative's rules."""
+"""Apps on one machine: replicas run as processes behind Envoy, and scale to zero by Knative's autoscaling rules."""

@@ -67,7 +67,7 @@ class Activator:
         self._address_header = address_header
         self._max_held = max_held
         self._ways: dict[str, Way] = {}
-        self._patience: dict[str, float] | None = None
+        self._timeouts: dict[str, float] | None = None
         self._held: dict[str, dict[Question, None]] = {}
         self._turn = itertools.count()
         self._server: asyncio.Server | None = None
@@ -92,8 +92,8 @@ class Activator:
         """All revisions that may be asked for, and how many seconds their requests wait at most. Whoever waits for one
         that is not among them any more waits for its successor. Before the first call whoever comes waits: an earlier
         server's apps are not known yet."""
-        early = self._patience is None
-        self._patience = patience
+        early = self._timeouts is None
+        self._timeouts = patience
         for key in self._held.keys() - patience.keys():
             if (successor := successors.get(key)) is None:
                 self.refuse(key, "This app no longer exists.")
@@ -130,7 +130,7 @@ class Activator:
         if way := self._ways.get(key):
             self._forward(question, way)
             return
-        if self._patience is not None and key not in self._patience:
+        if self._timeouts is not None and key not in self._timeouts:
             question.answer(_refusal("This app no longer exists."))
             return
         held = self._held.setdefault(key, {})
@@ -138,9 +138,9 @@ class Activator:
             question.answer(_refusal("Too many requests are waiting for this app to start."))
             return
         held[question] = None
-        patience = EARLY_SECONDS if self._patience is None else self._patience[key]
+        patience = EARLY_SECONDS if self._timeouts is None else self._timeouts[key]
         question.timer = asyncio.get_running_loop().call_later(patience, self._give_up, question)
-        if len(held) == 1 and self._patience is not None:
+        if len(held) == 1 and self._timeouts is not None:
             self._on_demand(key)
 
     def leave(self, question: Question) -> None:

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaLogLine
 from wingbeat.logs import Log
 from wingbeat.logs.files import remove_log, tail_log
@@ -17,8 +18,8 @@ from wingbeat.logs.replicas import follow_all
 
 KEPT = 20
 """Logs of replicas that have ended, for each app."""
-LOOK_SECONDS = 0.25
-"""Between two looks for new replicas."""
+POLL_SECONDS = 0.25
+"""Between two polls for new replicas."""
 
 
 def log_of(folder: Path, replica: str) -> Path:
@@ -59,6 +60,9 @@ async def follow(
         names = [replica] if replica else await asyncio.to_thread(replicas, folder)
         return {name: FileLog(log_of(folder, name), partial(ended, name)) for name in names}
 
-    async with aclosing(follow_all(current, None if replica else partial(asyncio.sleep, LOOK_SECONDS), tail)) as lines:
+    async with aclosing(follow_all(current, None if replica else partial(asyncio.sleep, POLL_SECONDS), tail)) as lines:
         async for each in lines:
             yield ReplicaLogLine.of(*each)
+
+
+forward_attributes(__name__)

@@ -71,6 +71,6 @@ def _get(connection: http.client.HTTPConnection, path: str) -> int:
 
 
 def pause(age: float, *, told: bool) -> float:
-    """Seconds until the next look at a replica that has been starting for `age` seconds. `told`: we hear when it begins
-    to listen, so looks before that only take time from those who start."""
+    """Seconds until the next probe of a replica that has been starting for `age` seconds. `told`: we hear when it
+    begins to listen, so earlier probes would only slow its start."""
     return 0.05 if age < 15 and not told else 0.25

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaState, Revision, Timeouts
 from wingbeat.apps.local import ports, probes, startup
 from wingbeat.apps.local.dataplane import Endpoint
@@ -24,15 +25,15 @@ from wingbeat.machine.sandbox.hints import with_sandbox_hint
 
 LAUNCH_AGAIN = 2.0
 """Seconds until a launch is tried again for which the computer lacked something."""
-LOOK_SECONDS = 10.0
-"""Between two looks at whether a ready replica still listens."""
-LOOKS = 3
+PROBE_SECONDS = 10.0
+"""Between two probes of whether a ready replica still listens."""
+MAX_FAILED_PROBES = 3
 """Failed ones in a row after which it is replaced."""
-QUICK_SECONDS, QUICK_LOOKS = 0.002, 5
-"""Between looks at one of which something was heard, and how many of these."""
+QUICK_SECONDS, QUICK_PROBES = 0.002, 5
+"""Between probes of one of which something was heard, and how many of these."""
 HINT_SECONDS = 3.0
-"""Between two looks at whether one that starts listens on another port."""
-DRAIN_LOOK = 0.05
+"""Between two probes of whether one that starts listens on another port."""
+DRAIN_POLL = 0.05
 _GONE = (ProcessState.EXITED, ProcessState.LOST, ProcessState.UNKNOWN)
 
 
@@ -41,7 +42,7 @@ class ReplicaSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a process may run before it answers."""
     grace: float = 10.0
     """Between SIGTERM and SIGKILL."""
-    look_seconds: float = LOOK_SECONDS
+    look_seconds: float = PROBE_SECONDS
 
 
 class Replica:
@@ -184,7 +185,7 @@ class Replica:
     async def _watch(self) -> None:
         """Until its process has ended or it shall leave."""
         missed = 0
-        looked = time.monotonic()
+        probed = time.monotonic()
         while not self.leaving:
             status = await self._observe()
             self.started_at = status.started_at
@@ -202,11 +203,11 @@ class Replica:
             elif not self.instance.ready:
                 if not await self._becomes_ready(status):
                     return
-            elif time.monotonic() - looked >= self._settings.look_seconds:
+            elif time.monotonic() - probed >= self._settings.look_seconds:
                 why_not = await self._answers(self.revision.liveness_path)
                 missed = missed + 1 if why_not else 0
-                looked = time.monotonic()
-                if missed >= LOOKS:
+                probed = time.monotonic()
+                if missed >= MAX_FAILED_PROBES:
                     message = f"it stopped listening on port {self.revision.port} and was terminated"
                     if why_not != probes.SILENT:
                         message = f"it was terminated: {why_not}"
@@ -231,10 +232,10 @@ class Replica:
             self.cordon(False)
             await self._note(f"it keeps its GPU for now: {connections} connections are still open after {limit:g} s")
         else:
-            await self._wait(DRAIN_LOOK)
+            await self._wait(DRAIN_POLL)
 
     async def _becomes_ready(self, status: ProcessStatus) -> bool:
-        """One look at one that starts; False when it had its time."""
+        """One probe of one that starts; False when it had its time."""
         why_not = await self._answers(self.revision.readiness_path)
         started_at = status.started_at or dt.datetime.now(dt.UTC)
         age = (dt.datetime.now(dt.UTC) - started_at).total_seconds()
@@ -269,7 +270,7 @@ class Replica:
         self._is(ReplicaState.DEPLOYING, startup.progress(age, why_not, self._output))
         self._quick = max(0, self._quick - 1)
         if await self._wait(QUICK_SECONDS if self._quick else probes.pause(age, told=told)):
-            self._quick = QUICK_LOOKS  # perhaps because it is just about to listen
+            self._quick = QUICK_PROBES  # perhaps because it is just about to listen
         return True
 
     def _elsewhere(self, found: list[int]) -> str:
@@ -290,7 +291,7 @@ class Replica:
                 status = await self._machine.observe(token_of(self.name))
                 if status.state in _GONE or not await asyncio.to_thread(self._connections):
                     break
-                await self._wait(DRAIN_LOOK)
+                await self._wait(DRAIN_POLL)
         await self._machine.kill(
             token_of(self.name), why=self._why or "the replica is no longer needed", grace=self._settings.grace
         )
@@ -344,3 +345,6 @@ class Replica:
         woken = self._woken.is_set()
         self._woken.clear()
         return woken
+
+
+forward_attributes(__name__)

@@ -18,21 +18,21 @@ from wingbeat.apps.backend import AppId, Observation, ReplicaState, Revision, Sc
 from wingbeat.apps.local import logs
 from wingbeat.apps.local import state as files
 from wingbeat.apps.local.autoscaler import Autoscaler
+from wingbeat.apps.local.backoff import CrashLoopBackoff
 from wingbeat.apps.local.commands import is_fixed, is_function
 from wingbeat.apps.local.dataplane import DataPlane, Endpoint, Route
 from wingbeat.apps.local.gpus import AppGpus
+from wingbeat.apps.local.observed_status import Snapshot, observation
 from wingbeat.apps.local.plan import Member, View, plan
 from wingbeat.apps.local.reach import parts, reached_like, route_of
 from wingbeat.apps.local.replica import Replica
-from wingbeat.apps.local.sight import Sight, observation
 from wingbeat.apps.local.state import AppState, Instance
-from wingbeat.apps.local.troubles import Troubles
 from wingbeat.apps.local.wording import stopped_text
 from wingbeat.scheduling.eviction import evictor_of
 from wingbeat.supervisor import supervise
 
 SAMPLE_SECONDS, TICK_SECONDS = 1.0, 2.0
-"""Between two looks at the load, and between two decisions about it (Knative's)."""
+"""Between two samples of the load, and between two decisions about it (Knative's)."""
 STEADY_SECONDS = 60.0
 """A replica that has been up for so long clears what happened before."""
 STOP_DRAIN = 30.0
@@ -72,7 +72,7 @@ class Supervisor:
         )
         self._demanded = False
         """A request has been held since the app last had an endpoint."""
-        self._troubles = Troubles()
+        self._backoff = CrashLoopBackoff()
         self._led_to = state.serving
         """What the data plane leads requests to."""
         self._endpoints: dict[int, tuple[Endpoint, ...]] = {}
@@ -124,7 +124,7 @@ class Supervisor:
             state.serving = revision
         state.wanted = revision
         if state.stopped or not known:
-            self._troubles.clear(revision.number)
+            self._backoff.clear(revision.number)
         closed = state.stopped or not self._endpoints
         state.stopped = False
         await self._save()
@@ -187,7 +187,7 @@ class Supervisor:
         if self.state.stopped:
             self._refuse()  # it was on its way when the app was stopped
             return
-        if self.state.serving is None and self._troubles.resting(time.monotonic()):
+        if self.state.serving is None and self._backoff.resting(time.monotonic()):
             self._refuse()
             return
         if self.state.count == 0:
@@ -196,7 +196,7 @@ class Supervisor:
         self.state.count = max(self.state.count, 1)
         self._demanded = True
         if self.state.serving is None or not self.state.wanted.gpus:  # A failed revision would evict a working one.
-            self._troubles.hope()
+            self._backoff.hope()
         self.wake()
 
     # - the loop -
@@ -214,7 +214,7 @@ class Supervisor:
                     await self._woken.wait()
 
     async def _round(self) -> float:
-        """Look at everything once, do what there is to do. Returns the seconds until the next look."""
+        """Reconcile the app once. Returns the seconds until the next reconcile."""
         state = self.state
         for replica in [replica for replica in self._replicas.values() if replica.ended.is_set()]:
             self._is_gone(replica)
@@ -222,8 +222,8 @@ class Supervisor:
         now = time.monotonic()
         wanted = None if state.stopped else state.wanted
         self._stop_evicted()
-        trouble = self._troubles.of(wanted.number) if wanted else None
-        scaled = state.serving if trouble and trouble.given_up else wanted
+        crash_loop = self._backoff.of(wanted.number) if wanted else None
+        scaled = state.serving if crash_loop and crash_loop.given_up else wanted
         decided = plan(
             View(
                 wanted=wanted.number if wanted else 0,
@@ -242,7 +242,7 @@ class Supervisor:
                     if not x.leaving and not x.withdrawn
                 ),
                 others=tuple(parts(wanted.number, wanted).items()) if wanted else (),
-                held_back=self._troubles.held_back(now),
+                held_back=self._backoff.held_back(now),
                 alone=any(map(self._is_fixed, self._revisions().values())),
             )
         )
@@ -285,7 +285,7 @@ class Supervisor:
                 replica.leave(drain, "scaling down")
         self._tell()
         pause = SAMPLE_SECONDS if self._replicas else 3600.0
-        return min(pause, max(0.01, self._troubles.next_try(now) or pause))
+        return min(pause, max(0.01, self._backoff.next_try(now) or pause))
 
     def _stop_evicted(self) -> None:
         cordoned = [x for x in self._replicas.values() if x.cordoned and not x.leaving]
@@ -341,7 +341,7 @@ class Supervisor:
         if ending is None or ending.blameless or replica.leaving:
             return
         number = replica.revision.number
-        trouble = self._troubles.note(
+        crash_loop = self._backoff.note(
             number,
             ending,
             time.monotonic(),
@@ -349,8 +349,8 @@ class Supervisor:
             proven=self.state.serving is not None
             and (self.state.serving.number == number or number in parts(0, self.state.wanted)),
         )
-        self._log.warning("replica_ended", replica=replica.name, reason=ending.reason, times=trouble.count)
-        if trouble.given_up and self.state.serving is None:
+        self._log.warning("replica_ended", replica=replica.name, reason=ending.reason, times=crash_loop.count)
+        if crash_loop.given_up and self.state.serving is None:
             self._refuse()
 
     def _refuse(self) -> None:
@@ -405,7 +405,7 @@ class Supervisor:
         await self._set_endpoints(revision.number, main)
         for number, percent in parts(revision.number, state.wanted).items():
             # One that does not stay up loses its part.
-            stand_in = main if percent and self._troubles.of(number) else []
+            stand_in = main if percent and self._backoff.of(number) else []
             await self._set_endpoints(number, ports.pop(number, []) or stand_in)
         await self._lead()
         for number, theirs in ports.items():
@@ -449,10 +449,10 @@ class Supervisor:
 
     def observe(self) -> Observation:
         return observation(
-            Sight(
+            Snapshot(
                 state=self.state,
                 replicas=list(self._replicas.values()),
-                troubles=self._troubles,
+                troubles=self._backoff,
                 serving=self._led_to,
                 waking=self._waking,
                 no_redirects=self._house.no_redirects or "",

@@ -1,4 +1,4 @@
-"""Artifacts: versions of named values, which tasks and people publish, and which start runs."""
+"""Artifacts: named, versioned values that tasks and users publish. A new version can trigger runs."""
 
 from wingbeat.control.artifacts.api import ArtifactApi
 from wingbeat.control.artifacts.publisher import Publisher

@@ -25,7 +25,7 @@ from wingbeat.control.data import blobs
 from wingbeat.control.deployments.scheduler import Runs
 from wingbeat.control.deployments.ticks import Ticks, run_name
 from wingbeat.control.deployments.triggers import find_trigger
-from wingbeat.control.rounds import LONGEST, Rounds
+from wingbeat.control.periodic import LONGEST, PeriodicTask
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest
@@ -55,32 +55,34 @@ class Publisher:
         self._runs = runs
         self._user = user
         self._publishing = asyncio.Lock()
-        self._rounds = Rounds("artifacts", self._look)
+        self._periodic = PeriodicTask("artifacts", self._run_once)
         self._ends: list[Callable[[], None]] = []
 
     def start(self) -> None:
         self._ends = [
             self._db.subscribe(RECORDS_TOPIC, self._changed),
-            self._db.subscribe(firings.TOPIC, lambda key: self._rounds.wake()),
+            self._db.subscribe(firings.TOPIC, lambda key: self._periodic.wake()),
         ]
-        self._rounds.start()
+        self._periodic.start()
 
     async def close(self) -> None:
         for end in self._ends:
             end()
-        await self._rounds.close()
+        await self._periodic.close()
 
     def _changed(self, change: RecordChange) -> None:
         if change.row is not None and change.artifacts_due and change.phase.terminal:
-            self._rounds.wake()
+            self._periodic.wake()
 
-    async def _look(self) -> float:
-        return LONGEST if await self.look() else RETRY_SECONDS
+    async def _run_once(self) -> float:
+        return LONGEST if await self.reconcile() else RETRY_SECONDS
 
-    async def look(self) -> bool:
+    async def reconcile(self) -> bool:
         """Do all that is due; False when some of it has to be tried again."""
         published = await self.publish()
         return await self.fire() and published
+
+    look = reconcile  # its released name
 
     # - what tasks have produced -
 

@@ -1,1 +1,1 @@
-"""What a run reads and writes: inputs, code bundles, images, task specifications and logs."""
+"""The data of runs: inputs, code bundles, images, task specifications and logs."""

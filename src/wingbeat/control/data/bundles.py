@@ -17,13 +17,14 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Any
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.transfer import reading
 
-LOOK_SECONDS = 10.0
-LOOK_BYTES = 2 << 30
+INSPECT_SECONDS = 10.0
+INSPECT_BYTES = 2 << 30
 """Of the content of an archive, unpacked. What is behind these limits is not looked at."""
 KEPT_ANSWERS = 1000
 
@@ -87,8 +88,8 @@ class Bundles:
         key = (uri, found.modified_at, found.size)
         problem = self._answers.get(key)
         if problem is None:
-            look = _look_at_pickle if "--pkl" in template.container.args else _look_at_archive
-            problem = await asyncio.to_thread(look, self._storage, uri)
+            inspect = _inspect_pickle if "--pkl" in template.container.args else _inspect_archive
+            problem = await asyncio.to_thread(inspect, self._storage, uri)
             self._answers[key] = problem
             if len(self._answers) > KEPT_ANSWERS:
                 self._answers.popitem(last=False)
@@ -96,7 +97,7 @@ class Bundles:
             raise InvalidRequest(f"the code bundle of task {name} cannot be used: {uri} {problem}")
 
 
-def _look_at_pickle(storage: Storage, uri: str) -> str:
+def _inspect_pickle(storage: Storage, uri: str) -> str:
     """What is wrong, in words; empty when nothing is seen. The pickle itself is the task's business."""
     with reading(storage, uri) as (_, pieces):
         head = b"".join(pieces(0, 2))
@@ -105,15 +106,15 @@ def _look_at_pickle(storage: Storage, uri: str) -> str:
     return f"is not a gzip file. {_ANEW}"
 
 
-def _look_at_archive(storage: Storage, uri: str) -> str:
+def _inspect_archive(storage: Storage, uri: str) -> str:
     with reading(storage, uri) as (_, pieces):
         try:
-            reader: Any = _Reader(pieces(0, -1), time.monotonic() + LOOK_SECONDS)
+            reader: Any = _Reader(pieces(0, -1), time.monotonic() + INSPECT_SECONDS)
             with tarfile.open(fileobj=reader, mode="r|*") as archive:
                 for member in archive:
                     if problem := escapes(member):
                         return f"{problem}. Inspect it with: tar -tvf {shlex.quote(uri)}"
-                    if member.offset > LOOK_BYTES:
+                    if member.offset > INSPECT_BYTES:
                         break
         except _Enough:
             pass
@@ -149,3 +150,6 @@ def _leads_out(member: tarfile.TarInfo) -> bool:
     if target.startswith("/") or ".." in parts[climbing:]:
         return True
     return posixpath.normpath(posixpath.join(posixpath.dirname(member.name), target)).split("/")[0] == ".."
+
+
+forward_attributes(__name__)

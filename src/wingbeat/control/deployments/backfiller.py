@@ -18,7 +18,7 @@ from wingbeat.control.deployments.overlap import ANNOTATION_OVERLAP
 from wingbeat.control.deployments.scheduler import RETRY_SECONDS, Runs, scheduled_run
 from wingbeat.control.deployments.ticks import LABEL_BACKFILL, PERMANENT, Abort
 from wingbeat.control.deployments.triggers import Key, find_trigger, missing_trigger
-from wingbeat.control.rounds import LONGEST, Rounds
+from wingbeat.control.periodic import LONGEST, PeriodicTask
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import Exists
 from wingbeat.crashpoints import crash_point
@@ -64,25 +64,25 @@ class _Time(NamedTuple):
 class Backfiller:
     def __init__(self, db: Database, runs: Runs, abort: Abort) -> None:
         self._db, self._runs, self._abort = db, runs, abort
-        self._rounds = Rounds("backfills", self.reconcile)
+        self._periodic = PeriodicTask("backfills", self.reconcile)
         self._busy = False
         self._subscriptions: list[Callable[[], None]] = []
 
     def start(self) -> None:
         self._subscriptions = [
-            self._db.subscribe(TOPIC, lambda _: self._rounds.wake()),
+            self._db.subscribe(TOPIC, lambda _: self._periodic.wake()),
             self._db.subscribe(RECORDS_TOPIC, self._record_changed),
         ]
-        self._rounds.start()
+        self._periodic.start()
 
     async def close(self) -> None:
         for unsubscribe in self._subscriptions:
             unsubscribe()
-        await self._rounds.close()
+        await self._periodic.close()
 
     def _record_changed(self, change: RecordChange) -> None:
         if self._busy and change.id.action == ROOT_ACTION and (change.row is None or change.phase.terminal):
-            self._rounds.wake()
+            self._periodic.wake()
 
     async def reconcile(self) -> float:
         """One step of every unfinished backfill. Returns the seconds until the next is needed."""

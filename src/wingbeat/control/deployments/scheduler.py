@@ -24,7 +24,7 @@ from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 from wingbeat.control.deployments.schedules import BadSchedule, Schedule, SecondsField, schedule_of, times_between
 from wingbeat.control.deployments.ticks import LATE, Tick, Ticks, export_metrics, run_name
 from wingbeat.control.deployments.triggers import Key
-from wingbeat.control.rounds import LONGEST, Rounds
+from wingbeat.control.periodic import LONGEST, PeriodicTask
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.wire import timestamp
 from wingbeat.database import Database, DatabaseUnavailable
@@ -110,20 +110,20 @@ class Scheduler:
         self._clock = clock
         self._starting = asyncio.Lock()
         self._warned: set[Key] = set()
-        self._rounds = Rounds("schedules", self.fire)
+        self._periodic = PeriodicTask("schedules", self.fire)
         self._unsubscribe: Callable[[], None] = lambda: None
 
     def start(self) -> None:
-        self._unsubscribe = self._db.subscribe(TOPIC, lambda _: self._rounds.wake())
-        self._rounds.start()
+        self._unsubscribe = self._db.subscribe(TOPIC, lambda _: self._periodic.wake())
+        self._periodic.start()
 
     async def close(self) -> None:
         self._unsubscribe()
-        await self._rounds.close()
+        await self._periodic.close()
 
     async def changed(self) -> None:
         """Triggers have changed. Once this returns, no run starts by what they were before."""
-        self._rounds.wake()
+        self._periodic.wake()
         with contextlib.suppress(DatabaseUnavailable):  # The leader may be another replica. It also polls.
             await self._db.write(lambda c: c.notify(TOPIC, ""))
         async with self._starting:
@@ -144,7 +144,7 @@ class Scheduler:
                 run = run_name(timed.key, due.isoformat())
                 start = partial(self._runs.create_run, scheduled_run(timed.key, due, run))
                 async with self._starting:
-                    if self._rounds.woken:
+                    if self._periodic.woken:
                         return 0.0
                     started = await self._ticks.fire(timed.key, due, run, start)
                 if not started:

@@ -21,7 +21,7 @@ from flyteidl2.task.run_pb2 import InlineRule
 
 from wingbeat.control.notifications.notices import Call, Mail, notice
 from wingbeat.control.notifications.outgoing import WEBHOOK_SECONDS, WebhookFailed, call_webhook
-from wingbeat.control.rounds import LONGEST, Rounds
+from wingbeat.control.periodic import LONGEST, PeriodicTask
 from wingbeat.control.rpc.clock import now
 from wingbeat.database import (
     RECORDS_TOPIC,
@@ -138,7 +138,7 @@ class Notifier:
         self._mails = mails
         self._clock = clock
         self._sending = asyncio.Lock()
-        self._rounds = Rounds("notifications", self._look)
+        self._periodic = PeriodicTask("notifications", self._run_once)
         self._end: Callable[[], None] | None = None
 
     def missing(self, rules: Sequence[Any], start_command: str) -> list[str]:
@@ -180,22 +180,22 @@ class Notifier:
 
     def start(self) -> None:
         self._end = self._db.subscribe(RECORDS_TOPIC, self._changed)
-        self._rounds.start()
+        self._periodic.start()
 
     async def close(self) -> None:
         """What is being sent is sent, and noted, so that it is not sent again."""
         if self._end is not None:
             self._end()
             async with self._sending:
-                await self._rounds.close()
+                await self._periodic.close()
 
-    async def _look(self) -> float:
+    async def _run_once(self) -> float:
         async with self._sending:
             return await self.send_due()
 
     def _changed(self, change: RecordChange) -> None:
         if change.row is None or (not change.parent and change.phase.terminal):
-            self._rounds.wake()
+            self._periodic.wake()
 
     async def send_due(self) -> float:
         """Send what is due; returns the seconds until something is due again."""

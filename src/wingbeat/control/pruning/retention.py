@@ -25,7 +25,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.database import Connection, Database, pending, remove_run, remove_unused_blobs, removed, run_ends
-from wingbeat.engine import settled
+from wingbeat.engine import finalized
 from wingbeat.resources import RunId, TaskAction
 from wingbeat.sdk.walker import printable
 from wingbeat.storage import ObjectInfo, ObjectMissing, OutsideStorage, Storage
@@ -354,7 +354,7 @@ class Retention:
         self._make_room()
         if whole:
             page = await self._store.list(Selector(run=run))
-            if not all(settled(action) for action in page.items):
+            if not all(finalized(action) for action in page.items):
                 return False
             gone = await self._store.remove([action.metadata.resource_version for action in page.items])
             if gone < len(page.items) and not await self._delete_actions(run, page.items):

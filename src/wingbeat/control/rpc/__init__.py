@@ -1,1 +1,1 @@
-"""What all services share: codecs, errors, names, paging and message conversion."""
+"""Code shared by the RPC services: codecs, errors, names, paging and message conversion."""

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 
-from wingbeat.control.rounds import LONGEST, Rounds
+from wingbeat.control.periodic import LONGEST, PeriodicTask
 from wingbeat.control.workflow.pauses import pauses_in_force
 from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.database.group import RECONNECTED
@@ -23,19 +23,19 @@ class PauseFeed:
 
     def __init__(self, db: Database, apply: Callable[[Sequence[Pause]], None]) -> None:
         self._db, self._apply = db, apply
-        self._rounds = Rounds("pauses", self.refresh)
+        self._periodic = PeriodicTask("pauses", self.refresh)
         self._reading = asyncio.Lock()  # An older snapshot must not replace a newer one.
         self._subscriptions: list[Callable[[], None]] = []
 
     def start(self) -> None:
         topics = (PAUSES_TOPIC, RECONNECTED)
-        self._subscriptions = [self._db.subscribe(topic, lambda _: self._rounds.wake()) for topic in topics]
-        self._rounds.start()
+        self._subscriptions = [self._db.subscribe(topic, lambda _: self._periodic.wake()) for topic in topics]
+        self._periodic.start()
 
     async def close(self) -> None:
         for unsubscribe in self._subscriptions:
             unsubscribe()
-        await self._rounds.close()
+        await self._periodic.close()
 
     async def refresh(self) -> float:
         """Returns the seconds until the next one. Raises DatabaseUnavailable."""

@@ -9,6 +9,7 @@ from typing import Any
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.run_pb2 import CacheLookupScope
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import inputs_path
 from wingbeat.control.settings import ControlSettings
 from wingbeat.images.resolve import BUILDER
@@ -55,7 +56,7 @@ from wingbeat.resources.taskaction import (
     LABEL_TERMINATION_STATUS,
 )
 
-ITS_TURN = "waiting to be scheduled"
+WAITING_TO_BE_SCHEDULED = "waiting to be scheduled"
 SCOPE_GLOBAL = "GLOBAL"
 SCOPE_PROJECT_DOMAIN = "PROJECT_DOMAIN"
 
@@ -240,7 +241,7 @@ def child_record(id: ActionId, request: Any, task: TaskId | None, at: dt.datetim
         input_uri=inputs_path(request.input_uri),
         run_output_base=request.run_output_base,
         # Until the engine looks at it and knows better.
-        wait_reason=ITS_TURN,
+        wait_reason=WAITING_TO_BE_SCHEDULED,
     )
     if request.WhichOneof("spec") == "condition":
         record.action_type = ActionType.CONDITION
@@ -253,3 +254,6 @@ def child_record(id: ActionId, request: Any, task: TaskId | None, at: dt.datetim
     record.environment = task_spec.environment.name
     record.artifacts_due = task_spec.task_template.metadata.produces_artifacts
     return record
+
+
+forward_attributes(__name__)

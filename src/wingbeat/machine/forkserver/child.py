@@ -24,7 +24,7 @@ from typing import Any, NoReturn, Protocol
 from ...sdk import ports
 from ...sdk.masking import SOURCES_VARIABLE
 from ...sdk.modules import PROGRAMS
-from ..system import host, seen
+from ..system import host, mount_namespace
 from ..system import redirect as redirecting
 from . import libraries
 from .import_timer import ImportTimer
@@ -199,13 +199,13 @@ def run_child(
             return 0
         if request.get("secret_files") or request.get("view") or request.get("hide"):
             files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
-            seen.enter(
+            mount_namespace.enter(
                 os.path.join(request["folder"], "view"),
                 files=(SECRETS_FOLDER, files) if files else None,
                 folders=request["view"],
             )
             if request.get("hide"):
-                seen.hide(**request["hide"])
+                mount_namespace.hide(**request["hide"])
         if redirect is not None and not enter_redirect(redirecting, redirect) and is_sdk and not fresh:
             redirecting.within_python({int(port): given for port, given in request["ports"].items()})
         if host.LINUX:

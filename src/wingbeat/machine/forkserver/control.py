@@ -8,7 +8,7 @@ import selectors
 import socket
 from typing import Any
 
-from ..system import host, seen
+from ..system import host, mount_namespace
 
 MAX_REQUEST = 64 * 1024 * 1024
 MAX_BACKLOG = 16 * 1024 * 1024
@@ -54,7 +54,7 @@ class ControlServer:
         except OSError:
             return
         pid, uid = host.peer(client)
-        if uid != os.getuid() or (self.confines and seen.in_other_user_namespace(pid or 0)):
+        if uid != os.getuid() or (self.confines and mount_namespace.in_other_user_namespace(pid or 0)):
             client.close()
             return
         client.setblocking(False)

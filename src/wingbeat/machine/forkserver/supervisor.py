@@ -68,19 +68,21 @@ class Supervisor(ChildMonitor):
         os.dup2(null, 1)
         os.close(null)
         while not self.finished():
-            for key, events in self.selector.select(self.patience()):
+            for key, events in self.selector.select(self.select_timeout()):
                 key.data(events)
             self.tick()
         if self.socket_is_ours():
             os.unlink(self.configuration["socket"])
         listener.close()
 
-    def patience(self) -> float:
+    def select_timeout(self) -> float:
         if any(child.watch_threads and not child.ready for child in self.pids.values()):
             return 0.05
         if any(child.log.unfinished() for child in self.children.values()):
             return 0.25
         return 0.25 if self.ending_at else 5.0
+
+    patience = select_timeout  # its released name
 
     def tick(self) -> None:
         now = time.monotonic()

@@ -33,7 +33,8 @@ class Confinement(msgspec.Struct, frozen=True):
         return {_ENDPOINT_VARIABLE: f"{endpoint}/{token}", CREDENTIAL_VARIABLE: token}
 
     def mounts(self, spec: LaunchSpec, folder: Path) -> dict[str, list[str]] | None:
-        """Arguments for `seen.hide`. A container engine fails in a user namespace, and has its own file system."""
+        """Arguments for `mount_namespace.hide`. A container engine fails in a user namespace, and has its own file
+        system."""
         if not self.hidden or not spec.private_tmp:
             return None
         hidden = [*self.hidden] if spec.shared else [*self.hidden, self.sockets]

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.crashpoints import crash_point
 from wingbeat.installation import extra_command
 from wingbeat.machine.launch import variables
@@ -26,14 +27,14 @@ from wingbeat.machine.pool.preloading import Preloading
 from wingbeat.machine.pool.sandboxes import Sandboxes
 from wingbeat.machine.pool.zygotes import APART, Zygote, ZygoteError, Zygotes
 from wingbeat.machine.protocol import APP_TOKEN, SCRIPT, SECRETS_FOLDER, LaunchError, LaunchSpec, Scope
-from wingbeat.machine.system import host, seen
+from wingbeat.machine.system import host, mount_namespace
 from wingbeat.machine.system.processes import DATA_VARIABLE, TOKEN_VARIABLE
 from wingbeat.machine.system.scratch import PrivateFolder, Scratch
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget
 
-SEEN = Path(seen.__file__)
-AT_THE_TOP = seen.AT_THE_TOP
+MOUNT_NAMESPACE_SCRIPT = Path(mount_namespace.__file__)
+AT_THE_TOP = mount_namespace.AT_THE_TOP
 SDK_PROGRAMS = ("a0", "fserve", SCRIPT)
 APART_AFTER = 2
 """An action that loses its zygote this many times in a row may be the cause, and gets a zygote of its own."""
@@ -160,7 +161,9 @@ class Spawner:
         if self.sandboxes is not None:
             return ""
         if folder not in self._mount_problems:
-            self._mount_problems[folder] = await asyncio.to_thread(seen.mount_problem, folder, str(self.sockets.path))
+            self._mount_problems[folder] = await asyncio.to_thread(
+                mount_namespace.mount_problem, folder, str(self.sockets.path)
+            )
         return self._mount_problems[folder]
 
 
@@ -188,3 +191,6 @@ def process_environment(spec: LaunchSpec, folder: Path, marker: str, defaults: M
     env["HOME"] = env.get("HOME") or variables.user_home() or str(folder / "work")
     env.setdefault("PYTHONUNBUFFERED", "1")
     return env | {TOKEN_VARIABLE: spec.token, DATA_VARIABLE: marker}
+
+
+forward_attributes(__name__)

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 
 from ..forkserver.child import SECRETS_FOLDER, exit_after, reset_signals, run_program
 from ..forkserver.runtime import Runtime, Start
-from ..system import host, kernel, seen
+from ..system import host, kernel, mount_namespace
 from . import layout
 from .channel import Channel
 from .layout import is_below
@@ -139,7 +139,7 @@ def _run_main(runtime: Runtime, request: dict[str, Any], start: Start, ready: in
     files = {name: base64.b64decode(content) for name, content in request["secret_files"].items()}
     if view or files:
         scratch = f"{layout.PRIVATE}/view" if layout.PRIVATE in request["folders"] else layout.PRIVATE
-        seen.enter(scratch, files=(SECRETS_FOLDER, files) if files else None, folders=view)
+        mount_namespace.enter(scratch, files=(SECRETS_FOLDER, files) if files else None, folders=view)
     kernel.drop_privileges()
     request["env"].setdefault("HOSTNAME", request["hostname"])
     return run_program(runtime, request, start.forked, ready)

@@ -7,7 +7,7 @@ import tempfile
 from typing import Any
 
 from ..system import kernel
-from ..system.seen import explain
+from ..system.mount_namespace import explain
 from .network import Router, in_thread
 from .supervisor import enter_namespaces, run_sandboxed
 

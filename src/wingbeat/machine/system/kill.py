@@ -1,4 +1,4 @@
-"""Ending whole process trees, many at once: one look at the processes serves all that are being ended."""
+"""Ending whole process trees, many at once: one scan of the processes serves all that are being ended."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from wingbeat.machine.system.shells import is_stopped, main_in_sandbox, wrapping
 
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 0.2
-PATIENCE = 50
-"""Failed looks in a row after which whoever waits is told."""
+MAX_FAILED_POLLS = 50
+"""Consecutive failed scans after which the callers get the error."""
 
 
 class _Ending(msgspec.Struct, kw_only=True):
@@ -62,7 +62,7 @@ class Killer:
             except Exception as error:
                 # Processes cannot be looked at now (too many open files?). To give up would leave them running.
                 failures += 1
-                if failures < PATIENCE:
+                if failures < MAX_FAILED_POLLS:
                     await asyncio.sleep(LONGEST_PAUSE)
                     continue
                 self._endings.clear()
@@ -89,7 +89,7 @@ class Killer:
                 ending.found, ending.empty = True, 0
                 _signal(ending, tree, now)
                 continue
-            # One look can miss a process that forks just then and ends. Where anything was found, look twice.
+            # One scan can miss a process that forks just then and ends. Where anything was found, scan twice.
             ending.empty += 1
             if ending.empty >= 2 or not ending.found:
                 ended.append(ending)

@@ -78,7 +78,7 @@ def _read_token(pid: int, marker: bytes) -> str:
 
 
 class ProcessTable:
-    """One look at all processes. What starts during the look may be missed; look again."""
+    """One scan of all processes. It may miss a process that starts meanwhile."""
 
     def __init__(self, processes: Iterable[Process]) -> None:
         self.by_pid = {process.pid: process for process in processes}

@@ -1,4 +1,4 @@
-"""The contract for running an attempt: what it receives, and what its end means. Every back end uses it."""
+"""The contract that every back end uses to run an attempt: its command, its environment, and how its exit is read."""
 
 from wingbeat.plugins.attempt.outcome import Exit
 from wingbeat.plugins.attempt.service import Attempts, Job

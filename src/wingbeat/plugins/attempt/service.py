@@ -35,14 +35,14 @@ class LogSink(Protocol):
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
-    """All that a plugin needs to start an attempt. The text is literal: quote it for a shell."""
+    """The command, environment and resources of an attempt. The strings are not quoted for a shell."""
 
     image: str
     argv: tuple[str, ...]
     env: dict[str, str]
     """Includes secrets and credentials, so keep it out of logs, command lines and the plugin's state."""
     secret_files: dict[str, bytes]
-    """By path below /etc/flyte/secrets."""
+    """The content of each secret file, by its path below /etc/flyte/secrets."""
     cpus: float
     memory: int
     memory_limit: int
@@ -50,6 +50,8 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Attempts:
+    """Lets a plugin run a task's own command on any host: `prepare` the job, `log` its output, then `finish` it."""
+
     def __init__(
         self,
         contract: Contract,

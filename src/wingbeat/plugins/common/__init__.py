@@ -1,4 +1,4 @@
-"""What the process, pod, operator and connector plugins share."""
+"""Code shared by the process, pod, operator and connector plugins."""
 
 from wingbeat._aliases import forward_attributes
 

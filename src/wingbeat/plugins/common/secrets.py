@@ -21,7 +21,7 @@ OLD_PREFIX = "_UNION_"
 
 class Secrets(Protocol):
     async def value(self, id: ActionId, group: str, key: str) -> bytes | None:
-        """The secret as seen from the action's project and domain; None where there is none."""
+        """Return the secret's value for the action's project and domain, or None if it does not exist."""
 
 
 class Placement(msgspec.Struct, frozen=True):

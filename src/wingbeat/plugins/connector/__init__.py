@@ -1,4 +1,4 @@
-"""Tasks of outside services, through connector servers."""
+"""Tasks that an external service runs, reached through Flyte's connector servers."""
 
 from wingbeat.plugins.connector.client import Connectors
 from wingbeat.plugins.connector.plugin import ConnectorPlugin

@@ -16,10 +16,12 @@ from flyteidl2.connector.connector_pb2 import ListConnectorsRequest
 from flyteidl2.connector.service_connect import AsyncConnectorServiceClient, ConnectorMetadataServiceClient
 from pyqwest import Client, HTTPTransport, HTTPVersion
 
+from wingbeat._aliases import forward_attributes
+
 REFRESH_SECONDS = 10.0
 """Between two questions for what a server serves."""
 CALL_MILLISECONDS = 30_000
-AWAY = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
+UNAVAILABLE_CODES = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 """The server cannot be reached now; it said nothing about the job."""
 
 log = structlog.get_logger("wingbeat.connectors")
@@ -43,7 +45,7 @@ class Connectors:
         self._clients = {address: AsyncConnectorServiceClient(address, **options) for address in addresses}
         self._served: dict[str, dict[tuple[str, int], Connector]] = {}
         """By address, of those that have answered."""
-        self._away: set[str] = set()
+        self._unavailable: set[str] = set()
         """Addresses that did not answer when they were last asked."""
         self._asked = 0.0
         self._asking: asyncio.Task[None] | None = None
@@ -81,18 +83,18 @@ class Connectors:
         try:
             answer = await self._metadata[address].list_connectors(ListConnectorsRequest(), timeout_ms=5_000)
         except ConnectError as error:
-            if address not in self._away:
+            if address not in self._unavailable:
                 log.warning("connector server is not responding", address=address, error=error.message)
-            self._away.add(address)
+            self._unavailable.add(address)
             return
         served = {
             (category.name, category.version): Connector(address, connector.name, self._clients[address])
             for connector in answer.connectors
             for category in connector.supported_task_categories
         }
-        if served.keys() != self._served.get(address, {}).keys() or address in self._away:
+        if served.keys() != self._served.get(address, {}).keys() or address in self._unavailable:
             log.info("connector server", address=address, task_types=sorted({name for name, _ in served}))
-        self._away.discard(address)
+        self._unavailable.discard(address)
         self._served[address] = served
 
     async def keep_fresh(self) -> None:
@@ -100,3 +102,6 @@ class Connectors:
         while True:
             await self.refresh()
             await asyncio.sleep(1.0 if self.silent else REFRESH_SECONDS)
+
+
+forward_attributes(__name__)

@@ -1,4 +1,4 @@
-"""Tasks that an outside service does, reached through a connector server: create, look, delete.
+"""Tasks that an outside service does, reached through a connector server: create, poll, delete.
 
 The state is what the connector said of the job (`resource_meta`). It is not there before `CreateTask` has answered, so
 a server that dies in between asks again; connectors find the identity of the attempt in the request, and may make that
@@ -29,19 +29,20 @@ from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.common_pb2 import Inputs
 from google.protobuf.message import DecodeError
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import ResourceManager, TaskExecutionContext, render
 from wingbeat.execution.flyte_state import CONNECTOR_META, read_web_state
 from wingbeat.execution.gob import BadGob
 from wingbeat.execution.variables import argument_variables
 from wingbeat.plugins.common.secrets import Secrets, describe_missing
-from wingbeat.plugins.connector.client import AWAY, Connector, Connectors
+from wingbeat.plugins.connector.client import UNAVAILABLE_CODES, Connector, Connectors
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.storage import ObjectMissing, Storage, StorageUnavailable
 
-FIRST_LOOK, LAST_LOOK = 0.5, 30.0
-"""Seconds until a job is looked at for the first time, and the longest between two looks; they grow by half."""
-MOST_FAILED_LOOKS = 5
+FIRST_POLL, LAST_POLL = 0.5, 30.0
+"""Seconds until a job is first polled, and the longest between two polls; they grow by half."""
+MAX_FAILED_POLLS = 5
 MOST_INPUT_BYTES = 64 << 20
 MOST_LOG_BYTES = 64 << 20
 """Of the log of a job what is kept: its beginning."""
@@ -57,15 +58,15 @@ _PHASES = {
 }
 
 
-class ConnectorAway(Exception):
+class ConnectorUnavailable(Exception):
     """A job cannot be ended now."""
 
 
-class _Look(msgspec.Struct, kw_only=True):
+class _Poll(msgspec.Struct, kw_only=True):
     """What was last heard of a job, so that it is not asked for at every turn of the engine."""
 
     next_at: float
-    wait: float = FIRST_LOOK
+    wait: float = FIRST_POLL
     resource: Any = None
     failures: int = 0
 
@@ -85,7 +86,7 @@ class ConnectorPlugin:
         most: int = 1000,
         wake: Callable[[ActionId], None] = lambda id: None,
     ) -> None:
-        """`most`: jobs of one task type that are under way at once; `wake` is told who may have a place now."""
+        """`most`: jobs of one task type that are under way at once; `wake` requeues an action that got a slot."""
         self._connectors = connectors
         self._storage = storage
         self._secrets = secrets
@@ -94,7 +95,7 @@ class ConnectorPlugin:
         self._most = most
         self._ids: dict[str, ActionId] = {}
         self._quotas = ResourceManager(lambda token: wake(self._ids[token]))
-        self._looks: dict[str, _Look] = {}
+        self._polls: dict[str, _Poll] = {}
 
     @property
     def task_types(self) -> tuple[str, ...]:
@@ -119,7 +120,7 @@ class ConnectorPlugin:
             return await self._create(context, connector)
         if context.state is None:
             return Transition(phase=PluginPhase.UNDEFINED, state=self._state(job), again=True)
-        return await self._look(context, connector, self._hold(context), job)
+        return await self._poll(context, connector, self._hold(context), job)
 
     def _find(self, context: TaskExecutionContext) -> Connector | None:
         return self._connectors.find(context.template.type, context.template.task_type_version)
@@ -144,7 +145,7 @@ class ConnectorPlugin:
                 "PluginNotFound",
                 f"connectors serve tasks of type {template.type!r}, but not in version {template.task_type_version}",
             )
-        # It came here while a server had not said what it serves. At the next look it goes to whom it belongs.
+        # It came here while a server had not said what it serves. At the next reconcile it goes to whom it belongs.
         return Transition(phase=phase, reason=f"no connector serves {template.type!r}", check_after=0.1)
 
     # -- create ------------------------------------------------------------------------------------------------------
@@ -165,14 +166,14 @@ class ConnectorPlugin:
             self._forget(context)  # nobody finalizes an attempt that has never had a state
             if not isinstance(error, ConnectError):
                 raise
-            if error.code in AWAY:
-                return _away(connector, error, PluginPhase.WAITING_FOR_RESOURCES)
+            if error.code in UNAVAILABLE_CODES:
+                return _unavailable(connector, error, PluginPhase.WAITING_FOR_RESOURCES)
             return _failure(f"{connector.name} could not create the job: {_said(error)}")
         return Transition(
             phase=PluginPhase.QUEUED,
             reason=f"created by {connector.name}",
             state=self._state(answer.resource_meta),
-            check_after=FIRST_LOOK,
+            check_after=FIRST_POLL,
         )
 
     async def _request(self, context: TaskExecutionContext) -> Any:
@@ -226,12 +227,12 @@ class ConnectorPlugin:
 
     # -- look --------------------------------------------------------------------------------------------------------
 
-    async def _look(self, context: TaskExecutionContext, connector: Connector, token: str, meta: bytes) -> Transition:
+    async def _poll(self, context: TaskExecutionContext, connector: Connector, token: str, meta: bytes) -> Transition:
         now = time.monotonic()
-        look = self._looks.setdefault(token, _Look(next_at=now))
-        if now >= look.next_at - 0.01:
-            look.wait = min(look.wait * 1.5, LAST_LOOK)
-            look.next_at = now + look.wait
+        poll = self._polls.setdefault(token, _Poll(next_at=now))
+        if now >= poll.next_at - 0.01:
+            poll.wait = min(poll.wait * 1.5, LAST_POLL)
+            poll.next_at = now + poll.wait
             request = GetTaskRequest(
                 resource_meta=meta,
                 task_category=_category(context),
@@ -239,19 +240,19 @@ class ConnectorPlugin:
                 connection=await self._connection(context),
             )
             try:
-                look.resource = (await connector.client.get_task(request)).resource
-                look.failures = 0
+                poll.resource = (await connector.client.get_task(request)).resource
+                poll.failures = 0
             except ConnectError as error:
-                look.failures += error.code not in AWAY
-                if look.failures > MOST_FAILED_LOOKS:
+                poll.failures += error.code not in UNAVAILABLE_CODES
+                if poll.failures > MAX_FAILED_POLLS:
                     message = (
-                        f"{connector.name} failed {look.failures} times to report the job's status: {_said(error)}"
+                        f"{connector.name} failed {poll.failures} times to report the job's status: {_said(error)}"
                     )
                     info = ErrorInfo(message=message, code="ConnectorFailed", kind=ErrorKind.SYSTEM)
                     return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=info)
-                return _away(connector, error, PluginPhase.RUNNING)
-        resource = look.resource
-        wait = max(look.next_at - time.monotonic(), 0.05)
+                return _unavailable(connector, error, PluginPhase.RUNNING)
+        resource = poll.resource
+        wait = max(poll.next_at - time.monotonic(), 0.05)
         if resource is None:
             return Transition(phase=PluginPhase.QUEUED, reason="created", check_after=wait)
         if resource.phase in _PHASES:
@@ -319,7 +320,9 @@ class ConnectorPlugin:
         await self._connectors.refresh()
         connector = self._find(context)
         if connector is None:
-            raise ConnectorAway(f"no reachable connector server handles {context.template.type}: its job keeps running")
+            raise ConnectorUnavailable(
+                f"no reachable connector server handles {context.template.type}: its job keeps running"
+            )
         request = DeleteTaskRequest(
             resource_meta=job,
             task_category=_category(context),
@@ -332,7 +335,7 @@ class ConnectorPlugin:
 
     def _forget(self, context: TaskExecutionContext) -> None:
         token = _token(context)
-        self._looks.pop(token, None)
+        self._polls.pop(token, None)
         self._quotas.release(context.template.type, token)
         self._ids.pop(token, None)
 
@@ -365,9 +368,12 @@ def _failure(message: str, phase: PluginPhase = PluginPhase.RETRYABLE_FAILURE) -
     return Transition(phase=phase, error=ErrorInfo(message=message, code=FAILED, kind=ErrorKind.USER))
 
 
-def _away(connector: Connector, error: ConnectError, phase: PluginPhase) -> Transition:
+def _unavailable(connector: Connector, error: ConnectError, phase: PluginPhase) -> Transition:
     return Transition(
         phase=phase,
         reason=f"the connector server {connector.address} cannot be reached: {_said(error)[:200]}",
         check_after=5.0,
     )
+
+
+forward_attributes(__name__)

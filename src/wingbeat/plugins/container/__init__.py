@@ -1,4 +1,4 @@
-"""Raw containers: any command, in a container or a sandbox of this computer."""
+"""Container tasks on one machine: any command, run by a container engine or by bubblewrap."""
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.attempt.outcome import NO_OUTPUTS

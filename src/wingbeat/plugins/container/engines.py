@@ -14,7 +14,7 @@ import structlog
 
 from wingbeat.machine.sandbox import bubblewrap
 from wingbeat.machine.sandbox.bubblewrap import Entry
-from wingbeat.machine.system.seen import explain
+from wingbeat.machine.system.mount_namespace import explain
 
 Choice = Literal["auto", "podman", "docker", "apptainer", "sandbox", "host"]
 NO_SELINUX_LABEL = "--security-opt=label=disable"

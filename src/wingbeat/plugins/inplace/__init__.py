@@ -1,4 +1,4 @@
-"""Tasks that the engine does itself, without a process: sleeping and echoing."""
+"""Sleep and echo tasks, which run inside the server without a process of their own."""
 
 from wingbeat.plugins.inplace.echo import EchoPlugin
 from wingbeat.plugins.inplace.sleep import SleepPlugin

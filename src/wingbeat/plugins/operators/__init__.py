@@ -1,4 +1,4 @@
-"""Tasks as jobs of a cluster's operators, such as Ray's. Needs the packages of `wingbeat[kubernetes]`."""
+"""Tasks as custom resources of Kubernetes operators, such as RayJobs. Needs `wingbeat[kubernetes]`."""
 
 from wingbeat.plugins.operators.dask import DASK
 from wingbeat.plugins.operators.jobset import JOBSET

@@ -9,6 +9,7 @@ from operator import getitem
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, ObjectCache
 from wingbeat.plugins.operators.build import build_job
@@ -32,7 +33,7 @@ from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import ErrorKind, PluginPhase, Reason
 
-LOOK_AGAIN = 30.0
+RECHECK_SECONDS = 30.0
 """Seconds until a job is looked at again of which there is no news."""
 _SAME_LAUNCH = (LABEL_ATTEMPT, LABEL_GENERATION)
 _ACTIVE = (PluginPhase.INITIALIZING, PluginPhase.RUNNING)
@@ -88,7 +89,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
     def _changed(self, old: JobObject | None, new: JobObject | None) -> None:
         job = new or old
         assert job is not None
-        self.cluster.pods.wake(job.action_uid)
+        self.cluster.pods.requeue(job.action_uid)
 
     async def _handle(self, context: TaskExecutionContext) -> Transition:
         """Besides what all launches do: tell once where the job's own page is."""
@@ -138,7 +139,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
             self._vital.forget(context.action.metadata.uid)
             self.cluster.pods.forget(context.action.metadata.uid)
 
-    # -- parts of a look ---------------------------------------------------------------------------------------------
+    # -- parts of a reconcile ----------------------------------------------------------------------------------------
 
     def _name(self, context: TaskExecutionContext) -> str:
         return service_name(super()._name(context), self._kind.longest_name)
@@ -218,7 +219,7 @@ class OperatorPlugin(KubernetesPlugin[JobObject]):
         verdict = with_pods(verdict, self._pods(found), self._settings, context.now)
         if restarting and verdict.error is None:
             verdict = Verdict(phase=PluginPhase.RUNNING, reason=verdict.reason, recheck=verdict.recheck, logs=True)
-        return msgspec.structs.replace(verdict, recheck=min(verdict.recheck or LOOK_AGAIN, LOOK_AGAIN))
+        return msgspec.structs.replace(verdict, recheck=min(verdict.recheck or RECHECK_SECONDS, RECHECK_SECONDS))
 
     async def _transition(
         self, context: TaskExecutionContext, found: JobObject | None, verdict: Verdict, state: Json | None
@@ -263,3 +264,6 @@ def missing(kind: Kind) -> PermanentPluginError:
         f"crd {kind.resource.plural}.{kind.resource.group} finds nothing. Install it (see {kind.guide}) and run the "
         "task again: flyte run ...",
     )
+
+
+forward_attributes(__name__)

@@ -9,12 +9,13 @@ import logging
 import time
 from collections.abc import Callable, Collection
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.kubernetes import ApiError, Client, Resource, Unreachable
 from wingbeat.plugins.operators.kinds import ANNOTATION_IDLE, LABEL_SHARED, Json
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY = 15.0
+RECONCILE_SECONDS = 15.0
 
 
 class BeingDeleted(Exception):
@@ -31,7 +32,7 @@ class SharedObjects:
         resource: Resource,
         in_use: Callable[[], Collection[str] | None],
         *,
-        look_every: float = LOOK_EVERY,
+        look_every: float = RECONCILE_SECONDS,
     ) -> None:
         """`in_use` tells the names of those that jobs use now, or None while that is not known."""
         self._client = client
@@ -67,13 +68,13 @@ class SharedObjects:
         while True:
             try:
                 self._some.clear()
-                if not await self._look():
+                if not await self._reconcile():
                     await self._some.wait()
             except (ApiError, Unreachable) as error:
                 log.warning("cannot list unused %s: %s", self._resource.plural, error)
             await asyncio.sleep(self.look_every)
 
-    async def _look(self) -> bool:
+    async def _reconcile(self) -> bool:
         """Whether there are any left to look after."""
         path = self._resource.path(self._namespace)
         try:
@@ -103,3 +104,6 @@ class SharedObjects:
         except ApiError as error:
             if error.status not in (404, 409):
                 raise
+
+
+forward_attributes(__name__)

@@ -1,4 +1,4 @@
-"""Tasks as pods of a Kubernetes cluster. Needs the packages of `wingbeat[kubernetes]`."""
+"""Tasks as Kubernetes pods. Needs `wingbeat[kubernetes]`."""
 
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_MANAGED, build_pod
 from wingbeat.plugins.pod.classify import Verdict, classify, disruption

@@ -15,6 +15,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Resource, Unreachable
 from wingbeat.plugins.attempt import Exit
@@ -44,7 +45,7 @@ STATE_VERSION = 1
 POD_TEMPLATES = Resource("", "v1", "podtemplates")
 WEBHOOK_WAIT = 5.0
 """The same for one that a webhook could not be asked about."""
-LOOK_AGAIN = 2.0
+RECHECK_SECONDS = 2.0
 _NO_ANSWER = "failed calling webhook"
 
 
@@ -148,7 +149,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         """What it means that the API server did not take the object."""
         return refused(error, self.kind, name)
 
-    # -- one look ----------------------------------------------------------------------------------------------------
+    # -- one reconcile -----------------------------------------------------------------------------------------------
 
     async def handle(self, context: TaskExecutionContext) -> Transition:
         """A lost node, or an outage of the API server or the storage, is reported and does not fail the launch."""
@@ -259,9 +260,9 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
         """Two launches must not write the same outputs at once."""
         if (lost := self.cluster.pods.lost.pods.get(pod)) is not None:
             reason = waiting_for(lost, self._namespace, self._settings)
-            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=LOOK_AGAIN)
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RECHECK_SECONDS)
         reason = f"waiting for pod {pod} to terminate"
-        return Transition(phase=PluginPhase.QUEUED, reason=reason, check_after=LOOK_AGAIN)
+        return Transition(phase=PluginPhase.QUEUED, reason=reason, check_after=RECHECK_SECONDS)
 
     async def _create(self, body: Json) -> T:
         path = self.resource.path(self._namespace)
@@ -294,7 +295,7 @@ class KubernetesPlugin(abc.ABC, Generic[T]):
             return Transition(
                 phase=PluginPhase.QUEUED,
                 reason=f"waiting for the previous {self.kind} {name} to terminate",
-                check_after=LOOK_AGAIN,
+                check_after=RECHECK_SECONDS,
             )
         if found.action_uid == context.action.metadata.uid:
             return system_failure("NameTaken", f"{self.kind} {name} belongs to another attempt of this action")
@@ -433,3 +434,6 @@ def primary_of(pod: Pod) -> str:
         return named
     names = [container.name for container in pod.status.container_statuses]
     return names[0] if len(names) == 1 else pod.metadata.name
+
+
+forward_attributes(__name__)

@@ -156,7 +156,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
             if error.status != 404:
                 raise
 
-    # -- parts of a look ---------------------------------------------------------------------------------------------
+    # -- parts of a reconcile ----------------------------------------------------------------------------------------
 
     def _decode(self, data: bytes) -> Pod:
         return decode_pod(data)

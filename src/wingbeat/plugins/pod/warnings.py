@@ -48,21 +48,21 @@ class PodWarnings:
         self._path = EVENTS.path(namespace)
         self._last: dict[str, _Event] = {}
         self.every = EVERY
-        """Seconds between two looks."""
-        self._next_look = 0.0
+        """Seconds between two polls."""
+        self._next_poll = 0.0
         self._lock = asyncio.Lock()
 
     async def last(self, uid: str) -> str:
         """The last one of the pod with this uid; empty where there is none, or none can be had."""
         async with self._lock:
-            if asyncio.get_running_loop().time() >= self._next_look:
+            if asyncio.get_running_loop().time() >= self._next_poll:
                 try:
                     self._last = await self._read()
                 except (ApiError, Gone, Unreachable) as error:
                     log.warning(
                         "cannot read Events, so the causes of pod start-up failures are not reported: %s", error
                     )
-                self._next_look = asyncio.get_running_loop().time() + self.every
+                self._next_poll = asyncio.get_running_loop().time() + self.every
         event = self._last.get(uid)
         return f"{event.reason}: {event.message}" if event is not None else ""
 

@@ -79,10 +79,12 @@ class PodWatch:
         if id is not None and self._uids.get(id) == uid:
             del self._uids[id]
 
-    def wake(self, uid: str) -> None:
+    def requeue(self, uid: str) -> None:
         """There is news of the action with this uid."""
         if (id := self._actions.get(uid)) is not None:
             self._callback(id)
+
+    wake = requeue  # its released name
 
     def of(self, uid: str) -> dict[str, Pod]:
         """The pods of an action, by name."""
@@ -104,7 +106,7 @@ class PodWatch:
 
     def _on_workload(self, workload: Workload) -> None:
         pod = self.cache.get(workload.owner.name)
-        self.wake(workload.action_uid or (pod.action_uid if pod else ""))
+        self.requeue(workload.action_uid or (pod.action_uid if pod else ""))
 
     def _changed(self, old: Pod | None, new: Pod | None) -> None:
         pod = new or old
@@ -127,4 +129,4 @@ class PodWatch:
             if not pods:
                 del self._pods[uid]
         if old is not None or pod.status != _JUST_CREATED or pod.metadata.deletion_timestamp:
-            self.wake(uid)
+            self.requeue(uid)

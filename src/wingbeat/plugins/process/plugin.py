@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.execution.debugging import EDITOR_READY
 from wingbeat.machine import APP_TOKEN, SHARED, LaunchError, Machine, ProcessState, ProcessStatus
@@ -27,9 +28,9 @@ from wingbeat.resources.event_data import Editor, Usage
 from wingbeat.storage import Storage
 
 STATE_VERSION = 1
-LOOK_AGAIN = 2.0
+RECHECK_SECONDS = 2.0
 """Seconds until a launch is tried again for which the computer lacked something."""
-BUILD_LOOK_AGAIN = 30.0
+BUILD_RECHECK_SECONDS = 30.0
 """The same for one whose environment is being built. The end of the build wakes it; this is for what is forgotten."""
 _NOT_NOW = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
 
@@ -87,7 +88,7 @@ class ProcessPlugin:
                 place = await self._settings.places.find(context.id, context.template, token)
                 if isinstance(place, Pending):
                     return Transition(
-                        phase=PluginPhase.WAITING_FOR_RESOURCES, reason=place.reason, check_after=BUILD_LOOK_AGAIN
+                        phase=PluginPhase.WAITING_FOR_RESOURCES, reason=place.reason, check_after=BUILD_RECHECK_SECONDS
                     )
                 said = (Reason(place.reason, context.now),) if place.reason else ()
                 spec = await self._specs.spec(context, token, place)
@@ -101,7 +102,7 @@ class ProcessPlugin:
                 return Transition(
                     phase=PluginPhase.WAITING_FOR_RESOURCES,
                     reason=f"cannot be started now: {error.strerror}",
-                    check_after=LOOK_AGAIN,
+                    check_after=RECHECK_SECONDS,
                 )
             status = await self._machine.observe(token)
         transition = await self._seen(context, status)
@@ -225,3 +226,6 @@ def _lost_in_reboot(context: TaskExecutionContext) -> Transition:
 
 def _token_of(state: dict[str, Any] | None) -> str:
     return str((state or {}).get("token", ""))
+
+
+forward_attributes(__name__)

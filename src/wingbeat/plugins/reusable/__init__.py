@@ -1,4 +1,4 @@
-"""Reusable environments: many actions in warm processes."""
+"""Reusable environments on one machine: long-lived worker processes that each run many actions."""
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.plugins.reusable.plugin import ReusablePlugin

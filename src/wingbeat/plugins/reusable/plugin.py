@@ -18,14 +18,14 @@ from wingbeat.plugins.attempt.outcome import Outcome, refusal
 from wingbeat.plugins.common.secrets import Secrets
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.process import ProcessSettings
-from wingbeat.plugins.process.plugin import BUILD_LOOK_AGAIN, differences
+from wingbeat.plugins.process.plugin import BUILD_RECHECK_SECONDS, differences
 from wingbeat.plugins.process.results import Results, ended
 from wingbeat.plugins.process.specs import Specs, check_command
 from wingbeat.plugins.protocol import TAKEN_ALONG, Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
 from wingbeat.plugins.reusable.replicas import End, Remote, Replicas
-from wingbeat.plugins.reusable.warm import PlaceTaken, run_request, taken_along
+from wingbeat.plugins.reusable.warm import SlotTaken, run_request, taken_along
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.sdk.reusable.server import CONTROLLER_LOST, UNABLE
 from wingbeat.storage import Storage
@@ -85,7 +85,7 @@ class ReusablePlugin:
             phase=PluginPhase.WAITING_FOR_RESOURCES,
             reason=problem or no_cpus or await self.replicas.reason(pool),
             state={"v": STATE_VERSION, "token": token},
-            check_after=BUILD_LOOK_AGAIN,
+            check_after=BUILD_RECHECK_SECONDS,
         )
 
     def _with_warnings(self, context: TaskExecutionContext, token: str, transition: Transition) -> Transition:
@@ -117,7 +117,7 @@ class ReusablePlugin:
 
         try:
             run = await self.replicas.run_action(pool, token, replica, request)
-        except PlaceTaken:
+        except SlotTaken:
             return self._intent(token, "")
         if run is not None and run.state == "ended":
             return await self._ended(context, run)

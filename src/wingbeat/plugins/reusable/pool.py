@@ -127,7 +127,7 @@ class Pool:
     # - places -
 
     def candidates(self, token: str, run: str = "", priority: int = 0) -> list[Replica]:
-        """Queue an action and return the processes with a place for it: by priority, then runs in turn."""
+        """Queue an action and return the processes with a slot for it: by priority, then runs in turn."""
         if token not in self.waiting:
             self.waiting[token] = (self._line.join(run, priority), run)
         if token in self.suspects:

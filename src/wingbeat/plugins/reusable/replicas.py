@@ -90,7 +90,7 @@ class Replicas(WarmProcesses[End]):
 
     async def start(self, wake: Callable[[ActionId], None]) -> None:
         """Find what an earlier server left, and begin to look after it. `wake` is told of actions with news."""
-        self._wake = wake
+        self._requeue = wake
         self._machine.on_change(self._changed)
         evictor_of(self._machine).sources.append(self)
         for token in {*await self._machine.tokens(), *await self._settings.places.held()}:
@@ -103,7 +103,7 @@ class Replicas(WarmProcesses[End]):
             _, key, _, name = token.split("-", 3)
             self._know(self._pool(key, Policy(name=name)), token)
             self._note_status(token, status)
-        self._tasks.add(supervise("reusable workers", self._look))
+        self._tasks.add(supervise("reusable workers", self._reconcile_forever))
 
     def _key(self, context: TaskExecutionContext) -> str:
         key = super()._key(context)
@@ -149,7 +149,7 @@ class Replicas(WarmProcesses[End]):
             if index < free or token not in self._reservations.actions:
                 self._tell(token)
 
-    def _looked(self) -> None:
+    def _reconcile(self) -> None:
         # The run that a busy process was draining for may have got its CPUs elsewhere.
         for pool in self.pools.values():
             pool.age(time.monotonic())

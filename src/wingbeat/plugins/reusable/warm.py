@@ -20,8 +20,8 @@ from wingbeat.plugins.reusable.connection import Connection, Run
 from wingbeat.plugins.reusable.pool import Policy, Pool, Replica, environment_of
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind
 
-LOOK_SECONDS = 1.0
-"""Between two looks at who is idle."""
+RECONCILE_SECONDS = 1.0
+"""Between two checks for idle workers."""
 QUICK_SECONDS = 0.25
 """An action that takes no longer is told of as what it came to, not as running first."""
 CONNECT_SECONDS = 10.0
@@ -69,13 +69,13 @@ class WarmProcesses(abc.ABC, Generic[E]):
         self.suspects: set[ActionId] = set()
         """They were in a process that crashed with others; see pool.py."""
         self._actions: dict[str, ActionId] = {}
-        """Of actions, by token: who to wake."""
+        """Of actions, by token: the action to requeue."""
         self._tokens: dict[ActionId, str] = {}
         self._waiting: set[ActionId] = set()
         self._watched: set[str] = set()
         """Tokens of actions whose end somebody waits for in `run_action`: for these nobody needs to be woken."""
         self._tasks: set[asyncio.Task[None]] = set()
-        self._wake: Callable[[ActionId], None] = lambda id: None
+        self._requeue: Callable[[ActionId], None] = lambda id: None
 
     # - what a subclass says -
 
@@ -93,7 +93,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
     def _used(self, pool: Pool) -> None:
         """Others are in the processes of a pool now."""
 
-    def _looked(self) -> None:
+    def _reconcile(self) -> None:
         """Called now and then."""
 
     # - life -
@@ -131,10 +131,10 @@ class WarmProcesses(abc.ABC, Generic[E]):
         pool.replicas[name] = Replica(token=name, idle_since=time.monotonic())
         self.connections[name] = self._connect(pool, name)
 
-    async def _look(self) -> None:
+    async def _reconcile_forever(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            self._looked()
+            await asyncio.sleep(RECONCILE_SECONDS)
+            self._reconcile()
             for key, pool in list(self.pools.items()):
                 for name in pool.surplus(time.monotonic()):
                     pool.replicas[name].ready = False
@@ -146,7 +146,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
 
     async def run_action(self, pool: Pool, token: str, name: str, request: Callable[[], dict[str, Any]]) -> Run | None:
         """Have an action run in a process, or look how it stands there; None while that is not known. `request` makes
-        what the process is told, if it has to be. Raises PlaceTaken."""
+        what the process is told, if it has to be. Raises SlotTaken."""
         connection, room = self.connections[name], pool.replicas.get(name)
         if not connection.ready.is_set():
             # It was there before this server, or is behind a network that breaks.
@@ -161,7 +161,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
             if room is not None and token not in room.runs:
                 if len(room.runs) >= pool.policy.concurrency:
                     # Given this place by an earlier server, which did not get to use it; others have it now.
-                    raise PlaceTaken
+                    raise SlotTaken
                 pool.take(token, name)
                 self._used(pool)
             connection.send("run", **request())
@@ -240,7 +240,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
 
     def _tell(self, token: str) -> None:
         if token in self._actions:
-            self._wake(self._actions[token])
+            self._requeue(self._actions[token])
 
     def _offer(self, pool: Pool) -> None:
         """Have those looked at again that could have a place now."""
@@ -293,7 +293,7 @@ class WarmProcesses(abc.ABC, Generic[E]):
             log.error("reusable environments", exc_info=task.exception())
 
 
-class PlaceTaken(Exception):
+class SlotTaken(Exception):
     """Others have the place that an action was given."""
 
 

@@ -1,4 +1,4 @@
-"""Reusable environments on a cluster: many actions in the same pods."""
+"""Reusable environments on Kubernetes: long-lived worker pods that each run many actions."""
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.logs.shared import SharedLines, log_number

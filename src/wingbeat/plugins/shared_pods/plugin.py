@@ -21,7 +21,7 @@ from wingbeat.plugins.pod.launches import STATE_VERSION
 from wingbeat.plugins.protocol import Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
-from wingbeat.plugins.reusable.warm import PlaceTaken, run_request, taken_along
+from wingbeat.plugins.reusable.warm import SlotTaken, run_request, taken_along
 from wingbeat.plugins.shared_pods.build import Json, command_line
 from wingbeat.plugins.shared_pods.workers import End, PodWorkers
 from wingbeat.resources import ActionId, ErrorKind, PluginPhase
@@ -113,7 +113,7 @@ class SharedPodPlugin(PodPlugin):
 
         try:
             run = await self.workers.run_action(pool, token, pod, request)
-        except PlaceTaken:
+        except SlotTaken:
             return _intent(token, "")
         if run is None and pod not in self.workers.connections:
             return await self._handle(context)  # it has ended meanwhile

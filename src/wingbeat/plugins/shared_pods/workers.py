@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Resource, Unreachable
 from wingbeat.kubernetes.client import MERGE
@@ -54,7 +55,7 @@ RETRY_SECONDS = 0.1
 UNREACHABLE_SECONDS = 60.0
 """A pod that runs for so long, while this engine calls it in vain, cannot be reached from here."""
 RETIRE_SECONDS = 30.0
-LOOK_AGAIN = 30.0
+RECHECK_SECONDS = 30.0
 _CANNOT_START = ("StartError", "ContainerCannotRun")
 _CANNOT_RUN = (UNABLE, 126, 127, 128)
 
@@ -110,12 +111,12 @@ class PodWorkers(WarmProcesses[End]):
         self._spawn(self.sweep((), grace))
 
     def on_change(self, callback: Callable[[ActionId], None]) -> None:
-        self._wake = callback
+        self._requeue = callback
 
     async def run(self) -> None:
         """Look after the pods until cancelled."""
         try:
-            await supervise("shared pods", self._look)
+            await supervise("shared pods", self._reconcile_forever)
         finally:
             await self.close()
 
@@ -187,7 +188,7 @@ class PodWorkers(WarmProcesses[End]):
                 return msgspec.structs.replace(_waits(verdict.error.message), again=True)
             if verdict.phase is PluginPhase.RUNNING:
                 return _waits(f"pod {name} of the reusable environment {pool.policy.name} is starting")
-            return msgspec.structs.replace(_waits(verdict.reason), check_after=verdict.recheck or LOOK_AGAIN)
+            return msgspec.structs.replace(_waits(verdict.reason), check_after=verdict.recheck or RECHECK_SECONDS)
         return _waits(pool.reason().replace("processes", "pods").replace("process", "pod"))
 
     def _fail(self, pool: Pool, end: End) -> None:
@@ -334,7 +335,7 @@ class PodWorkers(WarmProcesses[End]):
         for token in pool.waiting:
             self._tell(token)
 
-    def _looked(self) -> None:
+    def _reconcile(self) -> None:
         now = dt.datetime.now(dt.UTC)
         for name, pod in list(self.pods.items()):
             if name in self._deleted:
@@ -418,7 +419,7 @@ class PodWorkers(WarmProcesses[End]):
 
 
 def _waits(reason: str) -> Transition:
-    return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=LOOK_AGAIN)
+    return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=reason, check_after=RECHECK_SECONDS)
 
 
 def _older(at: dt.datetime | None, seconds: float, now: dt.datetime) -> bool:
@@ -432,3 +433,6 @@ def _unable(pod: Pod) -> str:
     if ended is None or (ended.exit_code not in _CANNOT_RUN and ended.reason not in _CANNOT_START):
         return ""
     return ended.message.strip() or f"exit code {ended.exit_code}"
+
+
+forward_attributes(__name__)

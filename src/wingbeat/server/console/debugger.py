@@ -30,7 +30,7 @@ class Debugger:
             return text_response(f"{ENDED}\n", 404)
         try:
             session.authorize(caller())
-            await self.apps.keeper.ready()
+            await self.apps.reconciler.ready()
             await self.expose(session)
         except Denied as error:
             raise Problem(403, "Access denied", str(error)) from None

@@ -54,10 +54,10 @@ log = structlog.get_logger("wingbeat.cluster")
 LEADER = Gauge("wingbeat_leader", "1 on the replica that runs the engine.")
 
 AGAIN_SECONDS = 2.0
-"""Until an API server is asked again that was away."""
-GATHER_STARTS = 3.0
+"""Seconds between requests to an unavailable API server."""
+COALESCE_STARTS = 3.0
 """Seconds in which a pod usually comes from its creation to its first container."""
-GATHER_RUNS = 0.25
+COALESCE_RUNS = 0.25
 """Seconds by which it may be told later that a task runs; what ends sooner is one write."""
 
 
@@ -125,7 +125,7 @@ class ClusterEngine:
             review=Mode.PODS if review_fields else None,
             root=root,
             raw_data_prefix=raw_data_prefix,
-            coalesce=(0.0, 0.0) if settings.database_actions else (GATHER_STARTS, GATHER_RUNS),
+            coalesce=(0.0, 0.0) if settings.database_actions else (COALESCE_STARTS, COALESCE_RUNS),
             catalog=catalog,
             announce=announce,
             trace=trace,
@@ -173,7 +173,7 @@ class ClusterEngine:
             secrets=readable,
             attempts=attempts,
             data_dir=settings.data_dir,
-            wake=self._wake,
+            wake=self._requeue,
             client=client,
             namespace=settings.namespace,
         )
@@ -186,7 +186,7 @@ class ClusterEngine:
         ]
         if self.builds is not None:
             plugins.append(self.builds)
-            self.builds.on_change(self._wake)
+            self.builds.on_change(self._requeue)
         # Before pods: of a type that nobody knows yet, a server that has not answered may be the one for it.
         plugins += connector_plugins(settings, services, self._supervisor, self._job_logs.keep)
         plugins += map(self._routed, home.pods)
@@ -222,7 +222,7 @@ class ClusterEngine:
             if settings.pod_file.disable_inject_owner_references
             else NamespaceOwner(self._client, namespace),
         )
-        return NamespacePlugins(plugin, self._wake, self._has_children, settings.gc_ttl)
+        return NamespacePlugins(plugin, self._requeue, self._has_children, settings.gc_ttl)
 
     def _start_namespace(self, namespace: str) -> NamespacePlugins:
         assert self._projects is not None
@@ -246,8 +246,8 @@ class ClusterEngine:
     def _has_children(self, id: ActionId) -> bool:
         return any(not child.terminal for child in self.controller.informer.children(id))
 
-    def _wake(self, id: ActionId) -> None:
-        self.controller.wake(id)
+    def _requeue(self, id: ActionId) -> None:
+        self.controller.requeue(id)
 
     def log_context(self, id: ActionId, attempt: int) -> LogContext | None:
         """Where the log of an attempt is, as far as its pods are known; one that shares a pod has its lines there."""
@@ -319,7 +319,7 @@ class ClusterEngine:
                 self._wire()
 
     async def check_installed(self) -> None:
-        """An API server that is away for the moment is waited for later."""
+        """An API server that is unavailable for the moment is waited for later."""
         needed = PODS if self._settings.database_actions else TASKACTIONS
         with contextlib.suppress(Unreachable):
             try:

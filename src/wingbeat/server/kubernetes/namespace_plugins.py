@@ -14,7 +14,7 @@ from wingbeat.supervisor import Supervisor
 
 class NamespacePlugins:
     def __init__(
-        self, pod: PodPlugin, wake: Callable[[ActionId], None], has_children: Callable[[ActionId], bool], keep: float
+        self, pod: PodPlugin, requeue: Callable[[ActionId], None], has_children: Callable[[ActionId], bool], keep: float
     ) -> None:
         """A shared pod stays for `keep` seconds after its end."""
         self.pod, self.cluster = pod, pod.cluster
@@ -22,9 +22,9 @@ class NamespacePlugins:
         self.shared = SharedPodPlugin(pod.cluster) if pod.cluster.settings.share_pods else None
         self.pods = [self.shared, pod] if self.shared else [pod]
         self.by_id: dict[str, Any] = {each.id: each for each in self.operators} | {x.id: x for x in self.pods}
-        pod.on_change(wake)
+        pod.on_change(requeue)
         if self.shared is not None:
-            self.shared.start(wake, has_children=has_children, keep=keep)
+            self.shared.start(requeue, has_children=has_children, keep=keep)
 
     def start_watches(self, supervisor: Supervisor) -> None:
         supervisor.start("pod watch", self.pod.run, leader_only=True)

@@ -210,7 +210,7 @@ class Server(Assembly):
             secrets=secrets,
             processes=processes,
             data_dir=data,
-            wake=self._wake,
+            wake=self._requeue,
             attempts=attempts,
         )
         jobs = connector_plugins(settings, services, self.supervisor, logs.keep)
@@ -222,8 +222,8 @@ class Server(Assembly):
         options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
         self.controller = build_engine(settings, self.store, plugins, **options)
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
-        self.machine.on_change(self.controller.wake)
-        await self.reusable.replicas.start(self.controller.wake)
+        self.machine.on_change(self.controller.requeue)
+        await self.reusable.replicas.start(self.controller.requeue)
         self._stack.push_async_callback(self.reusable.replicas.close)
         if self.slurm:
             self.usage_probe = await self.slurm.connect(self.controller, self.usage_probe)
@@ -293,7 +293,7 @@ class Server(Assembly):
             interpreter=str(settings.python),
             logs=data / "logs" / "images",
             private=private,
-            wake=self._wake,
+            wake=self._requeue,
             memory_limit=memory,
             mounts=isolation.mounts if isolation else (),
         )
@@ -337,8 +337,8 @@ class Server(Assembly):
     def _in_worker(self, token: str) -> list[TaskAction]:
         return list(filter(None, map(self.controller.informer.get, self.reusable.replicas.actions_of(token))))
 
-    def _wake(self, id: ActionId) -> None:
-        self.controller.wake(id)
+    def _requeue(self, id: ActionId) -> None:
+        self.controller.requeue(id)
 
     async def _engine(self, plugin: ProcessPlugin, left: list[str]) -> None:
         """Start the engine, clean up after an earlier server, then collect now and then. Without an engine there is

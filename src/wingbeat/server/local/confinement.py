@@ -12,7 +12,7 @@ from wingbeat.auth.workloads import IsRunning, Workloads
 from wingbeat.execution.credentials import Workload
 from wingbeat.machine import LaunchSpec, LocalMachine, Machine, ProcessState
 from wingbeat.machine.launch.confinement import Confinement
-from wingbeat.machine.system import seen
+from wingbeat.machine.system import mount_namespace
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder
 
@@ -23,7 +23,7 @@ def sandbox_problem() -> str:
     if sys.platform != "linux":
         return "mount namespaces need Linux"
     trial = subprocess.run(
-        [sys.executable, "-I", seen.__file__, "/tmp", "/tmp"], cwd="/", capture_output=True, text=True
+        [sys.executable, "-I", mount_namespace.__file__, "/tmp", "/tmp"], cwd="/", capture_output=True, text=True
     )
     return trial.stdout.strip() or ("the check could not be run" if trial.returncode else "")
 

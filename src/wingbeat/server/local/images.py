@@ -15,7 +15,7 @@ from wingbeat.images.inherited import build_variables as build_variables
 log = structlog.get_logger("wingbeat.images")
 
 COLLECT_SECONDS = 300.0
-"""Between two looks for environments that nothing has used for long."""
+"""Between two checks for environments that nothing has used for long."""
 
 
 async def care_for(

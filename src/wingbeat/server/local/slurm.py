@@ -216,8 +216,8 @@ class SlurmBackend:
 
     async def connect(self, controller: Controller, local: UsageProbe) -> UsageProbe:
         """Call it before the engine starts. Returns `local` with the usage of jobs."""
-        self.machine.on_change(controller.wake)
-        await self.reusable.replicas.start(controller.wake)
+        self.machine.on_change(controller.requeue)
+        await self.reusable.replicas.start(controller.requeue)
         self._left = [token for token in await self.machine.tokens() if not token.startswith((SHARED, APP_TOKEN))]
         return JobMetrics(local, self, controller.informer.get)
 

@@ -1,1 +1,1 @@
-"""What runs in a job, on its node. It starts once per job, so it imports as little as it can."""
+"""The code that runs inside a Slurm job. It starts once per job, so it keeps its imports to a minimum."""

@@ -19,7 +19,7 @@ from collections.abc import Callable
 import uvloop
 
 from wingbeat.machine.forkserver.child import close_descriptors, exit_after, reset_signals
-from wingbeat.machine.system import kernel, redirect, seen
+from wingbeat.machine.system import kernel, mount_namespace, redirect
 from wingbeat.slurm.node.protocol import FORWARDED_SIGNALS
 from wingbeat.slurm.node.tunnel import BACKLOG, Pipe, tls_context
 
@@ -99,7 +99,7 @@ def _isolate() -> str:
     try:
         kernel.unshare(kernel.USER | kernel.NET)
     except OSError as error:
-        return seen.explain(str(error.strerror))
+        return mount_namespace.explain(str(error.strerror))
     with socket.socket() as any_socket:
         fcntl.ioctl(any_socket, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
     return ""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.machine.system import limits, seen
+from wingbeat.machine.system import limits, mount_namespace
 from wingbeat.slurm.node.gateway import isolation_problem
 
 REQUEST_FILE = "probe.json"
@@ -46,7 +46,7 @@ def report(folder: str) -> int:
         connection=next(filter(None, (_connection(request.address, port) for port in request.ports)), ""),
         python=_python(request.python),
         folders=", ".join(each for each in request.folders if not os.access(each, os.W_OK)),
-        namespaces=seen.mount_problem(seen.AT_THE_TOP, tempfile.gettempdir()),
+        namespaces=mount_namespace.mount_problem(mount_namespace.AT_THE_TOP, tempfile.gettempdir()),
         limits_memory="/step_" in str(limits.own_events()),
         app_ports=isolation_problem(),
         gpus=os.environ.get("CUDA_VISIBLE_DEVICES", ""),

@@ -17,7 +17,7 @@ from typing import Any
 
 from wingbeat.machine.forkserver.child import SECRETS_FOLDER
 from wingbeat.machine.forkserver.monitor import Child
-from wingbeat.machine.system import host, limits, seen
+from wingbeat.machine.system import host, limits, mount_namespace
 from wingbeat.machine.system.kill import Killer
 from wingbeat.machine.system.processes import ProcessTable, Root
 from wingbeat.sdk.removal import remove_tree
@@ -73,11 +73,11 @@ class JobSupervisor(JobClient):
         root, folder = self._hello.folder, Path(request["folder"])
         for each in (folder, Path(root, protocol.TMP)):
             each.mkdir(mode=0o700)
-        if request["secret_files"] and (problem := seen.mount_problem(SECRETS_FOLDER, root)):
+        if request["secret_files"] and (problem := mount_namespace.mount_problem(SECRETS_FOLDER, root)):
             self._link.post(event="no_namespaces", problem=problem)
             self._done.set()
             return
-        if request["view"] and seen.mount_problem(seen.AT_THE_TOP, root):
+        if request["view"] and mount_namespace.mount_problem(mount_namespace.AT_THE_TOP, root):
             request["view"] = []
         if request["files"]:
             from wingbeat.machine.launch.copying import lay_files

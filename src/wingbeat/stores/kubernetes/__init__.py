@@ -1,6 +1,6 @@
-"""The Kubernetes store: TaskActions as the custom resource of Flyte's executor, in the cluster's own database.
+"""The Kubernetes store, which keeps TaskActions in etcd as the custom resource of Flyte's executor.
 
-Needs the packages of `wingbeat[kubernetes]`; nothing that starts on a laptop imports it.
+Needs `wingbeat[kubernetes]`, so `wingbeat up` must not import it.
 """
 
 from wingbeat.stores.kubernetes.objects import TASKACTIONS, object_names

@@ -1,7 +1,7 @@
 """Delivery of events: at least once, in order for each action, and never in the way of the engine.
 
 What is not delivered yet stands in the action's own status (`objects.with_events`) as well as here, so that it
-survives the process. A receiver that is away gets all of it when it is back.
+survives the process. A receiver that is unavailable gets all of it when it is back.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The SQL store: TaskActions, with the semantics of Kubernetes, in SQLite or PostgreSQL."""
+"""The SQL store, which keeps TaskActions in SQLite or PostgreSQL with the semantics of the Kubernetes API."""
 
 from wingbeat.stores.sql.objects import TOPIC, Change, Objects
 from wingbeat.stores.sql.store import SqlStore

@@ -33,7 +33,7 @@ from wingbeat.stores.protocol import (
     NotFound,
     WatchType,
 )
-from wingbeat.stores.selection import settled
+from wingbeat.stores.selection import finalized
 from wingbeat.stores.sql.rows import COLUMNS, KEY, Row, Rows, encode_ids, key
 
 TOPIC = "taskactions"
@@ -280,8 +280,8 @@ class Objects:
         return last
 
     def _bury(self, c: Connection, revision: int, ids: list[ActionId]) -> None:
-        """Keep what is gone for watches that resume; `revision` is that of the last one. No ids stand for settled ones
-        that were removed. Now and then the oldest are forgotten: who resumes from before them must list again."""
+        """Keep what is gone for watches that resume; `revision` is that of the last one. No ids stand for finalized
+        ones that were removed. Now and then the oldest are forgotten: who resumes from before them must list again."""
         c.execute(_BURY, (revision, encode_ids(ids)))
         if revision < self._trim_at:
             return
@@ -293,8 +293,8 @@ class Objects:
 
 def _told(c: Connection, change: Change) -> None:
     """Tell of a change, and know the object from now on."""
-    if change.type is DELETED or settled(change.row.object.metadata):
-        c.memo.drop((TOPIC, change.id))  # also since nobody is told of a settled one that is removed
+    if change.type is DELETED or finalized(change.row.object.metadata):
+        c.memo.drop((TOPIC, change.id))  # also since nobody is told of a finalized one that is removed
     else:
         c.memo.put((TOPIC, change.id), change.row)
     c.notify(TOPIC, change)

@@ -11,11 +11,11 @@ import msgspec
 from wingbeat.database import Connection
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.stores.protocol import Expired, ListPage, Selector, WatchEvent, WatchType
-from wingbeat.stores.selection import matches, matches_labels, settled
+from wingbeat.stores.selection import finalized, matches, matches_labels
 from wingbeat.stores.sql.rows import COLUMNS, LABEL_COLUMNS, Rows, decode_ids
 
 _CHUNK = 1000
-_SETTLED = "COALESCE(termination_status, '') = 'terminated' AND deleting = 0"
+_FINALIZED = "COALESCE(termination_status, '') = 'terminated' AND deleting = 0"
 _ENDED = "COALESCE(completed_time, '~') < ?"
 
 
@@ -84,7 +84,7 @@ def changes_since(c: Connection, rows: Rows, selector: Selector, since: int) -> 
         row = rows.decode(c, columns)
         action = row.object
         new = row.created_revision > since
-        if matches_labels(selector, action.metadata.labels) and not (selector.unsettled and settled(action.metadata)):
+        if matches_labels(selector, action.metadata.labels) and not (selector.unsettled and finalized(action.metadata)):
             type = WatchType.ADDED if new else WatchType.MODIFIED
         elif new:
             continue
@@ -130,7 +130,7 @@ def _condition(selector: Selector, *, labels: bool = True) -> tuple[str, list[An
         params.append(selector.owner_uid)
     if labels:
         if selector.unsettled:
-            parts.append(f"NOT ({_SETTLED})")
+            parts.append(f"NOT ({_FINALIZED})")
         for label, value in selector.labels:
             if column := LABEL_COLUMNS.get(label):
                 parts.append(f"{column} = ?")
@@ -144,7 +144,7 @@ def expired(c: Connection, before: str) -> list[str]:
     loop gives it back late. And a join: `NOT IN` takes half a minute where 3,000 runs stay."""
     [(versions,)] = c.query(
         "WITH kept AS (SELECT DISTINCT org, project, domain, run FROM taskactions "
-        f"WHERE NOT ({_SETTLED}) OR NOT ({_ENDED})) "
+        f"WHERE NOT ({_FINALIZED}) OR NOT ({_ENDED})) "
         "SELECT group_concat(version, ',') FROM ("
         "SELECT CAST(resource_version AS TEXT) AS version FROM taskactions AS t "
         "LEFT JOIN kept AS k ON k.org = t.org AND k.project = t.project AND k.domain = t.domain AND k.run = t.run "

@@ -18,7 +18,7 @@ from wingbeat.stores.protocol import (
     Unavailable,
     WatchEvent,
 )
-from wingbeat.stores.selection import EVERYTHING, UNSETTLED, settled
+from wingbeat.stores.selection import EVERYTHING, UNFINALIZED, finalized
 from wingbeat.stores.sql import reading
 from wingbeat.stores.sql.objects import HISTORY, TOPIC, Change, Objects, _now
 from wingbeat.stores.sql.rows import encode_status
@@ -54,7 +54,7 @@ class SqlStore:
 
     def _note(self, change: Change) -> None:
         if change.id in self._asked:
-            if change.type is DELETED or settled(change.row.object.metadata):
+            if change.type is DELETED or finalized(change.row.object.metadata):
                 self._asked.drop(change.id)
             else:
                 self._asked.put(change.id, change.row.object)
@@ -80,7 +80,7 @@ class SqlStore:
 
     @property
     def work(self) -> Selector:
-        return UNSETTLED
+        return UNFINALIZED
 
     async def get(self, id: ActionId) -> TaskAction:
         if id not in self._asked:

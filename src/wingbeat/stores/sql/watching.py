@@ -23,7 +23,7 @@ from wingbeat.stores.protocol import (
     WatchEvent,
     WatchType,
 )
-from wingbeat.stores.selection import EVERYTHING, UNSETTLED, matches, matches_labels, settled
+from wingbeat.stores.selection import EVERYTHING, UNFINALIZED, finalized, matches, matches_labels
 from wingbeat.stores.sql.objects import REMOVED, TOPIC, Change, Objects
 from wingbeat.stores.sql.reading import changes_since
 
@@ -51,8 +51,8 @@ def _seen(selector: Selector, change: Change) -> WatchEvent | None:
     """The change as a watcher with this selector sees it: objects come and go as they begin or cease to match."""
     action = change.row.object
     type = change.type
-    if selector is UNSETTLED:
-        if settled(action.metadata):
+    if selector is UNFINALIZED:
+        if finalized(action.metadata):
             if (change.previous_labels or {}).get(LABEL_TERMINATION_STATUS) == "terminated":
                 return None  # it was before
             type = DELETED

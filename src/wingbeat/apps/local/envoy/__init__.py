@@ -1,4 +1,4 @@
-"""Envoy as the data plane: its own process, configured by files, that outlives the server."""
+"""The Envoy data plane. Envoy is a separate process, configured through files, and survives a server restart."""
 
 from wingbeat.apps.local.envoy.plane import EnvoyDataPlane
 

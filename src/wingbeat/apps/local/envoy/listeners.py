@@ -1,4 +1,4 @@
-"""The two doors: the public one, and the one for apps and tasks of this machine."""
+"""The two listeners: the public one, and the one for apps and tasks of this machine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PUBLIC = "public"
 INTERNAL = "internal"
 
 NO_BROWSERS: Json = {
-    # The door inside asks for no key. Programs of this machine come here; a page that a browser has open does not.
+    # The internal listener needs no key. Programs of this machine come here; a page that a browser has open does not.
     "name": "envoy.filters.http.rbac",
     "typed_config": typed(
         "extensions.filters.http.rbac.v3.RBAC",
@@ -172,9 +172,9 @@ def _with_tls(listener: Json, certificate: str, ingress: Ingress) -> Json:
     return listener | {"listener_filters": [inspector], "filter_chains": [*encrypted, plain]}
 
 
-def _access_log(door: str, address: str, files: str) -> Json:
+def _access_log(listener: str, address: str, files: str) -> Json:
     """One line for each request."""
-    formats = ACCESS_FORMATS | {"door": door} | ({"client": address} if address == "127.0.0.1" else {})
+    formats = ACCESS_FORMATS | {"door": listener} | ({"client": address} if address == "127.0.0.1" else {})
     line = " ".join(formats[column] for column in ACCESS_COLUMNS)
     config = typed(
         "extensions.access_loggers.file.v3.FileAccessLog",

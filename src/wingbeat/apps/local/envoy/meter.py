@@ -11,7 +11,7 @@ from wingbeat.apps.local.envoy.admin import Admin, AdminError
 
 BUSY_SECONDS = 0.25
 IDLE_SECONDS = 1.0
-"""Between two looks, with and without requests in flight."""
+"""Between two polls, with and without requests in flight."""
 
 
 class Flow:
@@ -25,7 +25,7 @@ class Flow:
         self._at = now
 
     def see(self, now: float, active: int, total: int) -> None:
-        """Between two looks the number in flight is taken to change evenly."""
+        """Between two polls the number in flight is taken to change evenly."""
         self.busy += (now - self._at) * (self.active + active) / 2
         self.requests += total - self._total if total >= self._total else total
         self.active, self._total, self._at = active, total, now
@@ -42,11 +42,11 @@ class Meter:
     async def run(self) -> None:
         while True:
             with contextlib.suppress(AdminError):
-                await self.look()
+                await self.poll()
             busy = any(flow.active for flow in self._flows.values())
             await asyncio.sleep(BUSY_SECONDS if busy else IDLE_SECONDS)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Read the counters of all apps. Raises AdminError."""
         async with self._reading:
             found = await self._admin.statistics(r"^cluster\.a[0-9a-f]*\.upstream_rq_")
@@ -57,6 +57,8 @@ class Meter:
                 total = int(found.get(f"cluster.{key}.upstream_rq_total", 0))
                 waiting = int(found.get(f"cluster.{key}.upstream_rq_pending_active", 0))
                 self._flows.setdefault(key, Flow(now)).see(now, int(value) + waiting, total)
+
+    look = poll  # its released name
 
     def load(self, keys: list[str], held: int) -> Load:
         """Of an app: the sum over its revisions' clusters."""

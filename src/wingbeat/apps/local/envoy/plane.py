@@ -30,14 +30,14 @@ from wingbeat.apps.local.envoy.listeners import ACCESS_LOG, CERTIFICATE, INTERNA
 from wingbeat.apps.local.envoy.meter import Meter
 from wingbeat.apps.local.envoy.parts import Json, Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
-from wingbeat.apps.local.envoy.routes import Door, needs_limiter, table
+from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, table
 from wingbeat.apps.local.wording import port_taken
 from wingbeat.supervisor import supervise
 
 FILE_SECONDS = 10.0
 LINGER_SECONDS = 15.0
 """For which a cluster stays after the last route to it has gone; connections are given up after 5."""
-PATIENCE = 600.0
+ACTIVATION_TIMEOUT = 600.0
 """Seconds that a request waits for an app to start when the app has no limit for requests."""
 
 LISTENER = "config.listener.v3.Listener"
@@ -154,8 +154,8 @@ class EnvoyDataPlane:
             for target, route in self._routes.items():
                 if not self._needs_cluster(route):
                     self._lead(target)
-            patience = {key: self._patience(target) for key, target in self._keys.items()}
-            self._activator.expect(patience, successors)
+            timeouts = {key: self._timeout(target) for key, target in self._keys.items()}
+            self._activator.expect(timeouts, successors)
             self._certify()
             await self._apply()
             for target, route in self._routes.items():
@@ -190,7 +190,7 @@ class EnvoyDataPlane:
     async def load(self, app: AppId, *, fresh: bool = False) -> Load:
         if fresh:
             with contextlib.suppress(AdminError):
-                await self._meter.look()
+                await self._meter.poll()
         keys = [target.key for target in self._routes if target.app == app]
         return self._meter.load(keys, sum(self._activator.held(key) for key in keys))
 
@@ -214,9 +214,9 @@ class EnvoyDataPlane:
         else:
             self._activator.shut(target.key)
 
-    def _patience(self, target: Target) -> float:
+    def _timeout(self, target: Target) -> float:
         # A little less than Envoy waits, so that the client is told why.
-        return 0.95 * self._routes[target].timeouts.request or PATIENCE
+        return 0.95 * self._routes[target].timeouts.request or ACTIVATION_TIMEOUT
 
     # - files -
 
@@ -239,9 +239,9 @@ class EnvoyDataPlane:
         await self._process.applied({"cluster_manager.cds": self._write_clusters(self._clusters)})
         await self._endpoints_applied(versions)
         expected = {}
-        for door in (Door(PUBLIC, True), Door(INTERNAL, False)):
-            version = self._process.write(f"{door.name}.json", ROUTES, [table(door, self._ingress, self._list)])
-            expected[f"http.{door.name}.rds.{door.name}"] = version
+        for listener in (Listener(PUBLIC, True), Listener(INTERNAL, False)):
+            version = self._process.write(f"{listener.name}.json", ROUTES, [table(listener, self._ingress, self._list)])
+            expected[f"http.{listener.name}.rds.{listener.name}"] = version
         await self._process.applied(expected)
         now = time.monotonic()
         self._retired = {name: self._retired.get(name, now) for name in self._clusters.keys() - clusters.keys()}
@@ -267,7 +267,7 @@ class EnvoyDataPlane:
             await self._limiter.remove(due)
             kept = {name: each for name, each in self._clusters.items() if name not in due}
             await self._process.applied({"cluster_manager.cds": self._write_clusters(kept)})
-            # Only now: where Envoy did not answer, the next look tries again.
+            # Only now: where Envoy did not answer, the next call tries again.
             self._clusters = kept
             self._retired = {name: since for name, since in self._retired.items() if name not in due}
             for target in [each for each in self._written if each.name in due]:

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.dataplane import DataPlaneError, DataPlaneUnavailable
 from wingbeat.apps.local.envoy.admin import Admin, AdminError
 from wingbeat.apps.local.envoy.bootstrap import (
@@ -24,7 +25,7 @@ from wingbeat.installation import EnvoyMissing, envoy_path
 
 TAKE_UP_SECONDS = 30.0
 START_SECONDS = 30.0
-FIRST_LOOK, LAST_LOOK = 0.003, 0.05
+FIRST_POLL, LAST_POLL = 0.003, 0.05
 """Seconds between looks at whether Envoy has read its files."""
 MAX_LOG = 64 << 20
 """Of the access log."""
@@ -104,11 +105,11 @@ class EnvoyProcess(OutlivingProcess):
         """Wait until Envoy has read what was written: by the name of who reads it, the version."""
         until = time.monotonic() + TAKE_UP_SECONDS
         one = f"^{next(iter(expected))}." if len(expected) == 1 else ""
-        pause = FIRST_LOOK
+        pause = FIRST_POLL
         while True:
             # It takes a moment in any case, and questions take time from the requests that go on meanwhile.
             await asyncio.sleep(pause)
-            pause = min(pause * 1.5, LAST_LOOK)
+            pause = min(pause * 1.5, LAST_POLL)
             with contextlib.suppress(AdminError):
                 found = await self.admin.statistics(f"{one}(version_text|update_rejected)$")
                 if all(found.get(f"{name}.version_text") == version for name, version in expected.items()):
@@ -134,3 +135,6 @@ def find_envoy() -> Path:
         return envoy_path()
     except EnvoyMissing as error:
         raise DataPlaneUnavailable(str(error)) from None
+
+
+forward_attributes(__name__)

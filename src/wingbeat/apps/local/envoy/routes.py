@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, SANDBOXED, caller_address
 from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress, Route, machine_names
@@ -33,7 +34,7 @@ SAFE_RETRIES: Json = {
 }
 
 
-class Door(msgspec.Struct, frozen=True):
+class Listener(msgspec.Struct, frozen=True):
     """What differs between the public way in and the one inside."""
 
     name: str
@@ -45,13 +46,14 @@ def needs_limiter(ingress: Ingress, route: Route) -> bool:
     return ingress.workers > 1 and route.max_concurrency > 0
 
 
-def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
-    """The route table of a door. A name that two apps claim leads to the first one."""
-    shown = [route for route in routes if route.public or not door.public]
+def table(door: Listener, ingress: Ingress, routes: Iterable[Route]) -> Json:
+    """The route table of a listener. A name that two apps claim is routed to the first one."""
+    listener = door  # a released parameter
+    shown = [route for route in routes if route.public or not listener.public]
     own = machine_names(ingress)
     taken = set(own)
     hosts = []
-    for route, revision, names in _names(door, ingress, shown):
+    for route, revision, names in _names(listener, ingress, shown):
         free = [name for name in dict.fromkeys(name.lower() for name in names) if name not in taken]
         taken.update(free)
         if free:
@@ -59,36 +61,36 @@ def table(door: Door, ingress: Ingress, routes: Iterable[Route]) -> Json:
                 {
                     "name": f"{route.app}/{free[0]}",
                     "domains": free,
-                    "routes": [*_guard(door, ingress, route), *_routes(door, ingress, route, revision, "/")],
+                    "routes": [*_guard(listener, ingress, route), *_routes(listener, ingress, route, revision, "/")],
                 }
             )
     # Callers on the nodes use plain HTTP, and only their tunnel has TLS.
-    tunnelled = [_header("x-forwarded-proto", "http")] if ingress.nodes and not door.public else []
+    tunnelled = [_header("x-forwarded-proto", "http")] if ingress.nodes and not listener.public else []
     return {
-        "name": door.name,
+        "name": listener.name,
         "virtual_hosts": [
             *hosts,
-            {"name": "paths", "domains": sorted(own), "matcher": _paths(door, ingress, shown)},
-            {"name": "others", "domains": ["*"], "matcher": _others(door, ingress, shown)},
+            {"name": "paths", "domains": sorted(own), "matcher": _paths(listener, ingress, shown)},
+            {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, shown)},
         ],
         "ignore_port_in_host_matching": True,
         "validate_clusters": False,
-        "request_headers_to_remove": ["x-envoy-external-address", *([] if door.public else [CALLER_HEADER])],
+        "request_headers_to_remove": ["x-envoy-external-address", *([] if listener.public else [CALLER_HEADER])],
         "response_headers_to_remove": [AGAIN_HEADER],
-        "request_headers_to_add": [_asker(door, ingress), *tunnelled],
+        "request_headers_to_add": [_asker(listener, ingress), *tunnelled],
     }
 
 
-def _asker(door: Door, ingress: Ingress) -> Json:
+def _asker(listener: Listener, ingress: Ingress) -> Json:
     """Who asks. Envoy itself would write the machine's address for a client on loopback."""
-    alone = not door.public or ingress.host == "127.0.0.1"
+    alone = not listener.public or ingress.host == "127.0.0.1"
     value = "127.0.0.1" if alone else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
     return {"header": {"key": "x-forwarded-for", "value": value}, "append_action": "APPEND_IF_EXISTS_OR_ADD"}
 
 
-def _names(door: Door, ingress: Ingress, routes: list[Route]) -> Iterator[tuple[Route, int, list[str]]]:
+def _names(listener: Listener, ingress: Ingress, routes: list[Route]) -> Iterator[tuple[Route, int, list[str]]]:
     """Every host name, with the revision that it leads to: 0 is whichever the app's requests go to."""
-    if door.public:
+    if listener.public:
         for route in routes:
             own = [f"{route.label}.{ingress.base_domain}"] if ingress.base_domain else []
             yield route, 0, [*own, *route.hosts]
@@ -106,29 +108,35 @@ def _names(door: Door, ingress: Ingress, routes: list[Route]) -> Iterator[tuple[
         yield route, 0, [f"{app.name}-{app.project}-{app.domain}{end}" for end in ends]
 
 
-def _paths(door: Door, ingress: Ingress, routes: list[Route]) -> Json:
+def _paths(listener: Listener, ingress: Ingress, routes: list[Route]) -> Json:
     """Apps by path, under the names of the machine itself; found in a tree, however many there are."""
-    nobody: Json = {"match": {"prefix": "/"}, **_says(404, NOBODY), **(ASTRAY if door.public else {})}
+    nobody: Json = {"match": {"prefix": "/"}, **_says(404, NOBODY), **(ASTRAY if listener.public else {})}
     branches = {"/": _branch([nobody])}
     for route in routes:
         path = path_of(route.app)
         page = {"name": "accept", "string_match": {"contains": "text/html"}}
         to_slash = {"match": {"path": path, "headers": [page]}, "redirect": {"path_redirect": f"{path}/"}}
-        exact = [*_guard(door, ingress, route, path), to_slash, *_routes(door, ingress, route, 0, path, exact=True)]
+        exact = [
+            *_guard(listener, ingress, route, path),
+            to_slash,
+            *_routes(listener, ingress, route, 0, path, exact=True),
+        ]
         branches[path] = _branch([*exact, nobody])
-        branches[f"{path}/"] = _branch([*_guard(door, ingress, route), *_routes(door, ingress, route, 0, f"{path}/")])
+        branches[f"{path}/"] = _branch(
+            [*_guard(listener, ingress, route), *_routes(listener, ingress, route, 0, f"{path}/")]
+        )
     return {"matcher_tree": {"input": _header_input(":path"), "prefix_match_map": {"map": branches}}}
 
 
-def _others(door: Door, ingress: Ingress, routes: list[Route]) -> Json:
+def _others(listener: Listener, ingress: Ingress, routes: list[Route]) -> Json:
     """Hosts of no app. An address in numbers is this computer's own, where others may come at all; a name that nobody
     gave it is not, since a page elsewhere may have been made to point here."""
     nobody = _branch([{"match": {"prefix": "/"}, **_says(404, NOBODY)}])
-    if not door.public or ingress.host in ("127.0.0.1", "::1", "localhost"):
+    if not listener.public or ingress.host in ("127.0.0.1", "::1", "localhost"):
         return {"on_no_match": nobody}
     number = {"safe_regex": {"google_re2": {}, "regex": r"([0-9.]+|\[[0-9a-f:]+\])(:[0-9]+)?"}}
     is_number = {"single_predicate": {"input": _header_input(":authority"), "value_match": number}}
-    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(door, ingress, routes)}}
+    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(listener, ingress, routes)}}
     return {"matcher_list": {"matchers": [by_path]}, "on_no_match": nobody}
 
 
@@ -141,9 +149,9 @@ def _branch(routes: list[Json]) -> Json:
     return {"action": {"name": "routes", "typed_config": typed("config.route.v3.RouteList", routes=routes)}}
 
 
-def _guard(door: Door, ingress: Ingress, route: Route, path: str = "") -> list[Json]:
+def _guard(listener: Listener, ingress: Ingress, route: Route, path: str = "") -> list[Json]:
     """Refuses sandboxes of other projects. A route, because Envoy forwards a request when a Lua script fails."""
-    if door.public or not ingress.auth_socket:
+    if listener.public or not ingress.auth_socket:
         return []
     headers = [
         {"name": CALLER_HEADER, "string_match": {"safe_regex": {"regex": SANDBOXED}}},
@@ -155,11 +163,11 @@ def _guard(door: Door, ingress: Ingress, route: Route, path: str = "") -> list[J
 
 
 def _routes(
-    door: Door, ingress: Ingress, route: Route, revision: int, prefix: str, *, exact: bool = False
+    listener: Listener, ingress: Ingress, route: Route, revision: int, prefix: str, *, exact: bool = False
 ) -> list[Json]:
     """What happens to the requests of an app. `revision` is 0, or the only one that they may go to."""
     if route.stopped:
-        return [{"match": {"path": prefix} if exact else {"prefix": prefix}, **_stopped(door, route.app)}]
+        return [{"match": {"path": prefix} if exact else {"prefix": prefix}, **_stopped(listener, route.app)}]
     match = {"path" if exact else "prefix": prefix}
     action: Json = {**_destination(route, revision), "retry_policy": SAFE_RETRIES}
     if route.timeouts.idle:
@@ -168,7 +176,7 @@ def _routes(
     if route.sticky:
         # Without a lifetime it would not be handed out; with 0 it lives as long as the browser's session.
         action["hash_policy"] = [{"cookie": {"name": STICKY_COOKIE, "ttl": "0s", "path": bare or "/"}}]
-    keys = route.keys if door.public and route.requires_auth else None
+    keys = route.keys if listener.public and route.requires_auth else None
     limited = needs_limiter(ingress, route)
     app = f"{route.app.project}/{route.app.domain}/{route.app.name}" if ingress.auth_socket else ""
     common = filtered(
@@ -218,10 +226,10 @@ def _destination(route: Route, revision: int) -> Json:
     return {"weighted_clusters": {"clusters": clusters} | ({"use_hash_policy": True} if route.sticky else {})}
 
 
-def _stopped(door: Door, app: AppId) -> Json:
-    answer = _says(404 if door.public else 503, stopped_text(app))
+def _stopped(listener: Listener, app: AppId) -> Json:
+    answer = _says(404 if listener.public else 503, stopped_text(app))
     answer["response_headers_to_add"] = [_header("x-flyte-app-state", "stopped")]
-    if not door.public:
+    if not listener.public:
         answer["response_headers_to_add"].append(_header("retry-after", "30"))
     return answer
 
@@ -232,3 +240,6 @@ def _says(status: int, text: str) -> dict[str, Any]:
 
 def _header(name: str, value: str) -> Json:
     return {"header": {"key": name, "value": value}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
+
+
+forward_attributes(__name__)

@@ -1,1 +1,1 @@
-"""A proxy of our own, for computers that Envoy is not made for. It keeps the same promises, and is slower."""
+"""The fallback data plane, for platforms without an Envoy build. It has the same behavior, and is slower."""

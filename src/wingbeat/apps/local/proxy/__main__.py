@@ -21,7 +21,7 @@ from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress, Route
 from wingbeat.apps.local.proxy.application import Application
 from wingbeat.apps.local.proxy.directory import Directory
-from wingbeat.apps.local.proxy.door import Door
+from wingbeat.apps.local.proxy.listener import Listener
 
 
 class Proxy:
@@ -29,7 +29,7 @@ class Proxy:
         self._ingress = ingress
         self._folder = folder
         self._directory = Directory(ingress, self._demand, max_held)
-        self._doors: list[Door] = []
+        self._listeners: list[Listener] = []
         self._server: asyncio.StreamWriter | None = None
         self._context: tuple[int, ssl.SSLContext] | None = None
 
@@ -40,9 +40,9 @@ class Proxy:
             (False, "127.0.0.1", self._ingress.internal_port),
         ):
             application = Application(self._directory, self._ingress, public=public, log=self._log)
-            door = Door(application, host, port, tls if public else None)
-            door.bind()
-            self._doors.append(door)
+            listener = Listener(application, host, port, tls if public else None)
+            listener.bind()
+            self._listeners.append(listener)
         path.unlink(missing_ok=True)
         server = await asyncio.start_unix_server(self._serve, str(path), limit=64 << 20)
         path.chmod(0o600)
@@ -64,8 +64,8 @@ class Proxy:
         writer.close()
 
     async def do_open(self) -> None:
-        for door in self._doors:
-            door.open()
+        for listener in self._listeners:
+            listener.open()
 
     async def do_routes(self, routes: Any) -> None:
         await self._directory.set_routes(msgspec.convert(routes, list[Route]))

@@ -49,7 +49,7 @@ class Answered(Exception):
 
 
 class Application:
-    """One for each door."""
+    """One for each listener."""
 
     def __init__(self, directory: Directory, ingress: Ingress, *, public: bool, log: Callable[[Any], None]) -> None:
         self._directory = directory

@@ -11,12 +11,13 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.dataplane import QUEUE, Ingress, Load, Route, machine_names
 from wingbeat.apps.local.proxy.pool import Pool
 from wingbeat.apps.names import path_of
 
-PATIENCE = 600.0
+ACTIVATION_TIMEOUT = 600.0
 CONNECT_SECONDS = 2.0
 
 
@@ -172,10 +173,10 @@ class Directory:
         was tried, and give it back with `leave`. Raises Refused."""
         route, app = found.route, found.route.app
         traffic, limit = self.traffic[app], found.route.max_concurrency
-        patience = 0.95 * route.timeouts.request or PATIENCE
+        timeout = 0.95 * route.timeouts.request or ACTIVATION_TIMEOUT
         refusals, waited = traffic.refusals, False
         try:
-            async with asyncio.timeout(patience), traffic.changed:
+            async with asyncio.timeout(timeout), traffic.changed:
                 while True:
                     if app not in self._routes:
                         raise Refused("This app no longer exists.")
@@ -217,3 +218,6 @@ class Directory:
         traffic = self.traffic[app]
         async with traffic.changed:
             traffic.changed.notify()
+
+
+forward_attributes(__name__)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from wingbeat.engine.patience import OutOfPatience, Patience
+from wingbeat.engine.call_timeout import CallTimedOut, CallTimeout
 
 
 async def hangs() -> None:
@@ -20,8 +20,8 @@ async def takes_no_notice() -> str:
 
 
 async def test_who_waited_for_a_call_that_took_no_notice_of_its_end_can_wait_for_the_next() -> None:
-    patience = Patience(0.01)
+    patience = CallTimeout(0.01)
     task = asyncio.current_task()
     assert await patience.wait(takes_no_notice(), task) == "done all the same"
-    with pytest.raises(OutOfPatience):
+    with pytest.raises(CallTimedOut):
         await patience.wait(hangs(), task)

@@ -1,7 +1,6 @@
-"""News that can wait is kept in mind, and written together with what comes next: for a store where every write costs.
+"""Write coalescing: status updates that can wait are written together with the next one, for stores with slow writes.
 
-Nothing depends on it. After a crash, or when somebody else has changed the action meanwhile, whoever looks at its work
-sees it all again.
+Pending updates need not survive. After a crash, or another writer's change, the next reconcile observes them again.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.engine.draft import Decision
 from wingbeat.resources import ActionId, ObjectMeta, TaskAction
 
@@ -25,10 +25,10 @@ class _Kept(msgspec.Struct, frozen=True):
     decision: Decision
 
 
-class Gathering:
+class WriteCoalescer:
     def __init__(self, wake: Callable[[ActionId, float], None]) -> None:
-        """`wake` has an action looked at after so many seconds."""
-        self._wake = wake
+        """`wake` requeues an action after a delay in seconds."""
+        self._requeue = wake
         self._kept: dict[ActionId, _Kept] = {}
         self._write_at: dict[ActionId, float] = {}
         """By the loop's clock. It stays when what was kept is dropped: others may change an action all the time."""
@@ -54,7 +54,7 @@ class Gathering:
             return decision
         self._write_at[action.id] = write_at
         self._kept[action.id] = _Kept(action.metadata, decision)
-        self._wake(action.id, write_at - now)
+        self._requeue(action.id, write_at - now)
         return Decision(wake_at=decision.wake_at)
 
     def drop(self, id: ActionId) -> None:
@@ -69,3 +69,6 @@ class Gathering:
     def _of(self, action: TaskAction) -> _Kept | None:
         kept = self._kept.get(action.id)
         return kept if kept is not None and kept.metadata is action.metadata else None
+
+
+forward_attributes(__name__)

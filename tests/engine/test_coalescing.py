@@ -61,7 +61,7 @@ async def test_what_follows_soon_goes_into_the_same_write_and_every_phase_is_tol
     await world.create(new_action("a0"))
     for _ in range(3):
         await looks.get()
-        world.controller.wake(A0)
+        world.controller.requeue(A0)
     await world.phase("a0", ActionPhase.SUCCEEDED)
     phases = [ActionPhase.QUEUED, ActionPhase.INITIALIZING, ActionPhase.RUNNING, ActionPhase.SUCCEEDED]
     assert await story(world) == phases
@@ -73,7 +73,7 @@ async def test_a_plugin_is_asked_again_with_the_state_that_is_not_written_yet(wo
     world.plugin.say["a0", 1] = [STARTS, RUNS]
     await world.create(new_action("a0"))
     assert await looks.get() == {"name": "a0/1/0"}
-    world.controller.wake(A0)
+    world.controller.requeue(A0)
     assert await looks.get() == {"name": "a0/1/0", "node": "n1"}
     assert read_state(await world.store.get(A0)).plugin == {"name": "a0/1/0"}
 
@@ -83,7 +83,7 @@ async def test_news_is_told_in_time_when_nothing_follows(world, looks):
     world.plugin.say["a0", 1] = [STARTS, RUNS]
     await world.create(new_action("a0"))
     await looks.get()
-    world.controller.wake(A0)
+    world.controller.requeue(A0)
     await world.phase("a0", ActionPhase.RUNNING)
 
 
@@ -94,7 +94,7 @@ async def test_news_is_told_in_time_however_often_there_is_more(world, looks):
     record = await world.records.get(A0)
     while record.phase is not ActionPhase.INITIALIZING:
         await looks.get()
-        world.controller.wake(A0)
+        world.controller.requeue(A0)
         record = await world.records.get(A0)
 
 
@@ -116,7 +116,7 @@ async def test_who_changes_an_action_is_not_written_over_and_its_news_is_told_on
     await looks.get()
     await world.store.patch(A0, MetadataPatch(labels={"seen": "yes"}))
     assert await looks.get() == {"name": "a0/1/0"}, "as the store has it"
-    world.controller.wake(A0)
+    world.controller.requeue(A0)
     await world.phase("a0", ActionPhase.SUCCEEDED)
     assert await story(world) == [ActionPhase.QUEUED, ActionPhase.INITIALIZING, ActionPhase.SUCCEEDED]
     assert (await world.store.get(A0)).metadata.labels["seen"] == "yes"

@@ -1,9 +1,10 @@
-"""What goes wrong with the revisions of an app, and when they are tried again. Knows no clock."""
+"""Crash-loop backoff: the failures of an app's revisions, and when each may start again. Reads no clock."""
 
 from __future__ import annotations
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.endings import Ending
 
 TRIES = 3
@@ -11,8 +12,8 @@ TRIES = 3
 LONGEST_PAUSE = 60.0
 
 
-class Trouble(msgspec.Struct, frozen=True):
-    """Of one revision, since it last worked."""
+class CrashLoop(msgspec.Struct, frozen=True):
+    """The failures of one revision since it last worked."""
 
     ending: Ending
     """The last one."""
@@ -42,22 +43,22 @@ def pause_after(count: int) -> float:
     return min(LONGEST_PAUSE, 2.0 ** (count - 2)) if count > 1 else 0.0
 
 
-class Troubles:
+class CrashLoopBackoff:
     """By revision."""
 
     def __init__(self) -> None:
-        self._of: dict[int, Trouble] = {}
+        self._of: dict[int, CrashLoop] = {}
 
-    def note(self, revision: int, ending: Ending, now: float, *, steady: bool, proven: bool) -> Trouble:
+    def note(self, revision: int, ending: Ending, now: float, *, steady: bool, proven: bool) -> CrashLoop:
         """A replica has ended by itself. `steady`: it had been up for long, so what was before counts no more.
         `proven`: the revision has worked, so it is tried for ever."""
         old = self._of.get(revision)
         count = old.count + 1 if old and not steady else 1
         given_up = not proven and (ending.final or count >= TRIES)
-        trouble = self._of[revision] = Trouble(ending, count, now + pause_after(count), given_up)
-        return trouble
+        crash_loop = self._of[revision] = CrashLoop(ending, count, now + pause_after(count), given_up)
+        return crash_loop
 
-    def of(self, revision: int) -> Trouble | None:
+    def of(self, revision: int) -> CrashLoop | None:
         return self._of.get(revision)
 
     def clear(self, revision: int) -> None:
@@ -79,3 +80,6 @@ class Troubles:
         """Seconds until something that is held back may start."""
         times = [x.again_at - now for x in self._of.values() if x.again_at > now and not x.given_up]
         return min(times, default=None)
+
+
+forward_attributes(__name__)

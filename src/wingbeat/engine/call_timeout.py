@@ -1,4 +1,4 @@
-"""Limits on how long a call may take, for calls by the thousand that hardly ever do: one timer watches them all."""
+"""A timeout for very many calls that rarely reach it. One timer serves them all."""
 
 from __future__ import annotations
 
@@ -6,14 +6,16 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from wingbeat._aliases import forward_attributes
+
 T = TypeVar("T")
 
 
-class OutOfPatience(Exception):
+class CallTimedOut(Exception):
     """The call took too long, and was cancelled."""
 
 
-class Patience:
+class CallTimeout:
     """As `asyncio.timeout`, with the same number of seconds for each call."""
 
     def __init__(self, seconds: float) -> None:
@@ -25,15 +27,15 @@ class Patience:
         self._timer: asyncio.TimerHandle | None = None
 
     async def wait(self, call: Coroutine[Any, Any, T], task: asyncio.Task[Any]) -> T:
-        """What the call returns. Raises OutOfPatience. `task` is the one that waits, for one call at a time."""
+        """What the call returns. Raises CallTimedOut. `task` is the one that waits, for one call at a time."""
         self._since[task] = self._loop.time()
         if self._timer is None:
-            self._timer = self._loop.call_later(self.seconds, self._look)
+            self._timer = self._loop.call_later(self.seconds, self._expire)
         try:
             return await call
         except asyncio.CancelledError:
             if task in self._over and task.cancelling() == 1:
-                raise OutOfPatience from None
+                raise CallTimedOut from None
             raise
         finally:
             del self._since[task]
@@ -42,13 +44,16 @@ class Patience:
                 self._over.discard(task)
                 task.uncancel()
 
-    def _look(self) -> None:
+    def _expire(self) -> None:
         self._timer = None
         for task, since in self._since.items():
             left = since + self.seconds - self._loop.time()
             if left > 0:
-                self._timer = self._loop.call_later(left, self._look)
+                self._timer = self._loop.call_later(left, self._expire)
                 return
             if task not in self._over:
                 self._over.add(task)
                 task.cancel()
+
+
+forward_attributes(__name__)

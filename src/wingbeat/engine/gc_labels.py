@@ -1,7 +1,7 @@
-"""The labels of finished actions, which say that the engine has nothing left to do for them.
+"""Labels terminal actions as finalized, which lets the garbage collector delete them.
 
-Nobody waits for them, so they are written for many at once. What a crash keeps from being written is found again: an
-action without its label is seen to once more.
+Nothing waits for the labels, so they are written in batches. An action whose label was lost in a crash is finalized
+again.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import structlog
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.engine.collector import completed_time
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.resources.taskaction import LABEL_COMPLETED_TIME, LABEL_TERMINATION_STATUS
@@ -19,12 +20,12 @@ from wingbeat.stores import MetadataPatch, Store
 
 log = structlog.get_logger("wingbeat.engine")
 
-GATHER_SECONDS = 0.05
+COALESCE_SECONDS = 0.05
 AT_ONCE = 200
 """Labels of one write."""
 
 
-class Settling:
+class GcLabeler:
     def __init__(
         self, store: Store, *, written: Callable[[TaskAction], None], failed: Callable[[ActionId, bool], None]
     ) -> None:
@@ -52,7 +53,7 @@ class Settling:
 
     async def _soon(self) -> None:
         while self._finished:
-            await asyncio.sleep(GATHER_SECONDS)
+            await asyncio.sleep(COALESCE_SECONDS)
             await self._write()
 
     async def _write(self) -> None:
@@ -72,3 +73,6 @@ class Settling:
                 self._written(action)
             for id in some:
                 self._failed(id, False)
+
+
+forward_attributes(__name__)

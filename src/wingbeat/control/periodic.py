@@ -1,4 +1,4 @@
-"""What looks for things that are due, again and again."""
+"""A background task that runs periodically on the leader."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.storage import StorageUnavailable
 from wingbeat.stores import Unavailable
@@ -15,17 +16,17 @@ from wingbeat.supervisor import supervise
 log = logging.getLogger(__name__)
 
 LONGEST = 30.0
-"""Seconds between two looks at most: other servers may have left something, or the clock may have been set."""
+"""The maximum interval in seconds: another replica may have left work, or the clock may have been changed."""
 AFTER_A_FAILURE = 10.0
 
 
-class Rounds:
-    """One task that looks, and sleeps until something is due or it is woken."""
+class PeriodicTask:
+    """Calls a function, then sleeps until work is due or `wake` is called."""
 
     def __init__(self, what: str, look: Callable[[], Awaitable[float]]) -> None:
-        """`what` is looked at, in words. `look` does what is due, and returns the seconds until something is again."""
+        """`what` names the work in logs. `look` does what is due, and returns the seconds until the next call."""
         self._what = what
-        self._look = look
+        self._run_once = look
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
@@ -43,14 +44,14 @@ class Rounds:
 
     @property
     def woken(self) -> bool:
-        """Since the current look began."""
+        """Whether `wake` was called since the current call began."""
         return self._wake.is_set()
 
     async def _run(self) -> None:
         while True:
             self._wake.clear()
             try:
-                wait = await self._look()
+                wait = await self._run_once()
             except (DatabaseUnavailable, StorageUnavailable, Unavailable) as error:
                 log.error("could not process %s: %s; retrying in %g s", self._what, error, AFTER_A_FAILURE)
                 wait = AFTER_A_FAILURE
@@ -58,3 +59,6 @@ class Rounds:
                 # Not `wait_for`: in Python 3.11 it misses that it is cancelled in the moment in which it is woken.
                 async with asyncio.timeout(min(wait, LONGEST)):
                     await self._wake.wait()
+
+
+forward_attributes(__name__)

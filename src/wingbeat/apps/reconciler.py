@@ -1,8 +1,8 @@
-"""Between records and a back end, level-based: what the record says is carried down, what is seen is carried up.
+"""The app reconciler: it applies app records to the back end, and writes the observed status back to them.
 
-The record is written before anything is done about it, so a server that dies in between goes on at its next start. One
-thing at a time is done for each app; whatever is done reads the record first. With several replicas, all observe
-the back end, and only the leader changes it and writes status.
+It is level-based. A record is written before it is applied, so a server that crashes in between applies it at its next
+start. Each app has one operation at a time, which reads the record first. With several replicas, all observe the back
+end, and only the leader changes it and writes status.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
+from wingbeat._aliases import forward_attributes
 from wingbeat.apps import addresses, records, specs
 from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
 from wingbeat.apps.conditions import OPEN, S, Told, extend, judge
@@ -34,7 +35,7 @@ from wingbeat.supervisor import Supervisor, supervise
 
 log = logging.getLogger(__name__)
 
-SETTLE_SECONDS = 10.0
+RECONCILE_SECONDS = 10.0
 """How long a caller waits for the back end to take note of a change; it does so in any case."""
 POLL_SECONDS = 2.0
 """How soon a replica notices that it leads, or a change whose notification was lost."""
@@ -46,7 +47,7 @@ def _with_grant(revision: Revision, meta: bytes) -> Revision:
     return msgspec.structs.replace(revision, grant=specs.parse_meta(meta).labels.get(ANNOTATION_DATA_GRANT, ""))
 
 
-class Keeper:
+class AppReconciler:
     def __init__(
         self,
         db: Database,
@@ -63,7 +64,7 @@ class Keeper:
         self._locks: WeakValueDictionary[AppId, asyncio.Lock] = WeakValueDictionary()
         self._latest: dict[AppId, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._seen: dict[AppId, Observation] = {}
+        self._observed: dict[AppId, Observation] = {}
         self._starting = asyncio.Lock()
         self._started = False
         self._supervisor = Supervisor.active or Supervisor()
@@ -80,7 +81,7 @@ class Keeper:
         rows = await self._db.read(lambda c: c.query("SELECT org, project, domain, name, updated_at FROM apps"))
         before, self._carried = self._carried, {AppId(*row[:4]): (row[4], self._supervisor.leading) for row in rows}
         for app in before.keys() - self._carried.keys():
-            self._seen.pop(app, None)
+            self._observed.pop(app, None)
         for app, state in self._carried.items():
             if before.get(app) != state:
                 self._begin(app)
@@ -103,7 +104,7 @@ class Keeper:
     async def close(self, *, keep: bool) -> None:
         # Cancelling the back end's start would leave its proxy running and holding the ports.
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(SETTLE_SECONDS), self._starting:
+            async with asyncio.timeout(RECONCILE_SECONDS), self._starting:
                 pass
         for task in self._tasks:
             task.cancel()
@@ -128,25 +129,27 @@ class Keeper:
         await self.ready()
         await self._backend.check(revision)
 
-    def seen(self, app: AppId) -> Observation:
-        """What was seen of it last."""
-        return self._seen.get(app, Observation())
+    def last_observation(self, app: AppId) -> Observation:
+        """The app's status when it was last observed."""
+        return self._observed.get(app, Observation())
 
-    async def look(self, app: AppId) -> Observation:
-        """What is to be seen of it now."""
-        self._seen[app] = seen = await self._backend.observe(app)
-        return seen
+    async def observe(self, app: AppId) -> Observation:
+        """Fetch the app's status from the back end."""
+        self._observed[app] = observed = await self._backend.observe(app)
+        return observed
 
-    async def settle(self, app: AppId) -> None:
-        """Carry the record to the back end. Whoever has changed it waits here, for a while, to see the effect."""
-        await asyncio.wait([self._begin(app)], timeout=SETTLE_SECONDS)
+    async def reconcile(self, app: AppId) -> None:
+        """Apply the app's record to the back end, and wait up to `RECONCILE_SECONDS` for that."""
+        await asyncio.wait([self._begin(app)], timeout=RECONCILE_SECONDS)
         if not self._supervisor.leading:
             # The name is free only once the leader has finished a deletion.
-            for _ in range(int(SETTLE_SECONDS / 0.1)):
+            for _ in range(int(RECONCILE_SECONDS / 0.1)):
                 record = await self._db.read(lambda c: records.find(c, app))
                 if record is None or not record.deleting:
                     return
                 await asyncio.sleep(0.1)
+
+    seen, look, settle = last_observation, observe, reconcile  # their released names
 
     def _begin(self, app: AppId) -> asyncio.Task[None]:
         self._latest[app] = task = self._spawn(self._carry(app))
@@ -186,12 +189,12 @@ class Keeper:
         self._carried[app] = to_micros(record.updated_at), self._supervisor.leading
         await self.ready()
         if not self._supervisor.leading:
-            await self.look(app)
+            await self.observe(app)
             return
         if record.deleting:
             await self._backend.delete(app)
             await self._db.write(lambda c: self._forget(c, app))
-            self._seen.pop(app, None)
+            self._observed.pop(app, None)
             self._latest.pop(app, None)
             return
         if record.running:
@@ -199,7 +202,7 @@ class Keeper:
                 revision = await self._revision(record)
             except ControlError as error:
                 # Accepted by an earlier version, or under other settings.
-                goes_on = "; the previous revision keeps serving" if (await self.look(app)).serving else ""
+                goes_on = "; the previous revision keeps serving" if (await self.observe(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
             if specs.unprotected(specs.parse(record.spec), self._settings):
@@ -262,7 +265,7 @@ class Keeper:
             await asyncio.sleep(FIRST_RETRY)
 
     async def _report(self, app: AppId) -> None:
-        await self._tell(app, await self.look(app))
+        await self._tell(app, await self.observe(app))
 
     async def _tell(self, app: AppId, news: Observation | Told) -> None:
         """Write down what is new, if anything is."""
@@ -296,3 +299,6 @@ class Keeper:
             record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id
         )
         return record if conditions == record.conditions else msgspec.structs.replace(record, conditions=conditions)
+
+
+forward_attributes(__name__)

@@ -1,4 +1,4 @@
-"""What Knative's objects and their pods tell of an app. Pure."""
+"""The observed status of an app, computed from Knative's objects and their pods. Pure."""
 
 from __future__ import annotations
 

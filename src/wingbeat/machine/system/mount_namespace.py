@@ -1,4 +1,4 @@
-"""Files and folders that one process tree sees and nothing else does, at paths where this computer has none.
+"""A mount namespace for one process tree, with files and folders at paths that the host does not have.
 
 Secrets are mounted at a path that is written in the code of tasks, and so are files that an image brings. So the
 process gets a view of the file system of its own (a mount namespace) with them in it, before it runs anything of the
@@ -202,8 +202,8 @@ def _replace(above: str, entries: list[os.DirEntry[str]], paths: list[str], scra
 
 
 if __name__ == "__main__":
-    # `seen.py FOLDER SCRATCH` says why nothing can be seen at that path, if so: in a process of its own, since there is
-    # no way back.
+    # `mount_namespace.py FOLDER SCRATCH` prints why FOLDER cannot be mounted, if so. It needs a process of its own,
+    # because it cannot leave the namespace.
     os.chdir("/")  # `enter` returns to the working directory, which the caller may be unable to read.
     try:
         enter(sys.argv[2], files=(sys.argv[1], {}))

@@ -1,6 +1,6 @@
-"""Where clients come in: HTTP/1.1, HTTP/2 and WebSockets on one port, with TLS or without.
+"""The fallback proxy's listener: HTTP/1.1, HTTP/2 and WebSockets on one port, with or without TLS.
 
-The first bytes of a connection tell what it speaks. HTTP/1 goes to `Http1Server` and HTTP/2 to hypercorn.
+The first bytes of a connection select its protocol. HTTP/1 goes to `Http1Server` and HTTP/2 to hypercorn.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ HEAD_SECONDS = 30.0
 TLS_HANDSHAKE = b"\x16"
 
 
-class Door:
+class Listener:
     def __init__(
         self, application: Application, host: str, port: int, tls: Callable[[], ssl.SSLContext] | None
     ) -> None:
@@ -45,14 +45,14 @@ class Door:
     def bind(self) -> None:
         """Take the port. Whoever connects waits for `open`. Raises OSError."""
         family = socket.AF_INET6 if ":" in self._address[0] else socket.AF_INET
-        listener = socket.create_server(self._address, family=family, backlog=2048)
-        listener.setblocking(False)
-        self._listener = listener
+        server = socket.create_server(self._address, family=family, backlog=2048)
+        server.setblocking(False)
+        self._socket = server
 
     def open(self) -> None:
         """Let clients in; once is enough."""
         if self._accepting is None:
-            self._accepting = self.run(self._accept(self._listener))
+            self._accepting = self.run(self._accept(self._socket))
 
     def run(self, work: Any) -> asyncio.Task[None]:
         """Have it done apart."""
@@ -61,10 +61,10 @@ class Door:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _accept(self, listener: socket.socket) -> None:
+    async def _accept(self, server: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            client, _ = await loop.sock_accept(listener)
+            client, _ = await loop.sock_accept(server)
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self.run(self._welcome(client))
 
@@ -115,8 +115,8 @@ def _streams(transport: asyncio.Transport, data: bytes) -> tuple[asyncio.StreamR
 class _Connection(asyncio.Protocol):
     """Reads the first bytes, then gives the connection to who speaks it."""
 
-    def __init__(self, door: Door) -> None:
-        self._door = door
+    def __init__(self, listener: Listener) -> None:
+        self._listener = listener
         self._buffer = b""
         self._transport: Any = None
         self._timer = asyncio.get_running_loop().call_later(HEAD_SECONDS, self._abort)
@@ -135,11 +135,11 @@ class _Connection(asyncio.Protocol):
         self._buffer += data
         if self._buffer.startswith(PREFACE):
             self._timer.cancel()
-            self._door.http2(self._transport, self._buffer)
+            self._listener.http2(self._transport, self._buffer)
             return
         if not PREFACE.startswith(self._buffer):
             self._timer.cancel()
-            self._door.http1(self._transport, self._buffer)
+            self._listener.http1(self._transport, self._buffer)
 
 
 forward_attributes(__name__)
