@@ -21,8 +21,8 @@ from . import official_python
 from .official_python import made
 
 ROOT = Path(__file__).parents[2]
-RELEASE = "722d37e"
-RELEASED_IMAGE = f"registry.example.com:5000/wingbeat:{RELEASE}"
+RELEASES = ("722d37e", "400dcbc")
+RELEASED_IMAGES = {release: f"registry.example.com:5000/wingbeat:{release}" for release in RELEASES}
 APP_IMAGE = "dev.local/apps:1"
 """The SDK's default image with `APP_PACKAGES`. The files in programs/ name it."""
 APP_PACKAGES = ("fastapi", "uvicorn", "websockets", "grpcio")
@@ -163,31 +163,35 @@ def podman(folder, checkout):
     return env
 
 
-def released_checkout():
+def released_checkout(release):
     def make(folder):
         (checkout := folder / "checkout").mkdir()
-        files = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, check=True, capture_output=True).stdout
+        files = subprocess.run(["git", "archive", release], cwd=ROOT, check=True, capture_output=True).stdout
         subprocess.run(["tar", "-x"], input=files, cwd=checkout, check=True)
         subprocess.run([sys.executable, "console/bundle.py"], cwd=checkout, check=True)
         subprocess.run(["rm", "-rf", "console/node_modules"], cwd=checkout, check=True)
         return checkout
 
-    return made("checkout", [RELEASE], make)
+    return made("checkout", [release], make)
 
 
-def released_image():
+def released_image(release):
     """A Docker archive with the image that the release's own Containerfile builds."""
+    checkout, name = released_checkout(release), RELEASED_IMAGES[release]
 
     def make(folder):
-        checkout = released_checkout()
         how = {"env": os.environ | podman(folder / "podman", checkout), "cwd": checkout, "check": True}
-        build = ["podman", "build", "-q", "--network=none", "-f", "deploy/Containerfile", "-t", RELEASED_IMAGE, "."]
+        build = ["podman", "build", "-q", "--network=none", "-f", "deploy/Containerfile", "-t", name, "."]
         subprocess.run(build, **how)
-        subprocess.run(["podman", "save", "-q", "-o", folder / "image.tar", RELEASED_IMAGE], **how)
+        subprocess.run(["podman", "save", "-q", "-o", folder / "image.tar", name], **how)
         subprocess.run(["podman", "rmi", "--all", "--force"], capture_output=True, **how)
         return folder / "image.tar"
 
-    return made("release.tar", [RELEASE, *map(str, base_layers(released_checkout()))], make)
+    return made("release.tar", [release, *map(str, base_layers(checkout))], make)
+
+
+def released_images():
+    return [released_image(release) for release in RELEASES]
 
 
 def prepare():
