@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 RESULTS = Path(__file__).parent / "results"
+ADDED_DISK = ", added disk"
+"""Ends the name of a journey step's second row."""
 TORCH_JOURNEY = "journey_torch"
 """The name of the results of `journey --torch`."""
 

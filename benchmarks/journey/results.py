@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks.table import Row, number
+from benchmarks.table import ADDED_DISK, Row, number
 
 TIME_TARGETS = {"host": "<= 1.2", "sandbox": "<= 1.5"}
 EDIT_CODE = "edit the code"
@@ -49,7 +49,7 @@ def step_rows(mode: str, ours: Sequence[Journey], releases: Mapping[str, Sequenc
         both = (_costs(ours, step), completed.get(peer, []))
         seconds, mebibytes = ([[cost[at] for cost in costs] for costs in both] for at in range(2))
         times.append(Row(f"{mode}: {step}", "s", seconds[0], seconds[1], peer, TIME_TARGETS[mode] if peer else ""))
-        disks.append(Row(f"{mode}: {step}, added disk", "MiB", mebibytes[0], mebibytes[1], peer))
+        disks.append(Row(f"{mode}: {step}{ADDED_DISK}", "MiB", mebibytes[0], mebibytes[1], peer))
     return times + disks
 
 

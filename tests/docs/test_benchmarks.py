@@ -23,6 +23,13 @@ def test_the_page_compares_with_no_commit_of_ours() -> None:
     assert report.COMMIT.findall(report.README.read_text()) == ["6fadb90"]  # Flyte's
 
 
+def test_the_page_leads_with_every_step_of_the_journey(results: Results) -> None:
+    first_table = report.README.read_text().partition("\n|---|---|---|---|\n")[2].partition("\n\n")[0]
+    steps = [line.split(" | ")[0].removeprefix("| ") for line in first_table.splitlines()]
+    assert steps[:2] == ["Start the server", "First run"] and "Serve an app" in steps and len(steps) == 8
+    assert first_table in report.journey(results)
+
+
 def test_headlines_from_different_hosts_say_so(results: Results) -> None:
     results["steps"]["machine"]["cpu"] = "Another CPU"
     assert "from different hosts" in report.headlines(results)
