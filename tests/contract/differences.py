@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-PAGE = Path(__file__).parents[2] / "docs" / "tasks" / "runtime.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "task-process.md"
 QUESTIONS = {
     "tmp": "An earlier task's file in `/tmp`",
     "disk": "Writing more than `disk`",

@@ -31,7 +31,7 @@ DIFFERENT = {
     "root": (False, True),
     "64 MiB": (False, True),
 }
-"""In a sandbox, and in a pod. docs/operations/isolation.md lists each."""
+"""In a sandbox, and in a pod. docs/reference/isolation.md lists each."""
 
 
 def greet(listener):

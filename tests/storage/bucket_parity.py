@@ -1,7 +1,7 @@
 """`bucket_parity.py FOLDER BUCKET_URI EXAMPLES`: runs the same SDK operations on both, and fails at a difference.
 
 It is a program of its own because it patches the SDK. The functions named `*_fault` describe the inputs on which the
-SDK is wrong with a bucket; docs/tasks/data.md lists them. There, only the folder is checked.
+SDK is wrong with a bucket; docs/reference/storage.md lists them. There, only the folder is checked.
 """
 
 import asyncio
