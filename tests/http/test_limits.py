@@ -1,4 +1,4 @@
-"""The request limits that docs/operations/security.md states."""
+"""The request limits that docs/reference/guarantees.md states."""
 
 import asyncio
 import contextlib
