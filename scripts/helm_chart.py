@@ -75,7 +75,7 @@ KOURIER_CHECK = """\
 {{- $ours := dig "data" "extauthz-host" "" $kourier | replace ":" "." | hasPrefix (printf "wingbeat.%s." $ns) }}
 {{- if and $ours (ne "true" (dig "data" "extauthz-failure-mode-allow" "" $kourier)) }}
 {{- fail (print "Kourier asks Wingbeat about every request in the cluster, so this upgrade would interrupt all "
-  "Knative services. First follow 'Upgrade from the Kourier authorization check' in docs/kubernetes/apps.md") }}
+  "Knative services. First follow 'Upgrade from the Kourier authorization check' in docs/operations/upgrade.md") }}
 {{- end }}
 {{- end }}
 {{- end }}"""

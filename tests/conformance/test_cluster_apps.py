@@ -281,7 +281,7 @@ def test_the_guides_example_calls_its_private_app(server, gateway):
 
 def upgrade_step(server, index):
     """Runs a block of the guide's upgrade section, without its pause. This server has no Deployment to wait for."""
-    section = (ROOT / "docs/kubernetes/apps.md").read_text().partition("## Upgrade from")[2]
+    section = (ROOT / "docs/operations/upgrade.md").read_text().partition("### Upgrade from the Kourier")[2]
     script = re.sub(
         r"(?m)^ *\$ (sleep.*|kubectl rollout status.*)?", "", re.findall(r"(?s)```console\n(.*?)```", section)[index]
     )

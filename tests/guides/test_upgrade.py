@@ -69,7 +69,7 @@ def test_upgrade_with_a_run_in_flight(cluster, user, app_key):
     thread = threading.Thread(target=call_without_a_key)
     thread.start()
     try:
-        steps = blocks("apps.md", "Upgrade from the Kourier authorization check", "console")
+        steps = blocks("../operations/upgrade.md", "Upgrade from the Kourier authorization check", "console")
         before, after = (re.sub(r"(?m)^\$ ", "", each) for each in steps)
         with pytest.raises(AssertionError, match="would interrupt all Knative services"):
             shell.follow("install.md", "Upgrade")

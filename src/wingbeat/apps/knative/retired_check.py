@@ -24,7 +24,7 @@ log = structlog.get_logger("wingbeat.apps")
 KEYS = ("host", "protocol", "failure-mode-allow", "max-request-body-bytes", "pack-as-bytes")
 REMOVAL = patch_command("kourier", dict.fromkeys(f"extauthz-{key}" for key in KEYS))
 WARN_SECONDS = 3600
-_MOVING = "This app is moving behind Wingbeat's app gateway. See the upgrade steps in docs/kubernetes/apps.md.\n"
+_MOVING = "This app is moving behind Wingbeat's app gateway. See the upgrade steps in docs/operations/upgrade.md.\n"
 
 
 class RetiredCheck:
@@ -37,7 +37,7 @@ class RetiredCheck:
             self._warn_at = time.monotonic() + WARN_SECONDS
             log.warning(
                 "Kourier still asks this server about every request in the cluster, so all Knative services fail "
-                "while it is down; see the upgrade steps in docs/kubernetes/apps.md",
+                "while it is down; see the upgrade steps in docs/operations/upgrade.md",
                 last_step=REMOVAL,
             )
         route = request.route
