@@ -1,0 +1,97 @@
+"""Runs the examples of the one-machine guides against one server, and compares what they print.
+
+A `python` block that starts with a file name is saved as that file. In a `console` block, the lines after each command
+must appear in its output, in order. `...` stands for any text, and times and measurements may differ.
+"""
+
+import re
+import shlex
+import shutil
+from collections.abc import Callable, Iterator
+
+import pytest
+from tests.docs.test_walkthroughs import ROOT, Reader
+from tests.support.commands import run_command
+from tests.support.waiting import until
+
+GUIDES = {
+    "tasks/caching.md": "## Cache keys",
+    "tasks/containers.md": "## Inputs and outputs",
+    "tasks/data.md": "## Pass a data frame",
+    "tasks/local-runs.md": "In Python, use",
+    "tasks/preloading.md": "## Find out",
+    "tasks/resources.md": "## Running out of memory",
+    "tasks/retries.md": "## Retry with backoff",
+    "tasks/reusable.md": "## Size the pool",
+    "tasks/runtime.md": "## Pass the server's",
+    "tasks/secrets.md": "## Files",
+    "tasks/timeouts.md": "## Choose a timeout",
+    "tasks/triggers.md": "## Pause a trigger",
+    "apps/authentication.md": "## App keys",
+    "apps/gpus.md": "## Find out",
+    "apps/serving.md": "## Streamlit",
+    "apps/networking.md": "That URL also works",
+    "apps/rollouts.md": "This copies the earlier",
+    "operations/queues.md": "## Named queues",
+}
+"""Each page, and the text at which its examples end. The other guides need a package index or another server."""
+SERVER = "wingbeat up --detach --apps-auth on --gpus 1 --containers sandbox --queues gpu=1"
+VARYING = re.compile(r"\d{4}-\d\d-\d\d|\d\d:\d\d:[\d.]+|(?:took|for|CPU time|peak memory) [\d.]+ \w+")
+
+
+def shows(expected: str, printed: str) -> bool:
+    def plain(text: str) -> str:
+        return " ".join(VARYING.sub("?", text).split())
+
+    parts = (re.escape(plain(part)) for part in expected.split("..."))
+    return bool(re.search(".*?".join(parts), plain(printed)))
+
+
+@pytest.mark.parametrize(
+    ("expected", "shown"),
+    [("took 2.1 s\n...\n08:00:00.123 two", True), ("one two", False), ("two ... one", False), ("took 2 s, 3", False)],
+)
+def test_only_times_and_elisions_may_differ(expected: str, shown: bool) -> None:
+    assert shows(expected, "one took 80 ms, 2\n  09:30:01.000  two\n") is shown
+
+
+@pytest.fixture(scope="module")
+def reader(tmp_path_factory: pytest.TempPathFactory, unused_tcp_port_factory: Callable[[], int]) -> Iterator[Reader]:
+    reader = Reader(tmp_path_factory.mktemp("guides"), unused_tcp_port_factory(), unused_tcp_port_factory())
+    try:
+        for command in (SERVER, "cd examples", "wingbeat init"):
+            reader.run(command)
+        yield reader
+    finally:
+        run_command(["wingbeat", "stop"], env=reader.env, cwd=reader.home)
+
+
+def check(reader: Reader, command: str, expected: str) -> None:
+    if assignment := re.fullmatch(r"(\w+)=\$\((.+)\)", command):
+        done = run_command(shlex.split(assignment[2]), env=reader.env, cwd=reader.cwd)
+        reader.env[assignment[1]] = done.stdout.strip()
+        return
+    command = re.sub(r"\$(\w+)", lambda name: reader.env[name[1]], command)
+    expected = expected.replace(":30081", f":{reader.apps_port}")
+    if command.startswith("wingbeat why"):  # `--follow` returns at the end of an attempt's log, before the run ends.
+        until(lambda: shows(expected, reader.run(command)), 30, f"`{command}` shows:\n{expected}", 1)
+    else:
+        printed = reader.run(command)
+        assert shows(expected, printed), f"$ {command}\n{printed}"
+
+
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("bwrap")), reason="NOT RUN: needs curl and bubblewrap")
+@pytest.mark.client
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("page", GUIDES)
+def test_a_guides_example_prints_what_the_guide_shows(reader: Reader, page: str) -> None:
+    text = (ROOT / "docs" / page).read_text()
+    text = text[: text.index(GUIDES[page])]
+    for source, name in re.findall(r"^```python\n(# (\w+\.py)\n.*?)^```", text, re.M | re.S):
+        (reader.cwd / name).write_text(source)
+    sessions = "".join(re.findall(r"^```console\n(.*?)^```", text, re.M | re.S))
+    steps = re.findall(r"^\$ (.+)\n((?:(?!\$ ).*\n)*)", sessions, re.M)
+    assert any(expected for _, expected in steps)
+    for command, expected in steps:
+        check(reader, command, expected)
