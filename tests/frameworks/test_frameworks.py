@@ -10,11 +10,13 @@ import wingbeat
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def test_dask_has_the_declared_workers(run):
+def test_dask_has_the_declared_workers(run, server):
     seen = run("on_dask.py", "main")
     assert seen["outputs"] == [[285, 3]]
     (child,) = (action for action in seen["actions"].values() if action["parent"])
     assert "Dask runs on one machine" in str(child["each"][0]["reasons"])
+    logs = [path.read_text() for path in (server.data / "logs").rglob("*.log")]
+    assert logs and "distributed.client - ERROR" not in "".join(logs)
 
 
 def test_ray_has_the_declared_resources_and_runtime_environment(run):

@@ -6,6 +6,7 @@ It does the part of the framework's Kubernetes operator. The task's interpreter 
 from __future__ import annotations
 
 import atexit
+import contextlib
 import functools
 import json
 import os
@@ -27,9 +28,19 @@ def _dask(workers: int) -> None:
         n_workers=workers, host=LOOPBACK, dashboard_address=f"{LOOPBACK}:0", memory_limit=0
     )
     atexit.register(cluster.close)
+    atexit.register(_close_dask_clients)  # Runs first.
     # Every Client() connects to this cluster instead of starting another.
     os.environ["DASK_SCHEDULER_ADDRESS"] = cluster.scheduler_address
     import_module("dask").config.set(scheduler_address=cluster.scheduler_address)
+
+
+def _close_dask_clients() -> None:
+    """A client that outlives its cluster logs a traceback, and Flyte's plugin leaves one open."""
+    default_client, closed = import_module("distributed").default_client, None
+    with contextlib.suppress(ValueError):  # No client is left.
+        while (client := default_client()) is not closed and not client.asynchronous:
+            client.close()
+            closed = client
 
 
 def _ray(cpus: int, resources: dict[str, float], runtime_env: dict[str, Any]) -> None:
