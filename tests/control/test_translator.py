@@ -53,6 +53,7 @@ async def test_values_survive_a_form(translator, make):
         (int | None, None),
         (dt.datetime, dt.datetime(2030, 1, 2, 3, 4, 5, 6, dt.UTC)),
         (dt.timedelta, -dt.timedelta(days=2, seconds=1.5)),
+        *((dt.timedelta, dt.timedelta(seconds=seconds)) for seconds in (0, 10, 30600, 86400, 1e-6)),
         (Color, Color.red),
         (list[int], []),
         (dict[str, list[float]], {"a": [1.0]}),

@@ -44,7 +44,7 @@ def to_json(literal: Any) -> Any:
             value = getattr(scalar.primitive, kind)
             if kind == "datetime":
                 return value.ToJsonString()
-            return _plain(value.ToTimedelta() if kind == "duration" else value)
+            return iso_duration(value.ToNanoseconds()) if kind == "duration" else _plain(value)
         case "binary":
             data = scalar.binary.value
             return _plain(msgspec.msgpack.decode(data) if scalar.binary.tag == "msgpack" else data)
@@ -59,6 +59,15 @@ def to_json(literal: Any) -> Any:
             return {"uri": frame.uri, "format": frame.metadata.structured_dataset_type.format}
         case other:
             raise ValueError(f"a launch form cannot hold its value ({other or 'empty'})")
+
+
+def iso_duration(nanoseconds: int) -> str:
+    """In its largest units, such as `P1DT8H30M`."""
+    seconds, fraction = divmod(abs(nanoseconds), 10**9)
+    days, hours, minutes = seconds // 86400, seconds // 3600 % 24, seconds // 60 % 60
+    rest = f"{seconds % 60}.{fraction:09}".rstrip("0").removesuffix(".")
+    time = f"{hours}H" * bool(hours) + f"{minutes}M" * bool(minutes) + f"{rest}S" * (rest != "0" or not nanoseconds)
+    return "-" * (nanoseconds < 0) + "P" + f"{days}D" * bool(days) + f"T{time}" * bool(time)
 
 
 def _plain(value: Any) -> Any:

@@ -112,8 +112,9 @@ def _spellings(value: str) -> Iterator[str]:
     with contextlib.suppress(ValueError, OverflowError):
         time = dt.datetime.fromisoformat(value)
         yield (time.astimezone(dt.UTC) if time.tzinfo else time).replace(tzinfo=None).isoformat() + "Z"
-    with contextlib.suppress(ValueError):
-        yield str(_seconds(value)).removesuffix(".0") + "s"
+    with contextlib.suppress(ValueError, OverflowError):
+        yield literals.duration_text(round(_seconds(value) * 10**6) * 1000)
+        yield str(_seconds(value)).removesuffix(".0") + "s"  # In the summaries that release 0.2 stored.
 
 
 def _seconds(duration: str) -> float:

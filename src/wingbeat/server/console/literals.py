@@ -14,6 +14,7 @@ import msgspec
 from flyteidl2.core.literals_pb2 import Scalar
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.control.forms.values import iso_duration
 
 MAX_TEXT = 4_000
 """Characters of one text value."""
@@ -46,6 +47,11 @@ def describe(name: str, literal: Any) -> Value:
 def plain(literal: Any) -> Any:
     """As JSON types, within the limits above."""
     return _Reader().literal(literal, 0)
+
+
+def duration_text(nanoseconds: int) -> str:
+    """Such as `1d8h30m`."""
+    return iso_duration(nanoseconds).replace("P", "").replace("T", "").lower()
 
 
 def _json(value: Any) -> str:
@@ -129,8 +135,10 @@ class _Reader:
         which = primitive.WhichOneof("value")
         if which is None:
             return None
-        if which in ("datetime", "duration"):
-            return str(getattr(primitive, which).ToJsonString())
+        if which == "datetime":
+            return str(primitive.datetime.ToJsonString())
+        if which == "duration":
+            return duration_text(primitive.duration.ToNanoseconds())
         return self.plain(getattr(primitive, which), 0)
 
     def binary(self, data: bytes, tag: str, depth: int) -> Any:
