@@ -4,6 +4,7 @@ import datetime as dt
 from types import SimpleNamespace
 
 import pytest
+from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import TriggerAutomationSpec
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
@@ -150,6 +151,30 @@ async def test_a_comparison_sees_changes_that_its_text_cuts_off(served):
     assert (task["after"]["mean_ms"] - task["before"]["mean_ms"], task["changes"][0]["after"]) == (2000, "b:1")
     await served.make.storage.delete_prefix(served.make.storage.join("old"))
     assert "was deleted" in (await get(served, "compare", run="new", base="old"))["inputs"]["problem"]
+
+
+async def test_the_field_that_differs_is_marked_and_not_its_whole_object(served):
+    same = {"name": "a", "layers": {"depth": 3, "width": 8}}
+    await finished(served, "old", config={**same, "gone": None}, same=same, kind=same)
+    await finished(served, "new", at=2, config={**same, "layers": {"depth": 4, "width": 8}}, same=same, kind=1)
+    values = (await get(served, "compare", run="new", base="old"))["inputs"]["values"]
+    assert [(each["name"], each["changed"]) for each in values] == [
+        *(("config.name", False), ("config.layers.depth", True), ("config.layers.width", False)),
+        *(("config.gone", True), ("same", False), ("kind", True)),
+    ]
+    assert (values[1]["before"], values[1]["after"]) == ("3", "4")
+    assert "input config.layers.depth" in (await get(served, "cache-miss", run="new"))["reason"]
+
+
+async def test_a_duration_is_shown_in_its_largest_units_and_found_in_any(served):
+    run = (await served.make.root()).run_id
+    wait = Literal(scalar={"primitive": {"duration": {"seconds": 30600}}})
+    await served.make.action(run, "s", parent="a0", input_uri=await served.make.inputs("s", wait=wait))
+    assert await get(served, "inputs", run=run.run, actions="s") == {"s": {"wait": "8h30m"}}
+    for search in ("wait=8h30m", "wait=510m", "wait=PT30600S"):
+        assert (await get(served, "input-search", run=run.run, search=search))["actions"] == ["s"], search
+    for search in ("wait=inf", "wait=1e400s", "wait=99999999999999999999d"):
+        assert (await get(served, "input-search", run=run.run, search=search))["actions"] == [], search
 
 
 async def test_a_cache_miss_is_explained_by_earlier_runs_only(served):

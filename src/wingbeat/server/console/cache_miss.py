@@ -73,8 +73,8 @@ async def _closest(
             theirs = await load_inputs(storage, candidate)
         except Unreadable:
             continue
-        found = await asyncio.to_thread(value_differences, theirs, inputs)
-        changed = [each for each in found if each["changed"] and each["name"] not in ignored]
+        found = await asyncio.to_thread(value_differences, theirs, inputs, ignored)
+        changed = [each for each in found if each["changed"]]
         compared.append((candidate, [{**each, "name": f"input {each['name']}"} for each in changed]))
         budget -= theirs.ByteSize() + inputs.ByteSize()
         if not changed or budget < 0:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from itertools import islice
 from typing import TypedDict
 
+import msgspec
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.core.tasks_pb2 import Resources, TaskTemplate
 from flyteidl2.task.common_pb2 import Inputs, Outputs
@@ -24,6 +25,7 @@ from wingbeat.server.console.stored_values import Loader, Unreadable, load_input
 from wingbeat.storage import Storage
 
 MAX_TASKS = 200
+MAX_FIELD_DEPTH = 4
 _TASKS = (
     "SELECT COALESCE(task_name, display_name), COUNT(*), "
     f"COUNT(*) FILTER (WHERE {FAILED}), COUNT(*) FILTER (WHERE cache_status = {int(CacheStatus.HIT)}), "
@@ -98,22 +100,54 @@ def differences(before: Mapping[str, str], after: Mapping[str, str]) -> list[Dif
     ]
 
 
-def value_differences(before: Inputs | Outputs, after: Inputs | Outputs) -> list[Difference]:
+def value_differences(
+    before: Inputs | Outputs, after: Inputs | Outputs, ignored: Container[str] = ()
+) -> list[Difference]:
+    """A dataclass, model or dictionary that has changed is listed by field, as `config.rate`."""
+    old, new = (
+        {each.name: each.value for each in side.literals if each.name not in ignored} for side in (before, after)
+    )
+    return _differences(old, new, prefix="", depth=0)
+
+
+def _differences(old: Mapping[str, Literal], new: Mapping[str, Literal], prefix: str, depth: int) -> list[Difference]:
+    found: list[Difference] = []
+    for name in islice({**new, **old}, literals.MAX_VALUES):
+        a, b = old.get(name), new.get(name)
+        changed, fields = _digest(a) != _digest(b), []
+        if changed and depth < MAX_FIELD_DEPTH and (left := _fields(a)) and (right := _fields(b)):
+            fields = _differences(left, right, f"{prefix}{name}.", depth + 1)
+        if any(each["changed"] for each in fields) and len(found) + len(fields) <= literals.MAX_VALUES:
+            found += fields
+        else:
+            found.append(Difference(name=prefix + name, before=_text(a), after=_text(b), changed=changed))
+    return found
+
+
+def _fields(value: Literal | None) -> Mapping[str, Literal]:
+    """Empty unless it is an object or a map."""
+    if value is None:
+        return {}
+    if value.scalar.HasField("union"):
+        return _fields(value.scalar.union.value)
+    if value.scalar.binary.tag != "msgpack":
+        return dict(sorted(value.map.literals.items()))
+    try:
+        members = msgspec.msgpack.decode(value.scalar.binary.value, type=dict[str, msgspec.Raw])
+    except (msgspec.DecodeError, RecursionError):
+        return {}
+    return {name: Literal(scalar={"binary": {"value": bytes(raw), "tag": "msgpack"}}) for name, raw in members.items()}
+
+
+def _text(value: Literal | None) -> str | None:
+    return None if value is None else literals.describe("", value).text
+
+
+def _digest(value: Literal | None) -> object:
     """Values are equal if the cache takes them to be: by a file's hash if it has one, and in any order of keys."""
-    old, new = ({each.name: each.value for each in side.literals} for side in (before, after))
-
-    def text(value: Literal | None) -> str | None:
-        return None if value is None else literals.describe("", value).text
-
-    def digest(value: Literal | None) -> object:
-        if value is None:
-            return None
-        return inputs_hash(Inputs(literals=[{"value": value}]), TaskTemplate()), _nesting(value)
-
-    pairs = ((name, old.get(name), new.get(name)) for name in islice({**new, **old}, literals.MAX_VALUES))
-    return [
-        Difference(name=name, before=text(a), after=text(b), changed=digest(a) != digest(b)) for name, a, b in pairs
-    ]
+    if value is None:
+        return None
+    return inputs_hash(Inputs(literals=[{"value": value}]), TaskTemplate()), _nesting(value)
 
 
 def _nesting(value: Literal) -> list[object]:
