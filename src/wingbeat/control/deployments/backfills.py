@@ -9,11 +9,18 @@ from typing import Annotated, Literal
 import msgspec
 
 from wingbeat.auth import Principal, caller
-from wingbeat.control.deployments.backfill_plan import resolve_trigger, succeeded_times, times_in_range
+from wingbeat.control.deployments.backfill_plan import (
+    MAX_TIMES,
+    chosen_times,
+    resolve_trigger,
+    succeeded_times,
+    times_in_range,
+)
 from wingbeat.control.deployments.ticks import run_name
 from wingbeat.control.deployments.triggers import KEY, Key
 from wingbeat.control.rpc.clock import now
-from wingbeat.control.rpc.errors import Missing, NotNow
+from wingbeat.control.rpc.errors import InvalidRequest, Missing, NotNow
+from wingbeat.control.rpc.identity import process_user
 from wingbeat.database import Connection, Database
 from wingbeat.database.times import from_micros, to_micros
 from wingbeat.resources import DEFAULT_ORG
@@ -28,11 +35,14 @@ State = Literal["planned", "running", "cancelling", "finished", "cancelled", "fa
 TimeState = Literal["pending", "running", "succeeded", "failed", "skipped", "cancelled", "pruned"]
 """`pruned`: its run was removed before its outcome was read."""
 Name = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]*$", max_length=1000)]
+Instant = Annotated[dt.datetime, msgspec.Meta(tz=True)]
 _SCOPE = "org = ? AND project = ? AND domain = ?"
 
 
 class BackfillRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """For `wingbeat backfill` and the console only: it changes with them."""
+    """For `wingbeat backfill` and the console only: it changes with them.
+
+    A new backfill has either a range from `start` to `end`, or `times` of the trigger's `schedule` resource."""
 
     project: Name
     domain: Name
@@ -43,6 +53,7 @@ class BackfillRequest(msgspec.Struct, forbid_unknown_fields=True):
     concurrency: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
     skip_succeeded: bool = False
     dry_run: bool = False
+    times: Annotated[tuple[Instant, ...], msgspec.Meta(max_length=MAX_TIMES)] = ()
 
     @property
     def scope(self) -> tuple[str, str, str]:
@@ -106,15 +117,23 @@ class Backfills:
 
 def _plan(c: Connection, request: BackfillRequest) -> tuple[Key, list[BackfillTime]]:
     key = resolve_trigger(c, request.scope, request.trigger)
-    times = times_in_range(c, key, request.start, request.end, now())
-    done = succeeded_times(c, key, times[0]) if request.skip_succeeded else set()
+    if not request.times:
+        times = times_in_range(c, key, request.start, request.end, now())
+        done = succeeded_times(c, key, times[0], times[-1]) if request.skip_succeeded else set()
+    elif request.start or request.end:
+        raise InvalidRequest("give either times, or a range from start to end")
+    else:
+        chosen = chosen_times(c, key, request.times, now())
+        times = [each.due for each in chosen]
+        done = {each.due for each in chosen if request.skip_succeeded and each.result == "succeeded"}
     return key, [BackfillTime(due, "skipped" if due in done else "pending") for due in times]
 
 
 def _insert(c: Connection, key: Key, times: list[BackfillTime], request: BackfillRequest, user: Principal) -> Backfill:
     first, last = to_micros(times[0].due), to_micros(times[-1].due)
-    for id, *same in c.query(f"SELECT id, first_at, last_at, state FROM backfills WHERE {KEY} AND {ACTIVE}", key):
-        if same != [first, last, "running"]:
+    for id, state in c.query(f"SELECT id, state FROM backfills WHERE {KEY} AND {ACTIVE}", key):
+        planned = c.query("SELECT due_at FROM backfill_times WHERE backfill = ? ORDER BY due_at", (id,))
+        if state != "running" or [from_micros(due) for (due,) in planned] != [each.due for each in times]:
             raise NotNow(
                 f"trigger {key[4]!r} already has the unfinished backfill {id}; wait for it, or cancel it: wingbeat "
                 f"backfill --cancel {id}"
@@ -153,4 +172,4 @@ def _get(c: Connection, scope: tuple[str, str, str], id: str) -> Backfill:
     )
     times = [BackfillTime(from_micros(due), "failed", run) for due, run in failed]
     span = from_micros(first), from_micros(last)
-    return Backfill(id, task, trigger, *span, concurrency, state, error, user, dict(counts), times)
+    return Backfill(id, task, trigger, *span, concurrency, state, error, user or process_user(), dict(counts), times)

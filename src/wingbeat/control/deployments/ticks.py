@@ -39,11 +39,15 @@ PERMANENT = (InvalidRequest, Missing, NotNow, Unsupported)
 
 Abort = Callable[[RunId, str], Awaitable[None]]
 """Aborts a run, with a reason."""
+IN_BACKFILL = (
+    "EXISTS (SELECT 1 FROM action_labels l WHERE (l.org, l.project, l.domain, l.run, l.name, l.label) = "
+    f"(a.org, a.project, a.domain, a.run, a.name, '{LABEL_BACKFILL}'))"
+)
+"""A condition on `actions a`."""
 _UNFINISHED = (
     "SELECT run FROM actions a WHERE org = ? AND project = ? AND domain = ? AND task_name = ? AND trigger_name = ? "
     f"AND parent = '' AND phase IN ({', '.join(str(int(phase)) for phase in ActionPhase if not phase.terminal)}) "
-    "AND NOT EXISTS (SELECT 1 FROM action_labels l WHERE (l.org, l.project, l.domain, l.run, l.name, l.label) = "
-    "(a.org, a.project, a.domain, a.run, a.name, ?)) ORDER BY created_at"
+    f"AND NOT {IN_BACKFILL} ORDER BY created_at"
 )
 
 
@@ -132,7 +136,7 @@ class Ticks:
         policy = overlap_policy(trigger.spec.run_spec, self._by_queue) if trigger else "allow"
         if policy == "allow":
             return policy, [], False
-        names = [name for (name,) in c.query(_UNFINISHED, (*key, LABEL_BACKFILL))]
+        names = [name for (name,) in c.query(_UNFINISHED, key)]
         root = "SELECT 1 FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND name = ?"
         if not c.query(root, (*key[:3], run, ROOT_ACTION)):
             return policy, names, False
