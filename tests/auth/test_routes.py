@@ -24,11 +24,11 @@ PROJECT = "probed"
 NEEDS = {  # The first match counts.
     r"AuthMetadataService/|^/(healthz|readyz|oauth2/|log(in|out)|signal/|favicon|v2/static/)": "anonymous",
     r"/(UserInfo|SelectCluster|GetImage|ListProjects)$|^/(v2|app-login)?$|/apps/(list|keys)$": "outsider",
-    r"^/wingbeat/v1/(session|runs|overview|pauses|openapi.json)$|^/v2/overview$|^/wingbeat/usage$": "outsider",
+    r"^/wingbeat/v1/(session|runs|overview|pauses|openapi.json)$|^/v2/(overview|users)$|^/wingbeat/usage$": "outsider",
     r"^/wingbeat/backfills/(list|show)$": "viewer",
     r"/LiteralsToLaunchFormJson$|^/wingbeat/v1/": "viewer",
     r"TranslatorService/|/(ListDomains|GetDomain)$": "outsider",
-    r"DomainService/|^/v2/users$|^/wingbeat/(pause|resume)/(queue|server)$": "server admin",
+    r"DomainService/|^/wingbeat/(pause|resume)/(queue|server)$": "server admin",
     r"/(UpdateStatus|Lease|CreateProject)$|^/metrics|^/wingbeat/(doctor|prune|users/)": "server admin",
     r"/(Create|Update|Delete)(Project|Secret|Settings)$|-key$": "admin",
     r"Service/(Get|List|Stat|Watch|Tail|CreateDownloadLink)|^/v2/domain/|/apps/show$": "viewer",
@@ -152,7 +152,6 @@ def test_a_path_without_a_rule_is_refused_to_everyone(team, path):
 @pytest.mark.parametrize(
     ("path", "status", "title", "reason"),
     [
-        ("/v2/users", 403, "Access denied", "admin role in all projects"),
         ("/v2/domain/development/project/other/runs", 403, "Access denied", "viewer role in project"),
         (f"/v2/domain/development/project/{PROJECT}/runs/none/debugger", 403, "Access denied", "runner role"),
         ("/v2/<b>typo", 404, "Page not found", "/v2/&lt;b&gt;typo"),

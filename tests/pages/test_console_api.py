@@ -3,7 +3,7 @@
 import pytest
 
 from wingbeat.logs import seek as log_files
-from wingbeat.resources import Reason
+from wingbeat.resources import ErrorInfo, Reason
 from wingbeat.resources.event_data import Retry
 
 from . import made
@@ -68,11 +68,25 @@ async def test_runs_are_searched_filtered_and_paged(served):
         ({"project": "other"}, "newest"),
         ({"task": "env.main", "phase": "failed"}, "bad"),
         ({"search": "TRAIN"}, "newest"),
+        ({"search": "ValueError: depth must be positive, not -3"}, "bad"),
         ({"search": "team=ml"}, "good"),
         ({"search": "%'"}, ""),
     ]:
         assert [run["run"] for run in (await get(served, "runs", **params))["runs"]] == names.split()
     assert [(await get(served, "runs", start=start, limit=2))["more"] for start in (0, 1)] == [True, False]
+
+
+async def test_runs_are_found_by_the_note_that_the_list_shows(served):
+    error = ErrorInfo('no "Région" for a=1 \\u0000\0', "KeyError", "USER")
+    await served.make.go(await served.make.root("failed"), made.P.FAILED, error=error)
+    await served.make.root("aborted", phase=made.P.ABORTED, abort_reason="wrong month")
+    for search, names in {
+        'keyerror: NO "Région" for a=1': ["failed"],
+        "wrong month": ["aborted"],
+        "ValueError: no": [],
+        "message": [],
+    }.items():
+        assert [run["run"] for run in (await get(served, "runs", search=search))["runs"]] == names, search
 
 
 async def test_what_waits_says_why(served):

@@ -144,12 +144,13 @@ export interface CacheSource {
   run: string;
 }
 
-/** `holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`. */
+/** `holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`. `quota` is the part of the budget that the project may use, if that is limited. */
 export interface Capacity {
   budget?: BudgetUse;
   holders?: Holder[];
   paused: ActionList;
   queues: Queue[];
+  quota?: BudgetUse;
   running: ActionList;
   waiting: ActionList;
 }
@@ -213,6 +214,11 @@ export interface File {
 export interface FileList {
   files: File[];
   total: number;
+}
+
+export interface GridRow {
+  start: string;
+  times: ScheduledTime[];
 }
 
 /** A run, an app, or the reusable workers of a project, which have no domain or name. */
@@ -358,11 +364,14 @@ export interface ProjectUsage {
   cache_bytes: number;
 }
 
+/** `limit` counts actions. A limit of 0 is none. `overlap` is the default policy of its triggers. */
 export interface Queue {
   actions: number;
   limit: number;
   name: string;
+  overlap: string;
   priority: number;
+  run_limit: number;
 }
 
 /** The responses of /wingbeat/v1/{project}/{domain}/RESOURCE. */
@@ -375,6 +384,7 @@ export interface Resources {
   files: FileList;
   triggers: Trigger[];
   "trigger-history": TriggerHistory;
+  schedule: ScheduleGrid;
   ticks: Tick[];
   app: AppDetails;
   "app-log": AppLogLine[];
@@ -435,6 +445,23 @@ export interface Sample {
   rate: number;
 }
 
+/** Times have the offset of `zone`. The adjacent pages are those `until=earlier` and `since=later`. */
+export interface ScheduleGrid {
+  earlier: string | null;
+  later: string | null;
+  rows: GridRow[];
+  unit: "day" | "hour" | "minute" | "month" | "year";
+  zone: string;
+}
+
+/** `inactive`: the trigger was not deployed or not active. `unknown`: it was, but no record is left. */
+export interface ScheduledTime {
+  due: string;
+  result: "aborted" | "failed" | "inactive" | "missed" | "queued" | "running" | "skipped" | "succeeded" | "unknown" | "upcoming";
+  detail: string;
+  runs: TimeRun[];
+}
+
 /** Sizes are bytes on the disk of the data folder. */
 export interface ServerStatus {
   certificates: CertificateExpiry[];
@@ -478,6 +505,7 @@ export interface Summary {
   phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
   project: string;
   run: string;
+  scheduled: string | null;
   task: string;
   trigger: string;
   user: string;
@@ -518,6 +546,13 @@ export interface Tick {
   count: number;
 }
 
+/** `run` is empty if a backfill has yet to start it, or if it was pruned. */
+export interface TimeRun {
+  run: string;
+  result: "aborted" | "failed" | "queued" | "running" | "succeeded";
+  backfill: string;
+}
+
 export interface Trigger {
   active: boolean;
   error: string;
@@ -527,6 +562,7 @@ export interface Trigger {
   next: string[];
   on_artifact: boolean;
   overlap: string;
+  scheduled: boolean;
   task: string;
   when: string;
 }

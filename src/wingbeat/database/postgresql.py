@@ -47,12 +47,15 @@ _WAKE = "wake"
 # --- dialect
 
 _INSTR = re.compile(r"\binstr\(", re.IGNORECASE)
+_JSON_FIELD = re.compile(r"json_extract\(CAST\((\w+) AS TEXT\), '\$\.(\w+)'\)")
+_AS_JSON_FIELD = r"(replace(convert_from(\1, 'UTF8'), E'\\\\u0000', E'\\\\u0020')::json ->> '\2')"
+"""A field of the JSON in a BLOB. PostgreSQL's text cannot hold a NUL."""
 
 
 @functools.lru_cache(maxsize=2048)
 def translate_query(sql: str) -> str:
     sql = sql.replace("%", "%%").replace("?", "%s").replace("group_concat(", "string_agg(")
-    return _INSTR.sub("strpos(", sql)
+    return _JSON_FIELD.sub(_AS_JSON_FIELD, _INSTR.sub("strpos(", sql))
 
 
 def translate_schema(sql: str) -> str:

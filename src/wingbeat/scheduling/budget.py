@@ -353,8 +353,10 @@ class Budget:
         devices = self.settings.devices or tuple(map(str, range(self.settings.gpus)))
         return tuple(sorted(devices, key=lambda x: (x in taken, x in foreign, used[x]))[: claim.gpus])
 
-    def used(self) -> Amount:
-        return _used(self._allocations.values())
+    def used(self, project: str = "") -> Amount:
+        """By everything, or by `project`."""
+        allocations = self._allocations.values()
+        return _used(_of_project(allocations, project) if project else allocations)
 
     def holders(self) -> list[tuple[Claim, Amount]]:
         """For each run that holds resources, one of its claims and the sum of all."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import Literal, NotRequired, TypedDict
 
 import msgspec
@@ -12,6 +13,7 @@ from wingbeat.database import Connection, Database, rows
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, LABEL_DOMAIN, LABEL_PROJECT
 from wingbeat.scheduling.budget import Amount, Budget
+from wingbeat.server.config.limits import RunLimit
 from wingbeat.server.console.query import ListQuery
 from wingbeat.server.console.runs import Summary, summary
 from wingbeat.stores import Store
@@ -32,8 +34,12 @@ class ActionList(TypedDict):
 
 
 class Queue(TypedDict):
+    """`limit` counts actions. A limit of 0 is none. `overlap` is the default policy of its triggers."""
+
     name: str
     limit: int
+    run_limit: int
+    overlap: str
     priority: int
     actions: int
 
@@ -55,27 +61,40 @@ class Holder(TypedDict):
 
 
 class Capacity(TypedDict):
-    """`holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`."""
+    """`holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`.
+
+    `quota` is the part of the budget that the project may use, if that is limited."""
 
     running: ActionList
     waiting: ActionList
     paused: ActionList
     queues: list[Queue]
     budget: NotRequired[BudgetUse]
+    quota: NotRequired[BudgetUse]
     holders: NotRequired[list[Holder]]
 
 
 async def capacity(
-    db: Database, store: Store, queues: dict[str, tuple[int, int]], budget: Budget | None, query: ListQuery
+    db: Database,
+    store: Store,
+    queues: dict[str, tuple[int, int]],
+    budget: Budget | None,
+    query: ListQuery,
+    run_limits: Mapping[str, RunLimit] | None = None,
 ) -> Capacity:
     running, waiting, paused = await db.read(lambda c: [_actions(c, query, state) for state in _STATES])
     members = await _members(store, query) if queues else Counter()
     result: Capacity = {"running": running, "waiting": waiting, "paused": paused, "queues": []}
     for name, (limit, priority) in queues.items():
-        result["queues"].append({"name": name, "limit": limit, "priority": priority, "actions": members[name]})
+        runs, overlap = (run_limits or {}).get(name, RunLimit(0, "allow"))
+        result["queues"].append(
+            Queue(name=name, limit=limit, run_limit=runs, overlap=overlap, priority=priority, actions=members[name])
+        )
     if budget is not None:
         result["budget"] = {"used": budget.used(), "total": budget.total()}
         result["holders"] = _holders(budget)
+        if budget.settings.quota(query.project) is not None:
+            result["quota"] = {"used": budget.used(query.project), "total": budget.total(query.project)}
     return result
 
 

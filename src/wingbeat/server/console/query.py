@@ -32,7 +32,7 @@ class ListQuery(ProjectQuery, frozen=True):
 
 
 class RunsQuery(ListQuery, frozen=True):
-    """`search` is part of a run, task or user name, or a label as `key=value`.
+    """`search` is part of a run, task or user name or of a run's error or note, or a label as `key=value`.
 
     `token` is that of the previous page. Without one, `start` skips so many runs."""
 
@@ -110,6 +110,14 @@ class TicksQuery(ListQuery, frozen=True, kw_only=True):
     """`trigger` is TRIGGER or TASK/TRIGGER."""
 
     trigger: Annotated[str, msgspec.Meta(pattern=r"^[^\x00]+$")]
+
+
+class ScheduleQuery(ProjectQuery, frozen=True, kw_only=True):
+    """The page that ends with the time or date `until`, or starts with `since`. Without either, the newest."""
+
+    trigger: Annotated[str, msgspec.Meta(pattern=r"^[^\x00]+$")]
+    since: str = ""
+    until: str = ""
 
 
 class AppQuery(ListQuery, frozen=True):

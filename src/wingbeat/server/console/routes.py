@@ -18,6 +18,7 @@ from wingbeat.control.deployments.backfills import Backfill, BackfillRequest, Ba
 from wingbeat.control.deployments.ticks import Tick
 from wingbeat.control.pruning.retention import Pruned
 from wingbeat.control.pruning.usage import ProjectUsage, UsageReport, UsageRequest
+from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
 from wingbeat.control.workflow.pauses import (
@@ -45,6 +46,7 @@ from wingbeat.server.console.failures import RunFailures, run_failures
 from wingbeat.server.console.input_index import InputMatches, Summaries
 from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.samples import UsageHistory, usage_history
+from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
 from wingbeat.server.console.server_status import ServerMonitor
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.story import Holds, Story
@@ -118,13 +120,17 @@ class Console:
         return Holds(await pauses_of(self.db, self.store, record), blocker)
 
     async def capacity(self, query: q.ListQuery) -> Capacity:
-        return await capacity(self.db, self.store, self.settings.limits_by_queue, self.budget, query)
+        queues, run_limits = self.settings.limits_by_queue, self.settings.run_limits_by_queue
+        return await capacity(self.db, self.store, queues, self.budget, query, run_limits)
 
     async def triggers(self, query: q.TriggersQuery) -> list[Trigger]:
         return await triggers(self.db, query, self.settings.overlap_by_queue)
 
     async def trigger_history(self, query: q.TicksQuery) -> TriggerHistory:
         return await trigger_history(self.db, query, keeps_state=self.settings.trigger_state == "keep")
+
+    async def schedule(self, query: q.ScheduleQuery) -> ScheduleGrid:
+        return await self.db.read(lambda c: schedule_grid(c, query, now()))
 
     async def overview(self, query: q.OverviewQuery) -> Overview:
         return await overview(self.db, self.budget, self.server, query)
@@ -170,6 +176,7 @@ V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: 
 V1.json(GET, f"{IN}/file", viewer(), q.FileQuery, Response, lambda c, r: c.files.content(r))
 V1.json(GET, f"{IN}/triggers", viewer(), q.TriggersQuery, list[Trigger], Console.triggers)
 V1.json(GET, f"{IN}/trigger-history", viewer(), q.TicksQuery, TriggerHistory, Console.trigger_history)
+V1.json(GET, f"{IN}/schedule", viewer(), q.ScheduleQuery, ScheduleGrid, Console.schedule)
 V1.json(GET, f"{IN}/ticks", viewer(), q.TicksQuery, list[Tick], lambda c, r: ticks(c.db, r))
 V1.json(GET, f"{IN}/app", viewer(), q.AppQuery, apps.AppDetails, lambda c, r: c.apps.details(r))
 V1.json(GET, f"{IN}/app-log", viewer(), q.AppQuery, list[apps.AppLogLine], lambda c, r: c.apps.log(r))
@@ -230,7 +237,7 @@ PAGES, PROJECT = Routes[Pages]("", site.error_page), "/v2/domain/{domain}/projec
 PAGES.raw(GET, "/", AUTHENTICATED, Pages.console)
 PAGES.raw(GET, "/v2", AUTHENTICATED, Pages.console)
 PAGES.raw(GET, "/v2/overview", AUTHENTICATED, Pages.console)
-PAGES.raw(GET, "/v2/users", admin(), Pages.console)
+PAGES.raw(GET, "/v2/users", AUTHENTICATED, Pages.console)
 PAGES.raw(GET, "/favicon.ico", PUBLIC, site.favicon)
 PAGES.raw(GET, "/v2/static/{file}", PUBLIC, lambda _, r: site.console_asset(r, r.params["file"]))
 for _page in ("", "/tasks", "/tasks/{name}", "/triggers/{path}", "/apps", "/artifacts", "/secrets", "/capacity"):

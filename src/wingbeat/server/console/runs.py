@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import datetime as dt
+import re
 from typing import NotRequired, TypedDict
 
 from wingbeat.auth import caller
+from wingbeat.control.deployments.time_results import scheduled_time
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection, Database, Filter, FilterFunction, RecordNotFound, RecordQuery, queries, rows
@@ -18,6 +20,17 @@ from wingbeat.server.web import markup
 from wingbeat.server.web.markup import join, tag
 from wingbeat.server.web.responses import Request, Response, redirect
 
+_CODE, _MESSAGE = (f"json_extract(CAST(error AS TEXT), '$.{field}')" for field in ("code", "message"))
+_ERROR_LINE = (
+    f"CASE WHEN instr({_MESSAGE}, 'Traceback') = 1 THEN substr({_MESSAGE}, instr({_MESSAGE}, '\n' || {_CODE})) "
+    f"ELSE substr({_MESSAGE}, 1, instr({_MESSAGE} || '\n', '\n')) END"
+)
+"""Like `words.error_line`, it leaves out the frames of a traceback, which name other tasks."""
+_SEARCHED = " || ' ' || ".join(
+    f"COALESCE({text}, '')"
+    for text in ("run", "task_name", "created_by", "abort_reason", "wait_reason", _CODE, _ERROR_LINE)
+)
+
 
 class Summary(TypedDict):
     """`paused`, in the list of runs, says that one of its conditions waits for a signal."""
@@ -29,6 +42,7 @@ class Summary(TypedDict):
     task: str
     phase: words.Phase
     created: dt.datetime
+    scheduled: dt.datetime | None
     ended: dt.datetime | None
     user: str
     trigger: str
@@ -43,7 +57,8 @@ class RunPage(TypedDict):
 
 
 async def runs(db: Database, query: RunsQuery) -> RunPage:
-    key, is_label, value = query.search.strip().partition("=")
+    search = query.search.strip()
+    label = re.fullmatch(r"([^\s=]*)=(.*)", search)
     selection = RecordQuery(
         org=DEFAULT_ORG,
         project=query.project,
@@ -51,14 +66,15 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
         domain=query.domain,
         parent="",
         task=TaskId("", "", "", query.task, query.version),
-        labels=((key, value),) if is_label else (),
+        labels=((label[1], label[2]),) if label else (),
         paused=query.phase == "paused",
         filters=_filters(query),
     )
     condition, params = queries.where(selection)
-    if key and not is_label:
-        condition += " AND instr(lower(run || ' ' || COALESCE(task_name, '') || ' ' || created_by), lower(?)) > 0"
-        params.append(key)
+    if search and not label:
+        for part in search.split(": "):  # A note joins an error's code to one line of its message.
+            condition += f" AND instr(lower({_SEARCHED}), lower(?)) > 0"
+            params.append(part)
     page = Page(queries.sort_keys(selection), query.limit, query.token or str(query.start or 0))
 
     def read(c: Connection) -> RunPage:
@@ -100,6 +116,7 @@ def summary(record: ActionRecord) -> Summary:
         "task": record.task.name if record.task else record.name,
         "phase": words.phase_class(record.phase),
         "created": record.created_at,
+        "scheduled": scheduled_time(record.source, record.run_spec),
         "ended": record.ended_at,
         "user": record.created_by,
         "trigger": record.trigger_name,

@@ -42,6 +42,7 @@ class Trigger(TypedDict):
     active: bool
     when: str
     on_artifact: bool
+    scheduled: bool
     next: list[dt.datetime]
     last: dt.datetime | None
     error: str
@@ -105,6 +106,7 @@ def _trigger(row: tuple[Any, ...], overlap_by_queue: Mapping[str, str]) -> Trigg
         "active": bool(active),
         "when": _describe(automation, schedule),
         "on_artifact": automation.HasField("artifact"),
+        "scheduled": schedule is not None,
         "next": _upcoming(schedule) if schedule and active else [],
         "last": optional_time(fired),
         "error": error,
