@@ -15,6 +15,7 @@ PROJECT = "/v2/domain/development/project/default"
 LAB = "/v2/domain/production/project/default"
 SCOPE = {"project": "default", "domain": "development"}
 FLAGS = ["--disable-gpu", "--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+PHONE = {"width": 390, "height": 700}
 expect.set_options(timeout=30_000)
 
 
@@ -69,6 +70,29 @@ def shop(tmp_path_factory, unused_tcp_port_factory):
         server.stop()
 
 
+class Flows(Server):
+    programs = PROGRAMS
+
+    def submit(self, name, task, *arguments):
+        self.flyte("run", "--name", name, "flows.py", task, *arguments)
+        return f"{PROJECT}/runs/{name}"
+
+
+@pytest.fixture(scope="package")
+def flows(tmp_path_factory):
+    home = tmp_path_factory.mktemp("flows")
+    options = ("--cpus", "4", "--quotas", "default=cpus:3", "--run-limits", "warehouse=1:skip")
+    server = Flows(home / "data", home, *options)
+    server.env["OUTAGE"] = str(home / "outage")
+    server.up()
+    try:
+        for domain in ("development", "staging"):
+            server.flyte("deploy", "--domain", domain, "flows.py", "env")
+        yield server
+    finally:
+        server.stop()
+
+
 @pytest.fixture(scope="package")
 def chromium():
     assert find(), "these tests need Chromium on PATH"
@@ -77,7 +101,7 @@ def chromium():
 
 
 @contextlib.contextmanager
-def watched_page(chromium, url, *allowed):
+def watched_page(chromium, url, *allowed, **options):
     problems = []
 
     def note_violation(message):
@@ -85,9 +109,8 @@ def watched_page(chromium, url, *allowed):
         if "Content Security Policy" in message.text and "/report?" not in message.location["url"]:
             problems.append(message.text)
 
-    with chromium.new_context(
-        base_url=url, viewport={"width": 1440, "height": 860}, ignore_https_errors=True
-    ) as context:
+    options = {"viewport": {"width": 1440, "height": 860}, **options}
+    with chromium.new_context(base_url=url, ignore_https_errors=True, **options) as context:
         page = context.new_page()
         page.on("pageerror", lambda error: problems.append(error))
         page.on("console", note_violation)
@@ -108,12 +131,16 @@ def button(page, name):
     return page.get_by_role("button", name=name, exact=True)
 
 
-def submit_dialog(page, name, fields, within):
+def open_dialog(page, name, fields, within=None):
     button(within or page, name).click()
     dialog = page.get_by_role("dialog")
     for label, value in dict(fields).items():
         dialog.get_by_label(label).fill(value)
-    button(dialog, name).click()
+    return dialog
+
+
+def submit_dialog(page, name, fields, within):
+    button(open_dialog(page, name, fields, within), name).click()
 
 
 def confirm(page, name, fields=(), *, within=None):

@@ -16,6 +16,7 @@ from .conftest import (
     confirm,
     heading_says,
     new_key,
+    open_dialog,
     region,
     returns,
     row,
@@ -64,7 +65,7 @@ def test_launch_from_the_form_and_rerun_from_json(page):
     expect(page.get_by_role("textbox", name="Inputs")).to_have_value(re.compile('"seed": null'))
     button(page, "Edit as form").click()
     button(page, "Start run").click()
-    expect(page.get_by_role("alert")).to_have_text("Enter a value for: seed.")
+    expect(page.get_by_role("alert")).to_have_text("Enter a value for seed.")
     page.get_by_label("rate", exact=True).press_sequentially("0.05")
     page.get_by_label("seed").fill("1.5")
     button(page, "Start run").click()
@@ -148,19 +149,22 @@ def test_backfill_a_trigger_and_stop_a_backfill(page, shop):
     shop.flyte("deploy", "--domain", "staging", "nightly.py", "env", cwd=PROGRAMS)
     page.goto(f"{PROJECT.replace(SCOPE['domain'], 'staging')}/triggers/nightly.load/daily")
     newest = region(page, "Backfills").locator("tbody tr").first
-    confirm(page, "Start backfill", {"First day": "2020-12-29", "Last day": "2020-12-30"})
-    expect(newest).to_contain_text(re.compile("finished.*2 succeeded"))
-    button(page, "Start backfill").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Skip the times").check()
-    for label, value in {"First day": "2021-01-05", "Last day": "2021-01-04", "Runs at a time": "2"}.items():
-        dialog.get_by_label(label).fill(value)
-    button(dialog, "Start backfill").click()
+    open_dialog(page, "Backfill a range", {"First day": "2020-12-29", "Last day": "2020-12-30"})
+    button(dialog, "Start 2 runs").click()
+    expect(newest).to_contain_text(re.compile("finished.*2 succeeded"))
+    open_dialog(page, "Backfill a range", {"First day": "2021-01-05", "Last day": "2021-01-04", "Runs at a time": "2"})
     expect(dialog).to_contain_text("after its end")
     dialog.get_by_label("First day").fill("2020-12-30")
-    button(dialog, "Start backfill").click()
+    expect(dialog).to_contain_text("This starts 6 runs")
+    dialog.get_by_label("Skip the times").check()
+    button(dialog, "Start 5 runs").click()
     for progress in ("1 skipped", "1 succeeded", "2 running", "2 pending"):
         expect(newest).to_contain_text(progress)
+    open_dialog(page, "Backfill a range", {"First day": "2020-12-30", "Last day": "2021-01-04"})
+    expect(dialog).to_contain_text("one backfill at a time")
+    expect(button(dialog, "Start 6 runs")).to_be_disabled()
+    button(dialog, "Cancel").click()
     confirm(page, "Stop backfill")
     expect(newest).to_contain_text("4 cancelled")
 
@@ -168,10 +172,12 @@ def test_backfill_a_trigger_and_stop_a_backfill(page, shop):
 def test_a_viewer_is_offered_no_operation(page):
     """test_session.py has real roles, on a server without tasks and apps."""
     page.route("**/v1/session", lambda route: route.fulfill(json={"user": "guest", "roles": {"default": "viewer"}}))
-    operations = re.compile("Abort|Rerun|Recover|Yes|Launch|Run now|Stop|Split|Roll back|Change|Add key|Create|Delete")
+    operations = re.compile(
+        "Abort|Rerun|Recover|Yes|Launch|Run now|Stop|Split|Roll back|Change|Add key|Create|Delete|Backfill"
+    )
     for path, loaded in {
         "tasks/shop.audit": ("leap-day", "datetime"),
-        "triggers/shop.audit/leap-day": ("Overlap policy",),
+        "triggers/shop.audit/leap-day": ("Overlap policy", "Time zone"),
         "secrets": ("price-key",),
         "apps/web": ("Revisions",),
         "runs/bad-depth": ("Jump to first failure",),

@@ -8,7 +8,7 @@ import { Link } from "../ui/links";
 
 export function RunFacts({ run, root }: { run?: RunDetailsJson; root?: Action }) {
   const scope = useScope();
-  const { task, executedBy, triggerName, relation } = run?.action?.metadata ?? {};
+  const { task, executedBy, triggerName, relation, source } = run?.action?.metadata ?? {};
   const taskName = task?.id?.name ?? "";
   const origin = relation?.relatedTo?.name;
   const related = relation?.relationType === "RELATION_TYPE_RECOVER" ? "Recovers" : "Follows";
@@ -16,6 +16,7 @@ export function RunFacts({ run, root }: { run?: RunDetailsJson; root?: Action })
     <Facts
       facts={{
         Task: taskName && <Link href={pagePath(scope, "tasks", taskName)}>{taskName}</Link>,
+        "Scheduled for": source === "RUN_SOURCE_SCHEDULE_TRIGGER" && dateTime(run?.runSpec?.runStartTime),
         Created: dateTime(root?.start),
         Duration: <Elapsed start={root?.start} end={root?.end} />,
         "Started by": executedBy?.user?.id?.subject,

@@ -47,7 +47,7 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
           ],
           ["Trigger", (trigger) => <Link href={path(trigger)}>{trigger.name}</Link>],
           ["Task", ({ task }) => <Link href={pagePath(scope, "tasks", task)}>{task}</Link>],
-          ["Fires", ({ when }) => when],
+          ["Fires", ({ when }) => when, 140],
           ["Overlap", ({ overlap }) => overlap, 80],
           [
             "Next (local time)",

@@ -3,10 +3,11 @@ import { usePathParams } from "../lib/location";
 import { RunList } from "../runs/RunList";
 import { Page, Section } from "../ui/layout";
 import { Empty, Loaded } from "../ui/states";
-import { Backfills } from "./Backfills";
+import { BackfillTable } from "./BackfillTable";
 import { History } from "./History";
 import { IrregularTicks } from "./IrregularTicks";
 import { Overlap } from "./Overlap";
+import { Schedule } from "./Schedule";
 import { TriggerTable } from "./TriggerTable";
 
 /** All triggers, or one with its runs. */
@@ -19,8 +20,9 @@ export default function TriggersPage() {
       <Loaded query={query}>
         {(triggers) => <TriggerTable triggers={triggers.filter((each) => !name || each.name === name)} />}
       </Loaded>
+      {shown?.scheduled && <Schedule {...shown} />}
+      {shown && <BackfillTable {...shown} />}
       {shown && <Overlap {...shown} />}
-      {shown && !shown.on_artifact && <Backfills {...shown} />}
       {name && <IrregularTicks trigger={`${task}/${name}`} />}
       {shown && <History trigger={`${task}/${name}`} />}
       {name && (

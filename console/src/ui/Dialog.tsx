@@ -8,14 +8,21 @@ interface Opener {
   label: string;
   title: string;
   primary?: boolean;
+  disabled?: boolean;
 }
 
 /** A button that opens a dialog. Its content is mounted only while it is open. */
-export function Dialog({ label, title, primary, children }: Opener & { children: (close: () => void) => ReactNode }) {
+export function Dialog({
+  label,
+  title,
+  primary,
+  disabled,
+  children,
+}: Opener & { children: (close: () => void) => ReactNode }) {
   const [opened, { open, close }] = useDisclosure();
   return (
     <>
-      <Button variant={primary ? "filled" : "default"} onClick={open}>
+      <Button variant={primary ? "filled" : "default"} disabled={disabled} onClick={open}>
         {label}
       </Button>
       <Modal opened={opened} onClose={close} title={<b>{title}</b>} size="lg" closeOnClickOutside={false}>
@@ -28,6 +35,7 @@ export function Dialog({ label, title, primary, children }: Opener & { children:
 interface Operation {
   label: string;
   danger?: boolean;
+  disabled?: boolean;
   /** Receives the values of the named fields among the children. */
   perform: (fields: Partial<Record<string, string>>) => Promise<unknown>;
   children: ReactNode;
@@ -37,7 +45,7 @@ export function Confirm(props: Opener & Operation) {
   return <Dialog {...props}>{(close) => <ConfirmForm {...props} close={close} />}</Dialog>;
 }
 
-function ConfirmForm({ label, danger, perform, children, close }: Operation & { close: () => void }) {
+export function ConfirmForm({ label, danger, disabled, perform, children, close }: Operation & { close: () => void }) {
   // The fields may hold a secret, which must not stay in the cache.
   const operation = useMutation({ mutationFn: perform, onSuccess: close, gcTime: 0 });
   return (
@@ -54,7 +62,7 @@ function ConfirmForm({ label, danger, perform, children, close }: Operation & { 
           <Button variant="default" onClick={close}>
             Cancel
           </Button>
-          <Button type="submit" color={danger ? "red.9" : undefined} loading={operation.isPending}>
+          <Button type="submit" color={danger ? "red.9" : undefined} disabled={disabled} loading={operation.isPending}>
             {label}
           </Button>
         </Group>
