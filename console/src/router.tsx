@@ -58,6 +58,8 @@ export const router = createRouter({
   // The default would read an action named 1e5 as a number.
   parseSearch: (search) => Object.fromEntries(new URLSearchParams(search)),
   stringifySearch: queryString,
+  // The router would scroll to the top when a parameter changes. The shell does so when the path does.
+  scrollRestoration: () => false,
   defaultRemountDeps: ({ params }) => JSON.stringify(params),
   defaultErrorComponent: Broken,
   defaultNotFoundComponent: () => <Empty title="Page not found" />,

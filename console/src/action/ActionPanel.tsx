@@ -2,6 +2,7 @@ import "./action.css";
 import { Group, NativeSelect, Tabs, Title } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import type { ActionDetailsJson } from "flyteidl2/workflow/run_definition_pb";
+import { useEffect } from "react";
 import { flyte } from "../api/flyte";
 import { LIVE_MS } from "../api/queries";
 import { useMayRun } from "../api/session";
@@ -9,6 +10,7 @@ import { visible } from "../lib/format";
 import { useNamed, useUrlState } from "../lib/location";
 import { isTerminal, phaseOf } from "../lib/phases";
 import { ActionLog } from "../logs/ActionLog";
+import { revealAction } from "../run/useSelected";
 import { Abort } from "../runs/Abort";
 import { Loaded } from "../ui/states";
 import { Status } from "../ui/Status";
@@ -24,8 +26,12 @@ export function ActionPanel({ name }: { name: string }) {
     queryFn: async () => (await flyte.runs("getActionDetails", { actionId })).details ?? {},
     refetchInterval: ({ state }) => !state.data?.status?.endTime && LIVE_MS,
   });
+  const chosen = useUrlState()[0].i;
+  useEffect(() => {
+    if (chosen) revealAction();
+  }, [chosen]);
   return (
-    <section className="card pane" aria-label="Action">
+    <section id="action" className="card pane" aria-label="Action">
       <Loaded query={query}>{(action) => <Details name={name} action={action} />}</Loaded>
     </section>
   );

@@ -57,6 +57,8 @@ function SignalForm({ action }: { action: ActionDetailsJson }) {
           ["Yes", "No"].map((word) => (
             <Button
               key={word}
+              size="sm"
+              miw={88}
               variant={word === "Yes" ? "filled" : "default"}
               disabled={signal.isPending}
               onClick={() => signal.mutate(word)}

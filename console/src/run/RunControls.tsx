@@ -12,6 +12,7 @@ import { Abort } from "../runs/Abort";
 import { Confirm, Dialog } from "../ui/Dialog";
 import { firstFailure } from "./analysis";
 import type { Node, Tree } from "./tree";
+import { revealAction } from "./useSelected";
 
 const Launch = lazy(() => import("../launch/Launch"));
 
@@ -23,7 +24,10 @@ export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) 
   const [, update] = useUrlState();
   const failure = useMemo(() => firstFailure(tree), [tree]);
   const paused = useMemo(() => [...tree.nodes.values()].find((node) => node.action?.phase === "paused"), [tree]);
-  const jump = ({ id }: Node) => update({ i: id, attempt: "", tab: "", show: "", q: "", error: "" }, "push");
+  function jump({ id }: Node) {
+    update({ i: id, attempt: "", tab: "", show: "", q: "", error: "" }, "push");
+    revealAction(); // It may be selected already.
+  }
   const { phase } = tree.root;
   const mayRepeat = mayRun && run.action?.metadata?.source !== "RUN_SOURCE_TRACKED";
   return (

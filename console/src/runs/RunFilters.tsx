@@ -20,7 +20,7 @@ export function RunFilters() {
     <>
       <SearchBox
         label="Search runs"
-        placeholder="Run, task, user or label=value"
+        placeholder="Name, error or label=value"
         value={q}
         onChange={(text) => filter({ q: text })}
       />

@@ -1,10 +1,10 @@
 import { Checkbox, Group, Text } from "@mantine/core";
-import { useSet } from "@mantine/hooks";
+import { useMediaQuery, useSet } from "@mantine/hooks";
 import type { ReactNode } from "react";
 import type { Params } from "../api/http";
 import { useMayRun } from "../api/session";
 import type { Summary } from "../api/types";
-import { plural, visible } from "../lib/format";
+import { dateTime, plural, visible } from "../lib/format";
 import { pagePath, useScope, useUrlState } from "../lib/location";
 import { isTerminal } from "../lib/phases";
 import { DataTable, type Column } from "../ui/DataTable";
@@ -20,24 +20,55 @@ import { useRuns } from "./useRuns";
 
 const runPath = (run: Summary) => pagePath(run, "runs", run.run);
 
-const COLUMNS: Column<Summary>[] = [
-  ["Status", (run) => <Status state={run.paused ? "paused" : run.phase} />, 120],
-  [
-    "Run",
-    (run) => (
-      <>
-        <Link href={runPath(run)}>{run.run}</Link>
-        <Text size="xs" c="dimmed" maw={340} truncate title={run.note}>
-          {run.paused ? "waiting for a signal" : visible(run.note)}
-        </Text>
-      </>
-    ),
-  ],
-  ["Task", (run) => run.task && <Link href={pagePath(run, "tasks", run.task)}>{run.task}</Link>],
-  ["Created", (run) => <When at={run.created} />, 110],
-  ["Duration", (run) => <Elapsed start={run.created} end={run.ended} />, 90],
-  ["Started by", (run) => (run.trigger ? `trigger ${run.trigger}` : run.user)],
-];
+const status = (run: Summary) => <Status state={run.paused ? "paused" : run.phase} />;
+const task = (run: Summary) => run.task && <Link href={pagePath(run, "tasks", run.task)}>{run.task}</Link>;
+const scheduled = ({ scheduled }: Summary) => scheduled && <time dateTime={scheduled}>{dateTime(scheduled)}</time>;
+
+const name = (run: Summary) => (
+  <>
+    <div>
+      <Link href={runPath(run)}>{run.run}</Link>
+    </div>
+    <Text size="xs" c="dimmed" maw={340} lineClamp={1} title={run.note} style={{ overflowWrap: "anywhere" }}>
+      {run.paused ? "waiting for a signal" : visible(run.note)}
+    </Text>
+  </>
+);
+
+function wideColumns(runs: Summary[], allProjects: boolean): (Column<Summary> | false)[] {
+  return [
+    ["Status", status, 120],
+    ["Run", name],
+    ["Task", task],
+    runs.some((run) => run.scheduled) && ["Scheduled for", scheduled],
+    ["Created", (run) => <When at={run.created} />, 110],
+    ["Duration", (run) => <Elapsed start={run.created} end={run.ended} />, 90],
+    ["Started by", (run) => (run.trigger ? `trigger ${run.trigger}` : run.user)],
+    allProjects && ["Project", (run) => `${run.project}/${run.domain}`],
+  ];
+}
+
+function phoneColumns(_: Summary[], allProjects: boolean): Column<Summary>[] {
+  const run = (run: Summary) => (
+    <div style={{ overflowWrap: "anywhere" }}>
+      {name(run)}
+      <div className="dim">{visible(allProjects ? `${run.project}/${run.domain} · ${run.task}` : run.task)}</div>
+      {run.scheduled && <div className="dim">For {scheduled(run)}</div>}
+    </div>
+  );
+  const state = (run: Summary) => (
+    <>
+      {status(run)}
+      <div className="dim">
+        <When at={run.created} />
+      </div>
+    </>
+  );
+  return [
+    ["Run", run],
+    ["Status", state, 100],
+  ];
+}
 
 export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
   const { project } = useScope();
@@ -45,6 +76,8 @@ export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
   const token = usePageToken();
   const query = useRuns({ ...of, search: q, phase: show, hours, token, limit: PAGE_SIZE });
   const { selected, column } = useSelection(query.data?.runs ?? []);
+  const phone = useMediaQuery("(width < 48rem)", false, { getInitialValueInEffect: false });
+  const columns = phone ? phoneColumns : wideColumns;
   const label = `Abort ${plural(selected.length, "run")}`;
   return (
     <>
@@ -59,7 +92,7 @@ export function RunList({ of, empty }: { of?: Params; empty: ReactNode }) {
           <DataTable<Summary>
             rows={runs}
             rowKey={runPath}
-            columns={[column, ...COLUMNS, !project && ["Project", (run) => `${run.project}/${run.domain}`]]}
+            columns={[column, ...columns(runs, !project)]}
             empty={q || show || hours || token ? <Empty title="No runs match." /> : empty}
           />
         )}

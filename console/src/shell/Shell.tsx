@@ -1,7 +1,8 @@
 import "./shell.css";
-import { Button, useComputedColorScheme, useMantineColorScheme } from "@mantine/core";
-import { Outlet } from "@tanstack/react-router";
+import { Burger, Button, useComputedColorScheme, useMantineColorScheme } from "@mantine/core";
+import { Outlet, useLocation } from "@tanstack/react-router";
 import { LogOut, Moon, Sun } from "lucide-react";
+import { useLayoutEffect, useState } from "react";
 import { useSession } from "../api/session";
 import { SharedPauses } from "../pauses/PauseNotices";
 import { Link } from "../ui/links";
@@ -11,9 +12,15 @@ import { Navigation } from "./Navigation";
 
 export function Shell() {
   const user = useSession()?.user;
+  const [menu, setMenu] = useState(false);
+  const { pathname } = useLocation();
+  useLayoutEffect(() => {
+    setMenu(false);
+    scrollTo(0, 0);
+  }, [pathname]);
   return (
     <div className="shell">
-      <header className="sidebar">
+      <header className="sidebar" data-menu={menu}>
         <a className="skip" href="#main">
           Skip to the content
         </a>
@@ -21,6 +28,14 @@ export function Shell() {
           <img src="/favicon.ico" alt="" width={28} height={28} />
           Wingbeat
         </Link>
+        <Burger
+          className="menu"
+          size="sm"
+          aria-label="Menu"
+          aria-expanded={menu}
+          opened={menu}
+          onClick={() => setMenu(!menu)}
+        />
         <Navigation />
         {user && (
           <form className="account" method="post" action="/logout">

@@ -12,14 +12,18 @@ const earlier = new Map<string, string>();
 export function Pager({ next }: { next?: string }) {
   const [, update] = useUrlState();
   const token = usePageToken();
+  function show(from?: string) {
+    update({ from }, "push");
+    scrollTo(0, 0);
+  }
   const forward = () => {
     if (next && next !== token) earlier.set(next, token);
-    update({ from: next }, "push");
+    show(next);
   };
   return (
     !!(next || token) && (
       <Group justify="end" gap="xs">
-        <Button variant="default" disabled={!token} onClick={() => update({ from: earlier.get(token) }, "push")}>
+        <Button variant="default" disabled={!token} onClick={() => show(earlier.get(token))}>
           {token && !earlier.has(token) ? "First" : "Previous"}
         </Button>
         <Button variant="default" disabled={!next} onClick={forward}>
