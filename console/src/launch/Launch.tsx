@@ -7,7 +7,7 @@ import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
 import { useId, useState } from "react";
 import { ONCE } from "../api/queries";
 import { Failure, Loaded } from "../ui/states";
-import { inputsOf, loadDraft, type Draft } from "./draft";
+import { inputsOf, InvalidInputs, loadDraft, type Draft } from "./draft";
 import { UPLOADS } from "./FileField";
 import { parseInputs } from "./numbers";
 import { useCreateRun } from "./requests";
@@ -55,6 +55,8 @@ function LaunchForm({ draft }: { draft: Draft }) {
     onError: setError,
   });
 
+  const atFields = json === undefined && error instanceof InvalidInputs ? error : undefined;
+
   function switchEditor() {
     try {
       setValues(current());
@@ -76,7 +78,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
       <Stack gap="sm">
         {!draft.variables.length && <span className="dim">This task takes no inputs.</span>}
         {json === undefined ? (
-          <SchemaForm inputs={draft.inputs} values={values} onChange={setValues} />
+          <SchemaForm inputs={draft.inputs} values={values} problems={atFields} onChange={setValues} />
         ) : (
           <Textarea
             label="Inputs"
@@ -92,7 +94,7 @@ function LaunchForm({ draft }: { draft: Draft }) {
         <TextInput label="Run name" placeholder="Generated if empty" value={name} onChange={setName} />
         <Checkbox label="Overwrite cached outputs" checked={overwriteCache} onChange={setOverwriteCache} />
         <Stack className="launch-footer" gap="sm">
-          <Failure error={error} />
+          {!atFields && <Failure error={error} />}
           <Group justify="space-between">
             <Button variant="default" disabled={uploading} onClick={switchEditor}>
               {json === undefined ? "Edit as JSON" : "Edit as form"}

@@ -4,6 +4,7 @@ import { ActionIcon, Button, Group, Input, NativeSelect, Stack, TextInput } from
 import { Trash2 } from "lucide-react";
 import { useEffect, useRef, useState, type ComponentType, type ReactNode } from "react";
 import { visible } from "../lib/format";
+import type { InvalidInputs } from "./draft";
 import {
   ChoiceField,
   FlagField,
@@ -17,12 +18,14 @@ import {
 import {
   blank,
   declaredDefault,
+  fieldsOf,
   fits,
   isObject,
   itemOf,
   kindOf,
   memberOf,
   own,
+  same,
   sorted,
   startingValue,
   variantsOf,
@@ -47,20 +50,37 @@ const FIELDS: Record<ReturnType<typeof kindOf>, ComponentType<FieldProps>> = {
 interface Props {
   inputs: [name: string, schema: Schema][];
   values: JsonObject;
+  /** Each is shown until its input differs from the value that was refused. */
+  problems?: InvalidInputs;
   onChange: (change: (values: JsonObject) => JsonObject) => void;
 }
 
-export function SchemaForm({ inputs, values, onChange }: Props) {
-  return inputs.map(([name, schema]) => (
-    <Field
-      key={name}
-      id={`input_${name}`}
-      name={name}
-      schema={schema}
-      value={own(values, name) ?? null}
-      onChange={(value) => onChange((current) => ({ ...current, [name]: value }))}
-    />
-  ));
+export function SchemaForm({ inputs, values, problems, onChange }: Props) {
+  useEffect(() => {
+    const first = document.querySelector(".launch-input[data-invalid=true]");
+    first?.querySelector<HTMLElement>("input, textarea, select, button")?.focus({ preventScroll: true });
+    first?.querySelector("[role=alert]")?.scrollIntoView({ block: "center" });
+  }, [problems]);
+  return inputs.map(([name, schema]) => {
+    const value = own(values, name) ?? null;
+    const problem = problems && same(value, own(problems.values, name) ?? null) && problems.byInput.get(name);
+    return (
+      <div key={name} className="launch-input" data-invalid={!!problem}>
+        <Field
+          id={`input_${name}`}
+          name={name}
+          schema={schema}
+          value={value}
+          onChange={(changed) => onChange((current) => ({ ...current, [name]: changed }))}
+        />
+        {problem && (
+          <Input.Error role="alert" mt={6}>
+            {visible(problem)}
+          </Input.Error>
+        )}
+      </div>
+    );
+  });
 }
 
 function Field({ onChange, ...props }: FieldProps) {
@@ -91,7 +111,7 @@ function ObjectField(props: FieldProps) {
   const object = isObject(props.value) ? props.value : {};
   return (
     <Nested field={props}>
-      {sorted(schema.properties).map(([name, member]) => {
+      {fieldsOf(schema).map(([name, member]) => {
         const field = {
           id: `${id}_${name}`,
           name,

@@ -4,6 +4,8 @@ import type { InputsJson } from "flyteidl2/task/common_pb";
 import type { TaskSpecJson } from "flyteidl2/task/task_definition_pb";
 import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
 import { flyte } from "../api/flyte";
+import { Unreachable } from "../api/http";
+import { inSignatureOrder } from "../lib/signature";
 import { typeName } from "../lib/typeName";
 import { blank, fits, own, same, type Schema } from "./schema";
 
@@ -17,6 +19,16 @@ export interface Draft {
   /** The inputs that have a value already, in the request or as the task's default. */
   given: JsonObject;
   initial: JsonObject;
+}
+
+/** What is wrong with `values`. */
+export class InvalidInputs extends Error {
+  constructor(
+    readonly byInput: Map<string, string>,
+    readonly values: JsonObject,
+  ) {
+    super([...byInput.values()].join("\n"));
+  }
 }
 
 /** An editor is empty, and the type has no empty value. */
@@ -35,7 +47,8 @@ export async function loadDraft(taskSpec: TaskSpecJson, request: CreateRunReques
   const inputs: Draft["inputs"] = [];
   const given: JsonObject = {};
   const blanks: JsonObject = {};
-  for (const { key = "", value: variable } of variables) {
+  const names = request.inputs?.literals?.map(({ name }) => name);
+  for (const { key = "", value: variable } of inSignatureOrder(taskSpec, names)) {
     const { default: value, ...field } = form.properties[key] ?? {};
     const required = value === undefined && form.required.includes(key) && field.type !== "boolean";
     const about = [typeName(variable?.type) + (required ? ", required" : ""), field.description];
@@ -48,6 +61,25 @@ export async function loadDraft(taskSpec: TaskSpecJson, request: CreateRunReques
   return { request, variables, inputs, given, initial: { ...blanks, ...given } };
 }
 
+/** One request for each input, so that each refusal can be shown at its field. */
+async function toLiterals(variables: VariableEntryJson[], values: JsonObject) {
+  const problems = new Map<string, string>();
+  const converted = await Promise.all(
+    variables.map(async ({ key = "", value }) => {
+      const request = { variables: { variables: [{ key, value }] }, values: { [key]: own(values, key) ?? null } };
+      try {
+        return (await flyte.translator("jsonValuesToLiterals", request)).literals ?? [];
+      } catch (error) {
+        if (error instanceof Unreachable) throw error;
+        problems.set(key, (error as Error).message);
+        return [];
+      }
+    }),
+  );
+  if (problems.size) throw new InvalidInputs(problems, values);
+  return converted.flat();
+}
+
 /** Only edited inputs are converted from JSON. The others keep their literals, and with them their cache keys. */
 export async function inputsOf({ request, variables, inputs, given }: Draft, values: JsonObject): Promise<InputsJson> {
   const unknown = Object.keys(values).find((name) => !variables.some(({ key }) => key === name));
@@ -56,11 +88,9 @@ export async function inputsOf({ request, variables, inputs, given }: Draft, val
   const missing = inputs
     .filter(([name, schema]) => edited.some(({ key }) => key === name) && isMissing(schema, own(values, name) ?? null))
     .map(([name]) => name);
-  if (missing.length) throw new Error(`Enter a value for: ${missing.join(", ")}.`);
-  const { literals = [] } = await flyte.translator("jsonValuesToLiterals", {
-    variables: { variables: edited },
-    values,
-  });
+  if (missing.length)
+    throw new InvalidInputs(new Map(missing.map((name) => [name, `Enter a value for ${name}.`])), values);
+  const literals = await toLiterals(edited, values);
   const byName = new Map([...(request.inputs?.literals ?? []), ...literals].map((each) => [each.name, each]));
   return {
     literals: [...byName.values()],

@@ -35,6 +35,12 @@ const sortKeys = (_: string, value: unknown) => (isObject(value) ? Object.fromEn
 export const sorted = <T>(object: Record<string, T> = {}) =>
   Object.entries(object).sort(([a], [b]) => (a < b ? -1 : 1));
 
+/** Of the declared order, only that of the required fields is left. */
+export function fieldsOf({ properties, required = [] }: Schema) {
+  const rank = (name: string) => (required.includes(name) ? required.indexOf(name) : required.length);
+  return sorted(properties).sort(([a], [b]) => rank(a) - rank(b));
+}
+
 export const own = <T>(object: Record<string, T> = {}, name: string) =>
   Object.hasOwn(object, name) ? object[name] : undefined;
 
