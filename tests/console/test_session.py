@@ -51,6 +51,14 @@ def test_controls_follow_the_role(page, team):
     audit(page, "login")
 
 
+def test_a_viewer_who_opens_the_users_page_stays_in_the_console(page, team):
+    open_run(page, team, "users", "viewer")
+    page.goto("/v2/users")
+    expect(page.get_by_text("needs the admin role in all projects")).to_be_visible()
+    expect(page.get_by_role("navigation", name="Sections")).to_contain_text("Runs")
+    expect(button(page, "Add user")).to_have_count(0)
+
+
 def test_writes_need_the_consoles_origin(page, team):
     user = open_run(page, team, "origin", "runner")
     for path in ("/flyteidl2.workflow.RunService/AbortRun", "/wingbeat/apps/stop"):

@@ -6,6 +6,8 @@ export class Unreachable extends Error {
 
 export class NotFound extends Error {}
 
+export class AlreadyExists extends Error {}
+
 export function queryString(params: Params): string {
   const pairs = Object.entries(params).filter(([, value]) => value !== undefined && value !== "");
   return pairs.length ? `?${new URLSearchParams(pairs.map(([key, value]) => [key, String(value)])).toString()}` : "";
@@ -20,7 +22,8 @@ export async function request(url: string, init?: RequestInit): Promise<Response
   if (response.status === 401) location.assign(`/login${queryString({ next: location.pathname + location.search })}`);
   if (response.status === 502 || response.status === 504) throw new Unreachable();
   if (!response.headers.get("content-type")?.includes("json")) throw new Error(await response.text());
-  const body = (await response.json()) as { message?: string; error?: string };
+  const body = (await response.json()) as { code?: string; message?: string; error?: string };
+  if (body.code === "already_exists") throw new AlreadyExists(body.message);
   throw new (response.status === 404 ? NotFound : Error)(body.message ?? body.error);
 }
 

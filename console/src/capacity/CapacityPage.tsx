@@ -2,7 +2,7 @@ import { useResource } from "../api/queries";
 import { useMayAdminister } from "../api/session";
 import type { Capacity, Holder } from "../api/types";
 import { bytes, plural } from "../lib/format";
-import { actionPath, pagePath } from "../lib/location";
+import { actionPath, pagePath, useScope } from "../lib/location";
 import { PauseButton } from "../pauses/PauseButton";
 import { PausedRuns } from "../pauses/PausedRuns";
 import { findPause, usePauses } from "../pauses/pauses";
@@ -16,17 +16,25 @@ import { BudgetMeters } from "./BudgetMeters";
 
 export default function CapacityPage() {
   const query = useResource("capacity", {}, { refetchInterval: 5000 });
+  const { project } = useScope();
   const pauses = usePauses();
   const admin = useMayAdminister()("*");
   return (
     <Page title="Capacity" actions={admin && <PauseButton target={{}} suffix=" server" />}>
       <Loaded query={query}>
-        {({ budget, holders = [], queues, waiting, paused, running }) => (
+        {({ budget, quota, holders = [], queues, waiting, paused, running }) => (
           <>
             {budget && (
               <div className="card padded columns">
                 <BudgetMeters {...budget} />
               </div>
+            )}
+            {quota && (
+              <Section title={`Quota of project ${project}`} actions={<span className="dim">In all domains</span>}>
+                <div className="card padded columns">
+                  <BudgetMeters {...quota} />
+                </div>
+              </Section>
             )}
             {holders.length > 0 && <Holders holders={holders} />}
             <Section title="Queues">
@@ -35,7 +43,9 @@ export default function CapacityPage() {
                 empty={<Empty title="No queues are defined. Add them with the server's queues setting." />}
                 columns={[
                   ["Queue", ({ name }) => name],
-                  ["Concurrency limit", ({ limit }) => limit || "None"],
+                  ["Action limit", ({ limit }) => limit || "None"],
+                  ["Run limit", ({ run_limit }) => run_limit || "None"],
+                  ["Overlap policy", ({ overlap }) => overlap],
                   ["Priority", ({ priority }) => priority],
                   ["Unfinished actions of this project", ({ actions }) => actions.toLocaleString()],
                   [

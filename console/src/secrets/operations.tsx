@@ -2,6 +2,7 @@ import { Group, NativeSelect, Text, TextInput } from "@mantine/core";
 import type { SecretJson, SecretSpecJson } from "flyteidl2/secret/definition_pb";
 import { useState } from "react";
 import { flyte } from "../api/flyte";
+import { AlreadyExists } from "../api/http";
 import { useMayAdminister } from "../api/session";
 import { useScope } from "../lib/location";
 import { Confirm } from "../ui/Dialog";
@@ -50,15 +51,17 @@ export function CreateSecret() {
   const everywhere = useMayAdminister()("*");
   const scopes = new Map<string, object>([[`${project}/${domain}`, { project, domain }]]);
   if (everywhere) scopes.set(`All projects in ${domain}`, { domain }).set("All projects and domains", {});
+  async function create({ name = "", scope = "", ...fields }: Partial<Record<string, string>>) {
+    try {
+      await flyte.secrets("createSecret", { id: { ...scopes.get(scope), name }, secretSpec: await specOf(fields) });
+    } catch (error) {
+      if (!(error instanceof AlreadyExists)) throw error;
+      const message = `This scope already has a secret "${name}". To change its value, press Replace in its row.`;
+      throw new Error(message, { cause: error });
+    }
+  }
   return (
-    <Confirm
-      primary
-      label="Create secret"
-      title="Create a secret"
-      perform={async ({ name, scope = "", ...fields }) =>
-        flyte.secrets("createSecret", { id: { ...scopes.get(scope), name }, secretSpec: await specOf(fields) })
-      }
-    >
+    <Confirm primary label="Create secret" title="Create a secret" perform={create}>
       <TextInput name="name" label="Name" required autoComplete="off" data-autofocus />
       <NativeSelect name="scope" size="sm" label="Scope" data={[...scopes.keys()]} />
       <ValueFields />

@@ -14,7 +14,11 @@ interface Props<T> {
   dense?: boolean;
 }
 
-const shown = (content: ReactNode) => (typeof content === "string" ? visible(content) : content);
+/** A table is as wide as its longest words, unless they may break. */
+function shown(content: ReactNode) {
+  if (typeof content !== "string") return content;
+  return /\S{40}/.test(content) ? <div className="long-words">{visible(content)}</div> : visible(content);
+}
 
 export function DataTable<T>({ rows, columns, rowKey, empty, maxHeight, dense }: Props<T>) {
   if (!rows.length && empty) return empty;

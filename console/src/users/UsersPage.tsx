@@ -1,7 +1,7 @@
 import { Group, Stack, Text } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
-import { useSession } from "../api/session";
+import { useMayAdminister, useSession } from "../api/session";
 import type { Offboarded, User } from "../api/types";
 import { contains, dateTime, visible } from "../lib/format";
 import { useUrlState } from "../lib/location";
@@ -18,12 +18,12 @@ const isExternal = (name: string) => name.includes(":");
 
 export default function UsersPage() {
   const session = useSession();
-  if (session?.user) return <Users />;
-  return (
-    <Page title="Users">
-      {session ? <Empty title="This server has no users, because it was started without --auth." /> : <Loading />}
-    </Page>
-  );
+  const admin = useMayAdminister()("*");
+  if (session?.user && admin) return <Users />;
+  const reason = session?.user
+    ? "Managing users needs the admin role in all projects. Ask an admin to change a role or a key."
+    : "This server has no users, because it was started without --auth.";
+  return <Page title="Users">{session ? <Empty title={reason} /> : <Loading />}</Page>;
 }
 
 function Users() {
