@@ -64,6 +64,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(firefox, fl
     firefox.click(day("03-13"), holding="Shift")
     firefox.click(day("03-12"))
     firefox.press("ArrowUp", "ArrowRight", "Space")
+    firefox.wait("[aria-label='Scheduled time']", "Feb 13, 2021")
     firefox.click("button", "Backfill 3 times")
     firefox.fill("[name=concurrency]", "3")
     firefox.wait("[role=dialog]", "This starts 3 runs")

@@ -87,6 +87,7 @@ export function TimeGrid({ grid, current, onCurrent, selected, onSelect }: Props
   function press(due: string, shift: boolean) {
     if (!shift || !anchor.current) anchor.current = { due, adds: !selected.has(due) };
     extend(due);
+    onCurrent(due);
   }
 
   function onKeyDown(event: KeyboardEvent<HTMLElement>) {
