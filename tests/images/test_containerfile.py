@@ -41,6 +41,17 @@ def test_an_image_begins_with_its_base_and_keeps_the_sdk_beside_its_packages():
     assert any("--prerelease allow -- tabulate flyte==2.12.1" in line for line in lines)
 
 
+def test_packages_go_into_the_python_that_an_earlier_layer_has_selected():
+    lines = rendered(
+        layer(env=pb.Env(env_variables={"UV_PYTHON": "/opt/conda/bin/python"})),
+        layer(pip_packages=pb.PipPackages(packages=["tabulate"])),
+        layer(uv_project=pb.UVProject(pyproject=".")),
+    )
+    later = lines[lines.index('ENV UV_PYTHON="/opt/conda/bin/python"') :]
+    assert "uv pip install" in later[1] and "uv sync" in later[2]
+    assert not any("/opt/venv" in line for line in later)
+
+
 def test_no_text_of_an_image_becomes_an_instruction():
     lines = rendered(
         layer(commands=pb.Commands(cmd=["true\nFROM other"])),

@@ -24,7 +24,7 @@ from wingbeat.images.limits import DEFAULTS, Limits, size_text
 from wingbeat.images.pythons import Python, choose, installation
 from wingbeat.images.recipe import AnyLayer, Commands, Recipe, base_digest, digest_of, layer_digest
 from wingbeat.images.running import Log
-from wingbeat.images.site import Site, size_problem
+from wingbeat.images.site import Site, sdk_version, size_problem
 from wingbeat.images.steps import Steps
 from wingbeat.images.store import READY, SETTLED, Environment, EnvironmentStore, Stage
 from wingbeat.images.tools import Tools
@@ -191,7 +191,7 @@ class Builder:
             # Intermediate environments get theirs if they are ever used.
             if node is nodes[-1] and (missing := bytecode.link_stored(site.directory, files)):
                 self._log.say(f"{len(missing):,} modules will be compiled in the background")
-            environment = self._commit(stage, site, node, parent, python, size)
+            environment = self._commit(stage, site, node, parent, size)
             self._log.say(f"environment {node.digest[:12]} is ready ({time.monotonic() - begin:.1f} s)")
             return environment
 
@@ -209,7 +209,7 @@ class Builder:
         heading = f"step {index + 1} of {len(nodes)}: environment {nodes[index].digest[:12]}"
         if index == 0:
             self._log.say(heading)
-            site = Site(directory=stage.directory, sdk=recipe.sdk)
+            site = Site(directory=stage.directory, sdk=recipe.sdk, python_version=python.version)
             steps.make_base(site, python.path)
             return site, "", set()
         before = nodes[index - 1].digest
@@ -225,6 +225,8 @@ class Builder:
         site = Site(
             directory=stage.directory,
             sdk=parent.sdk_version or recipe.sdk,
+            python_version=parent.python_version,
+            conda_prefix=parent.conda_prefix,
             variables=dict(parent.variables),
             workdir=parent.workdir,
             titles=parent.layers,
@@ -256,7 +258,7 @@ class Builder:
         self._log.say(f"  {size_text(added)} of them were new")
         return added + found.folder_size
 
-    def _commit(self, stage: Stage, site: Site, node: Node, parent: str, python: Python, size: int) -> Environment:
+    def _commit(self, stage: Stage, site: Site, node: Node, parent: str, size: int) -> Environment:
         tree = site.tree
         if tree.is_dir() and not any(tree.iterdir()):
             tree.rmdir()
@@ -264,10 +266,11 @@ class Builder:
             digest=node.digest,
             parent=parent,
             interpreter=str(site.python),
-            python_version=python.version,
+            python_version=site.python_version,
             sdk_version=sdk_version(site.directory) or site.sdk,
             variables=site.variables,
             workdir=site.workdir,
+            conda_prefix=site.conda_prefix,
             has_tree=tree.is_dir(),
             layers=site.titles,
             size=size,
@@ -278,13 +281,6 @@ class Builder:
         )
         stage.commit(environment, read_only=not self._isolation)
         return environment
-
-
-def sdk_version(directory: Path) -> str:
-    """The version of flyte in an environment; empty where there is none."""
-    for path in directory.glob("lib/python3*/site-packages/flyte-*.dist-info"):
-        return path.name.removeprefix("flyte-").removesuffix(".dist-info")
-    return ""
 
 
 def clone_tree(source: Path, target: Path, *, copy: bool) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from wingbeat.images.tools import NEXT, NO_ROOM, Tools, code_text, tail
 from wingbeat.images.variables import HOMES, expand
 from wingbeat.images.wrapper import run_wrapped
 from wingbeat.machine.launch import variables
+from wingbeat.sdk.removal import remove_tree
 
 _PIP = re.compile(r"(?<!uv )\bpip3? install")
 _NO_PIP = "\n(The environment has no pip unless the image adds it. Use `uv pip install`.)"
@@ -52,12 +54,16 @@ class CommandRunner:
         folder = site.workdir or HOME
         inside_tree(site.tree, folder).mkdir(parents=True, exist_ok=True)
         inside_tree(site.tree, HOME).mkdir(parents=True, exist_ok=True)
-        environ = self._of_commands(site, layer)
-        for command in layer.commands:
-            self._tools.log.say(f"$ {command}")
-            self._command(site, layer, command, folder, environ)
+        # In the image's home, pixi's cache would be copied for every attempt. It cannot be turned off.
+        cache = Path(tempfile.mkdtemp(prefix="wingbeat-cache-"))
+        try:
+            for command in layer.commands:
+                self._tools.log.say(f"$ {command}")
+                self._command(site, layer, command, folder, cache)
+        finally:
+            remove_tree(cache)
 
-    def _command(self, site: Site, layer: Commands, command: str, folder: str, environ: dict[str, str]) -> None:
+    def _command(self, site: Site, layer: Commands, command: str, folder: str, cache: Path) -> None:
         tools = self._tools
         # `pipefail` is no part of sh: what the SDK's Dockerfile does with RUN is /bin/sh -c too.
         ended = run_wrapped(
@@ -65,9 +71,10 @@ class CommandRunner:
             site=site,
             root=site.tree,
             folder=folder,
-            env=environ,
+            env={"PIXI_CACHE_DIR": str(cache), **self._of_commands(site, layer)},
             isolation=tools.isolation,
             visible=[path for path in self._visible if not os.path.lexists(f"{site.tree}{path}")],
+            writable=[cache],
             programs=[Path(find_uv_bin())],
             hidden=self._hidden,
             secret_files=[(each.file, tools.value(each.handed_in, each.key)) for each in layer.secrets if each.file],

@@ -116,7 +116,7 @@ def _step(
         case UvProject():
             source = layer.source or layer.folder
             project = posixpath.normpath(posixpath.join(_PROJECT, posixpath.relpath(layer.folder, source)))
-            sync = ["uv", "sync", "--active", "--inexact", "--no-editable", "--python", _PYTHON]
+            sync = ["uv", "sync", "--active", "--inexact", "--no-editable"]
             sync += [*(["--locked"] if layer.lock else []), *layer.options.arguments()]
             lock = [shlex.join(["cp", at[layer.lock], "uv.lock"])] if layer.lock else []
             return run(*_copied(at[source], project), *lock, shlex.join(sync), f"rm -rf {_PROJECT}")
@@ -151,7 +151,8 @@ def _run(command: str, layer: AnyLayer | None = None, *, files: bool = False, ba
 
 
 def _install(options: Sequence[str], packages: Sequence[str]) -> str:
-    return shlex.join(["uv", "pip", "install", "--python", _PYTHON, *options, *(["--", *packages] if packages else [])])
+    """Into the Python that UV_PYTHON names, which a pixi layer changes."""
+    return shlex.join(["uv", "pip", "install", *options, *(["--", *packages] if packages else [])])
 
 
 def _with_sdk(packages: Sequence[str], sdk: str) -> list[str]:

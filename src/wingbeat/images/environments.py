@@ -337,6 +337,8 @@ def place_of(environment: Environment, image: str, home: str = "", *, has_image_
     launch: dict[str, Any] = {}
     if environment.has_tree:
         files, view = files_and_view(tree, environment.workdir)
+        if environment.conda_prefix:
+            view += ((venv, environment.conda_prefix),)
         launch = {"files": files, "view": view, "caches": cache_folders(homes, home)}
         # For where no view can be had.
         variables["WINGBEAT_IMAGE_ROOT"] = str(tree)

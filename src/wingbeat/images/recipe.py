@@ -219,6 +219,15 @@ class CopyConfig(Layer, frozen=True, kw_only=True, tag="copy_config"):
 class Env(Layer, frozen=True, kw_only=True, tag="env"):
     variables: tuple[tuple[str, str], ...]
 
+    @property
+    def interpreter(self) -> str:
+        """The Python that it selects for later layers, if any."""
+        return dict(self.variables).get("UV_PYTHON", "")
+
+    @property
+    def installs(self) -> bool:
+        return bool(self.interpreter)
+
     def title(self) -> str:
         return "variables " + _few([name for name, _ in self.variables])
 

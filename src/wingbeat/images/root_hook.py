@@ -25,5 +25,5 @@ def _mount_read_only(folder: bytes) -> None:
 
 if __name__ == "_wingbeat_read_only" and sys.platform == "linux":
     _environments = __file__.rsplit("/", 5)[0]  # envs/<digest>/lib/python3.x/site-packages/<this file>
-    if os.access(_environments, os.W_OK):
+    if os.access(__file__, os.W_OK):
         _mount_read_only(os.fsencode(_environments))

@@ -108,12 +108,13 @@ def arguments(
     writable: Sequence[Path] = (),
     programs: Sequence[Path] = (),
     override: bool = False,
+    conda_prefix: str = "",
 ) -> list[str]:
     """Of bwrap, up to the command. `visible` are read-only where they lie (the Python that the environment is made
     of), `hidden` are empty (the data folder, where an entry would show it), `folder` is the working folder. `secrets`
     are files below /etc: path and the descriptor that holds the value; `etc` is what else is there. `root` tells
     whether root runs it. `writable` are further folders that it may change. With `override`, it may edit
-    write-protected files. `programs` appear in `PROGRAMS`."""
+    write-protected files. `programs` appear in `PROGRAMS`, and the environment also at `conda_prefix`."""
     options = ["--new-session", "--as-pid-1", "--chdir", folder]  # As process 1, it takes all others with it.
     if root:
         options += ["--cap-drop", "ALL", *(word for name in _CAPABILITIES for word in ("--cap-add", f"CAP_{name}"))]
@@ -134,9 +135,10 @@ def arguments(
         bound = Entry("bind" if path in writable else "ro-bind", path, path)
         mounts.append(Entry("tmpfs", path) if path in hidden else bound)
     # At its own path too: that is what its scripts and links say.
-    mounts += [Entry("bind", path, environment) for path in (environment, VENV)]
+    places = [path for path in (str(environment), VENV, conda_prefix) if path]
+    mounts += [Entry("bind", path, environment) for path in places]
     # What is ready, and which files there are, is not for a command to say.
-    mounts += [Entry("tmpfs", f"{path}/tree") for path in (environment, VENV)]
+    mounts += [Entry("tmpfs", f"{path}/tree") for path in places]
     mounts += [Entry("file", file, str(descriptor)) for file, descriptor in secrets]
     return bubblewrap.command(mounts, *options, unshare="pid ipc uts", program="bwrap")
 

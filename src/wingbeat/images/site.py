@@ -22,6 +22,9 @@ class Site(msgspec.Struct, kw_only=True):
 
     directory: Path
     sdk: str
+    python_version: str = ""
+    conda_prefix: str = ""
+    """See `Environment.conda_prefix`."""
     variables: dict[str, str] = {}
     workdir: str = ""
     titles: tuple[str, ...] = ()
@@ -55,6 +58,13 @@ def inside_tree(tree: Path, path: str) -> Path:
         if current.is_symlink():
             raise BadSpec(f"{path!r} passes through a symlink in the image")
     return current
+
+
+def sdk_version(directory: Path) -> str:
+    """The version of flyte in an environment; empty where there is none."""
+    for path in directory.glob("lib/python3*/site-packages/flyte-*.dist-info"):
+        return path.name.removeprefix("flyte-").removesuffix(".dist-info")
+    return ""
 
 
 def size_problem(size: int, limits: Limits) -> str:

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from wingbeat.images import conda
 from wingbeat.images.commands import CommandRunner
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BadSpec, BuildFailed
@@ -32,7 +33,7 @@ from wingbeat.images.recipe import (
     Workdir,
     names_flyte,
 )
-from wingbeat.images.site import Site, inside_tree
+from wingbeat.images.site import Site, inside_tree, sdk_version
 from wingbeat.images.tools import Tools
 from wingbeat.machine.launch.copying import copy_file, copy_tree
 from wingbeat.sdk.removal import remove_tree
@@ -80,6 +81,8 @@ class Steps:
             case Env():
                 # An image's own PATH and VIRTUAL_ENV are read when its tasks start.
                 site.variables = {**site.variables, **dict(layer.variables)}
+                if layer.interpreter and conda.adopt(site, layer.interpreter) and not sdk_version(site.directory):
+                    self._tools.uv(f"flyte {site.sdk}", self._install(site, []), layer, site)
             case Workdir():
                 site.workdir = site.place(layer.folder)
             case PackagesOf():

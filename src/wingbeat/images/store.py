@@ -66,6 +66,8 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     """Of `env` layers, in their order, not expanded."""
     workdir: str = ""
     """As the image says it; empty is none."""
+    conda_prefix: str = ""
+    """If it is a conda environment, the path in the image at which it was built."""
     has_tree: bool = False
     """`tree/` holds copied files, each below its absolute path in the image."""
     layers: tuple[str, ...] = ()

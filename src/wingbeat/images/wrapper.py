@@ -42,6 +42,7 @@ def run_wrapped(
     hidden = [x for x in (*hidden, *(isolation.hidden if isolation else ())) if _is_within(x, [*system, *visible])]
     mounted = [*visible, *writable, site.directory, Path(sandbox.VENV)]
     inside_tree(site.tree, "/")
+    inside_tree(root, site.conda_prefix)
     if isolation:
         # bubblewrap would follow the image's links when it creates mount points.
         for path in ("proc", "dev", "tmp", "run", *(name for name, link in entries if not link), *mounted):
@@ -66,6 +67,7 @@ def run_wrapped(
             root=os.getuid() == 0,
             programs=programs,
             override=bool(overlay),
+            conda_prefix=site.conda_prefix,
         )
         # Not as bubblewrap's own variables: PATH or LD_PRELOAD would run the image's code outside.
         settings = [word for name, value in env.items() for word in ("--setenv", name, value)]
