@@ -1,0 +1,5 @@
+defaults:
+  - schedule: daily
+  - _self_
+
+nests: 1

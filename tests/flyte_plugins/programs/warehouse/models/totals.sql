@@ -1,0 +1,1 @@
+select bird, sum(seen) as seen from {{ ref('sightings') }} group by bird

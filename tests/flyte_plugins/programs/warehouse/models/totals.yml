@@ -1,0 +1,5 @@
+models:
+  - name: totals
+    columns:
+      - name: bird
+        data_tests: [unique]
