@@ -80,6 +80,7 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(page, flows
     button(page, "Backfill 4 times").click()
     page.get_by_label("Runs at a time").fill("2")
     expect(page.get_by_role("dialog")).to_contain_text("This starts 4 runs")
+    expect(page.get_by_role("dialog")).to_contain_text("to Mar 13, 2021, 06:00:00 (Europe/Berlin)")
     picture(page, "backfill")
     button(page, "Start 4 runs").click()
     expect(region(page, "Backfills")).to_contain_text(re.compile("finished.*1 failed"))

@@ -16,10 +16,13 @@ export function bytes(size: number): string {
 export const plural = (count: number, noun: string) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
-const DATE_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
+const DATE_AND_TIME = { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" } as const;
+const DATE_TIME = new Intl.DateTimeFormat(undefined, DATE_AND_TIME);
 
 export const clock = (at: string | number) => CLOCK.format(new Date(at));
 export const dateTime = (at?: string | number | null) => (at ? DATE_TIME.format(new Date(at)) : "");
+export const dateTimeIn = (timeZone: string, at: string) =>
+  new Date(at).toLocaleString(undefined, { ...DATE_AND_TIME, timeZone });
 
 const UNITS = [
   ["d", 86_400_000],

@@ -3,7 +3,7 @@ import { useInputState } from "@mantine/hooks";
 import { useQuery } from "@tanstack/react-query";
 import { ONCE } from "../api/queries";
 import type { Backfill, Trigger } from "../api/types";
-import { dateTime, plural } from "../lib/format";
+import { dateTimeIn, plural } from "../lib/format";
 import { useScope } from "../lib/location";
 import { ConfirmForm } from "../ui/Dialog";
 import { Failure, Notice } from "../ui/states";
@@ -71,7 +71,7 @@ export function StartBackfill({ trigger, zone, times, close, onStart }: Props) {
         ) : (
           <Notice state={runs ? "running" : "queued"}>
             {plan
-              ? describe(plan)
+              ? describe(plan, zone)
               : complete
                 ? "Counting the runs…"
                 : "Choose the days, to see how many runs they have."}
@@ -82,10 +82,12 @@ export function StartBackfill({ trigger, zone, times, close, onStart }: Props) {
   );
 }
 
-function describe({ times, counts: { skipped } }: Backfill): string {
-  const due = times.filter(({ state }) => state === "pending").map(({ due }) => dateTime(due));
-  if (!due.length) return "All of these times have succeeded, so there is nothing to start.";
-  const span = due.length > 1 ? `times from ${due[0] ?? ""} to ${due.at(-1) ?? ""}` : due.join();
+/** In the trigger's time zone, like the grid. */
+function describe({ times, counts: { skipped } }: Backfill, zone: string): string {
+  const due = times.filter(({ state }) => state === "pending").map(({ due }) => due);
+  const [first, last] = [due[0], due.at(-1)].map((at) => at && dateTimeIn(zone, at));
+  if (!first || !last) return "All of these times have succeeded, so there is nothing to start.";
+  const span = due.length > 1 ? `times from ${first} to ${last}` : first;
   const left = skipped ? ` It skips ${plural(skipped, "time")} that succeeded.` : "";
-  return `This starts ${plural(due.length, "run")}, for ${span} (local time).${left}`;
+  return `This starts ${plural(due.length, "run")}, for ${span} (${zone}).${left}`;
 }
