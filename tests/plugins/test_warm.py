@@ -23,7 +23,7 @@ class Warm(WarmProcesses):
         super().__init__()
         self.socket = str(socket)
         self.woken = []
-        self._wake = self.woken.append
+        self._requeue = self.woken.append
 
     def _connect(self, pool, name):
         dial = partial(asyncio.open_unix_connection, self.socket)
@@ -77,7 +77,7 @@ async def test_an_action_that_ends_while_somebody_waits_for_it_wakes_nobody(warm
 async def test_an_action_that_takes_longer_wakes_its_engine_when_it_ends(warm):
     assert (await run(warm)).state == "running"
     told = asyncio.Event()
-    warm._wake = lambda id: (warm.woken.append(id), told.set())
+    warm._requeue = lambda id: (warm.woken.append(id), told.set())
     warm.finish.set()
     await asyncio.wait_for(told.wait(), 30)
     assert warm.woken == [ACTION]
