@@ -128,7 +128,7 @@ async def list_secrets(plane: Plane, request: ListRequest) -> Listed:
 
 
 async def list_apps(plane: Plane, request: ListRequest) -> Listed:
-    api = AppApi(plane.db, None, SimpleNamespace(last_observation=lambda _: Observation()), None, app_settings())
+    api = AppApi(plane.db, None, SimpleNamespace(seen=lambda _: Observation()), None, app_settings())
     page = await api.list(app_payload.ListRequest(request=request), None)
     return [(each.metadata.id.domain, each.metadata.id.name) for each in page.apps], page.token
 

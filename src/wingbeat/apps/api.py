@@ -76,7 +76,7 @@ class AppApi(AppService):  # type: ignore[misc]
         self._settings = settings
 
     def render(self, record: AppRecord) -> Any:
-        app = messages.app(record, self._reconciler.last_observation(record.id), self._settings)
+        app = messages.app(record, self._reconciler.seen(record.id), self._settings)
         take_grant(app.metadata.labels)
         return app
 

@@ -86,7 +86,7 @@ class Lifecycle:
             specs.check_name(app.name)
         await self._reconciler.check(made)
         if old is not None and old.deleting:
-            await self._reconciler.reconcile(app)
+            await self._reconciler.settle(app)
         user = caller_name(self._settings.user)
         await self._db.write(lambda c: self._deploy(c, wanted, made, user))
         return await self._reconciled(app)
@@ -252,7 +252,7 @@ class Lifecycle:
         running = records.select(c, "org = ? AND project = ? AND running = 1", (org, project))
         for record in running:
             self._set_running(c, record, False, user or self._settings.user)
-        return lambda: asyncio.gather(*(self._reconciler.reconcile(record.id) for record in running))
+        return lambda: asyncio.gather(*(self._reconciler.settle(record.id) for record in running))
 
     async def roll_back(self, app: AppId, to: int = 0) -> AppRecord:
         """A new revision that is like an old one: number `to`, or the last before the newest that has served. Raises
@@ -292,10 +292,10 @@ class Lifecycle:
             records.put(c, msgspec.structs.replace(old, deleting=True, running=False, updated_at=self._clock()))
 
         await self._db.write(job)
-        await self._reconciler.reconcile(app)
+        await self._reconciler.settle(app)
 
     async def _reconciled(self, app: AppId) -> AppRecord:
-        await self._reconciler.reconcile(app)
+        await self._reconciler.settle(app)
         return await self.get(app)
 
 

@@ -129,16 +129,16 @@ class AppReconciler:
         await self.ready()
         await self._backend.check(revision)
 
-    def last_observation(self, app: AppId) -> Observation:
+    def seen(self, app: AppId) -> Observation:
         """The app's status when it was last observed."""
         return self._observed.get(app, Observation())
 
-    async def observe(self, app: AppId) -> Observation:
+    async def look(self, app: AppId) -> Observation:
         """Fetch the app's status from the back end."""
         self._observed[app] = observed = await self._backend.observe(app)
         return observed
 
-    async def reconcile(self, app: AppId) -> None:
+    async def settle(self, app: AppId) -> None:
         """Apply the app's record to the back end, and wait up to `RECONCILE_SECONDS` for that."""
         await asyncio.wait([self._begin(app)], timeout=RECONCILE_SECONDS)
         if not self._supervisor.leading:
@@ -148,8 +148,6 @@ class AppReconciler:
                 if record is None or not record.deleting:
                     return
                 await asyncio.sleep(0.1)
-
-    seen, look, settle = last_observation, observe, reconcile  # their released names
 
     def _begin(self, app: AppId) -> asyncio.Task[None]:
         self._latest[app] = task = self._spawn(self._carry(app))
@@ -189,7 +187,7 @@ class AppReconciler:
         self._carried[app] = to_micros(record.updated_at), self._supervisor.leading
         await self.ready()
         if not self._supervisor.leading:
-            await self.observe(app)
+            await self.look(app)
             return
         if record.deleting:
             await self._backend.delete(app)
@@ -202,7 +200,7 @@ class AppReconciler:
                 revision = await self._revision(record)
             except ControlError as error:
                 # Accepted by an earlier version, or under other settings.
-                goes_on = "; the previous revision keeps serving" if (await self.observe(app)).serving else ""
+                goes_on = "; the previous revision keeps serving" if (await self.look(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
             if specs.unprotected(specs.parse(record.spec), self._settings):
@@ -265,7 +263,7 @@ class AppReconciler:
             await asyncio.sleep(FIRST_RETRY)
 
     async def _report(self, app: AppId) -> None:
-        await self._tell(app, await self.observe(app))
+        await self._tell(app, await self.look(app))
 
     async def _tell(self, app: AppId, news: Observation | Told) -> None:
         """Write down what is new, if anything is."""

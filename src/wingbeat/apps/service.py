@@ -76,12 +76,12 @@ class AppServing:
         """The apps that the caller may see."""
         found = [record for record in await everything(self._db) if not record.deleting]
         found = [record for record in found if caller().may(Role.VIEWER, record.id.project)]
-        return [view(record, await self.reconciler.observe(record.id), self.settings) for record in found]
+        return [view(record, await self.reconciler.look(record.id), self.settings) for record in found]
 
     async def view(self, app: AppId) -> AppView:
         """Raises Missing."""
         record = await self.lifecycle.get(app)
-        return view(record, await self.reconciler.observe(app), self.settings)
+        return view(record, await self.reconciler.look(app), self.settings)
 
     async def revisions(self, app: AppId) -> list[RevisionRecord]:
         """Those that one can roll back to, the newest first. Raises Missing."""
@@ -106,4 +106,4 @@ class AppServing:
     async def _open(self, app: AppId) -> None:
         """Tell the back end which keys there are now."""
         apps = [record.id for record in await everything(self._db)] if app == ALL else [app]
-        await asyncio.gather(*[self.reconciler.reconcile(each) for each in apps])
+        await asyncio.gather(*[self.reconciler.settle(each) for each in apps])

@@ -63,7 +63,7 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
             self._open -= 1
 
     async def _tail(self, app: AppId, replica: str, source: int) -> AsyncIterator[Any]:
-        seen = await self._reconciler.observe(app)
+        seen = await self._reconciler.look(app)
         names = {replica: None} if replica else dict.fromkeys(r.name for r in seen.replicas)
         yield _names(app, names)
         lines = self._backend.logs(
