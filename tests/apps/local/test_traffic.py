@@ -36,6 +36,20 @@ async def test_an_older_revision_keeps_its_part_and_a_tag_leads_to_it(house: Hou
         assert {await said() for _ in range(16)} == {"second"}
 
 
+async def test_a_running_apps_new_route_is_in_effect_when_apply_returns(house: House) -> None:
+    first = revision()
+    second = revision(2, shares=(Share(revision=1, percent=50, tag="old"),), others=(first,))
+    async with house.open() as backend:
+        await backend.apply(first)
+        await house.ready()
+        await backend.apply(second)
+        assert [share.tag for share in house.plane.routes[HELLO].shares] == ["old"]
+        await house.ready(2)
+        for change in ({"shares": ()}, {"hosts": ("shop.example.com",)}, {"requires_auth": not second.requires_auth}):
+            await backend.apply(msgspec.structs.replace(second, **change))
+            assert {name: getattr(house.plane.routes[HELLO], name) for name in change} == change
+
+
 async def test_the_next_server_takes_up_all_revisions_that_share_the_requests(house: House) -> None:
     first = revision()
     second = revision(2, shares=(Share(revision=1, percent=100),), others=(first,))

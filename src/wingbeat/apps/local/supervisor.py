@@ -115,8 +115,7 @@ class Supervisor:
     async def apply(self, revision: Revision) -> None:
         state = self.state
         known = state.wanted is not None and state.wanted.number == revision.number
-        rekeyed = state.serving is not None and state.serving.keys != revision.keys
-        if state.serving is not None and rekeyed:  # Keys belong to the app, whichever revision serves.
+        if state.serving is not None:  # Keys belong to the app, whichever revision serves.
             state.serving = msgspec.structs.replace(state.serving, keys=revision.keys)
         if known and state.wanted is not None:
             revision = reached_like(state.wanted, revision)
@@ -125,12 +124,10 @@ class Supervisor:
         state.wanted = revision
         if state.stopped or not known:
             self._backoff.clear(revision.number)
-        closed = state.stopped or not self._endpoints
         state.stopped = False
         await self._save()
         self.wake()
-        if closed or rekeyed:
-            await self._lead()
+        await self._lead()
 
     async def stop(self) -> None:
         self.state.stopped = True
