@@ -73,7 +73,8 @@ def check(reader: Reader, command: str, expected: str) -> None:
         return
     command = re.sub(r"\$(\w+)", lambda name: reader.env[name[1]], command)
     expected = expected.replace(":30081", f":{reader.apps_port}")
-    if command.startswith("wingbeat why"):  # `--follow` returns at the end of an attempt's log, before the run ends.
+    # A status is recorded after its event: the end of a log that `--follow` waited for, or an app's first response.
+    if command.startswith("wingbeat why") or command == "wingbeat apps":
         until(lambda: shows(expected, reader.run(command)), 30, f"`{command}` shows:\n{expected}", 1)
     else:
         printed = reader.run(command)

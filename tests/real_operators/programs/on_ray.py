@@ -10,7 +10,8 @@ from flyteplugins.ray import HeadNodeConfig, RayJobConfig, WorkerNodeConfig
 workers = WorkerNodeConfig("workers", replicas=2, ray_start_params={"resources": "'{\"seat\": 1}'"})
 how = {
     "plugin_config": RayJobConfig(worker_node_config=[workers]),
-    "resources": flyte.Resources(cpu="200m", memory="3Gi"),
+    # A small request fits the test nodes. As a limit, it would make Ray's head miss its own start-up timeout.
+    "resources": flyte.Resources(cpu=("200m", 2), memory="3Gi"),
 }
 env = flyte.TaskEnvironment("on_ray", **how)
 
