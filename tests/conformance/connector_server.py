@@ -13,13 +13,15 @@ PROGRAMS = pathlib.Path(__file__).parent / "programs"
 
 
 @contextlib.contextmanager
-def connector_server(port: int, module: str, said: pathlib.Path, env: Mapping[str, str] = os.environ) -> Iterator[None]:
-    """One for the connectors in `module`, a program of this suite. What it prints is in the file `said`."""
+def connector_server(
+    port: int, module: str, said: pathlib.Path, env: Mapping[str, str] = os.environ, folder: pathlib.Path = PROGRAMS
+) -> Iterator[None]:
+    """One for the connectors in `module`, a program in `folder`. What it prints is in the file `said`."""
     with said.open("wb") as out:
         process = subprocess.Popen(
             [sys.executable, __file__, str(port), module],
-            cwd=PROGRAMS,
-            env={**env, "PYTHONPATH": str(PROGRAMS)},
+            cwd=folder,
+            env=env,
             stdout=out,
             stderr=subprocess.STDOUT,
         )

@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Callable, Iterator
 
 import pytest
+from tests.conformance.connector_server import connector_server
 from tests.docs.test_walkthroughs import ROOT, Reader
 from tests.support.commands import run_command
 from tests.support.waiting import until
@@ -81,18 +82,39 @@ def check(reader: Reader, command: str, expected: str) -> None:
         assert shows(expected, printed), f"$ {command}\n{printed}"
 
 
+def save_programs(reader: Reader, page: str, end: str) -> list[tuple[str, str]]:
+    """Save the page's programs, and return its commands with their expected output."""
+    text = (ROOT / "docs" / page).read_text()
+    text = text[: text.index(end)]
+    for source, name in re.findall(r"^```python\n(# (\w+\.py)\n.*?)^```", text, re.M | re.S):
+        (reader.cwd / name).write_text(source)
+    sessions = "".join(re.findall(r"^```console\n(.*?)^```", text, re.M | re.S))
+    steps = re.findall(r"^\$ (.+)\n((?:(?!\$ ).*\n)*)", sessions, re.M)
+    assert any(expected for _, expected in steps)
+    return steps
+
+
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("bwrap")), reason="NOT RUN: needs curl and bubblewrap")
 @pytest.mark.client
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("page", GUIDES)
 def test_a_guides_example_prints_what_the_guide_shows(reader: Reader, page: str) -> None:
-    text = (ROOT / "docs" / page).read_text()
-    text = text[: text.index(GUIDES[page])]
-    for source, name in re.findall(r"^```python\n(# (\w+\.py)\n.*?)^```", text, re.M | re.S):
-        (reader.cwd / name).write_text(source)
-    sessions = "".join(re.findall(r"^```console\n(.*?)^```", text, re.M | re.S))
-    steps = re.findall(r"^\$ (.+)\n((?:(?!\$ ).*\n)*)", sessions, re.M)
-    assert any(expected for _, expected in steps)
-    for command, expected in steps:
+    for command, expected in save_programs(reader, page, GUIDES[page]):
         check(reader, command, expected)
+
+
+@pytest.mark.client
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_connector_example_prints_what_its_guide_shows(tmp_path, unused_tcp_port_factory):
+    reader, port = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory()), unused_tcp_port_factory()
+    steps = save_programs(reader, "tasks/connectors.md", "## On Kubernetes")
+    with connector_server(port, "warehouse", tmp_path / "c0.log", reader.env, reader.cwd):
+        try:
+            reader.run(f"wingbeat up --detach --connectors http://127.0.0.1:{port}")
+            reader.run("wingbeat init")
+            for command, expected in steps:
+                check(reader, command, expected)
+        finally:
+            run_command(["wingbeat", "stop"], env=reader.env, cwd=reader.home)
