@@ -1,8 +1,8 @@
 """A data folder that an earlier version made opens in this one, with everything in it, and its live actions go on.
 
 The folders are made by make_fixture.py, once for each format: data-0.1.0 has schema 3, and the others were made by
-the code at 9137d5f (schema 9), fb73b67 (schema 14), 722d37e (schema 16), 400dcbc (schema 19) and version 0.3.0 (schema 23).
-The backups, from the last three, are in format 1.
+the code at 9137d5f (schema 9), fb73b67 (schema 14), 722d37e (schema 16), 400dcbc (schema 19) and version 0.3.0
+(schema 23). The backups, from the last three, are in format 1.
 """
 
 from __future__ import annotations
