@@ -31,11 +31,6 @@ def succeeded(done):
     return done["outputs"]
 
 
-def lose(cluster, node):
-    cluster.control("crash", node)
-    cluster.control("boot", node)
-
-
 def test_two_jobs_on_the_same_two_nodes_give_the_weights_of_one_node_though_a_rank_fails(server, ml_cluster, weights):
     gate = ("--gate", f"{server.project}/both")
     plain, failing = (server.start("training", "on_two_nodes", *gate, *more) for more in ((), ("--fail_at", "15")))
@@ -56,7 +51,8 @@ def test_two_jobs_on_the_same_two_nodes_give_the_weights_of_one_node_though_a_ra
 def test_training_goes_on_from_the_checkpoint_after_the_second_node_is_lost(server, ml_cluster, weights):
     run = server.start("training", "on_two_nodes", "--gate", f"{server.project}/lost")
     (node,) = until(lambda: lines(server, "lost.0") and lines(server, "lost.1"), 120, server.log_tail)
-    lose(ml_cluster, node)
+    ml_cluster.control("crash", node)
+    ml_cluster.control("boot", node)
     (server.home / "lost").touch()
     done = server.finish(run, 200)
     history = f"{events(done)}\n{server.logs(run)}"
@@ -85,8 +81,12 @@ def test_preemption_and_the_loss_of_the_first_node_use_no_retries(server, ml_clu
     )
     _, first = started(server, "resume1", 2), started(server, "resume0", 2)
     assert lines(server, "resume0.signals") == lines(server, "resume1.signals") == ["TERM"]
-    lose(ml_cluster, first)
-    started(server, "resume0", 3)
+    # Slurm can miss the loss of a job's first node if that is back before `SlurmdTimeout`.
+    ml_cluster.control("crash", first)
+    try:
+        started(server, "resume0", 3)
+    finally:
+        ml_cluster.control("boot", first)
     (server.home / "resume").touch()
     done = server.finish(run)
     assert succeeded(done) == [["started", "terminated", "started", "started"]] and done["root"]["attempts"] == 1
