@@ -16,11 +16,9 @@ TEXT = """\
 [Testing](testing.md) shows how to run them. [`.ci/stages.toml`](../../.ci/stages.toml) also has each stage's commands,
 the paths that it guards, and what each need means.
 
-The seconds are those that `.ci/run` printed on two cores of an AMD EPYC, with Python 3.11.7 and the needed programs
-cached; `default`, `kubernetes`, `browser`, `simulation-short`, `auth`, `spawn`, `lowest`, `newest`, `image-python`,
-`conformance`, `isolation`, `contract`, `cluster` and `cluster-guides` ran on a slower Intel Xeon at 2 GHz.
-Other stages ran at the same time, so a stage alone is faster. For `simulation`, which uses every core,
-the figure is its CPU time.
+The seconds are those that `.ci/run` printed on two cores of an Intel Xeon at 2 GHz, with Python 3.11.7 and the needed
+programs cached; `slurm-ml`, `cluster-serving` and `cluster-builds` ran on a faster AMD EPYC.
+Another stage ran at the same time, so a stage alone is faster.
 
 ## The gate
 
