@@ -7,6 +7,7 @@ import threading
 import time
 
 import pytest
+from tests.conformance.test_replay import REPEATED
 
 
 def ran(folder):
@@ -73,3 +74,17 @@ def test_a_run_is_recovered_as_any_after_the_engine_has_let_go_of_it(start_serve
     server.flyte("rerun", first["run"], "--recover", "--name", "again")
     assert server.finish("again")["outputs"] == [21]
     assert ran(tmp_path)["fine-3"] == 1
+
+
+def test_traces_without_a_value_survive_a_restart_and_a_recovery(start_server, tmp_path):
+    server = start_server()
+    run = server.start("valueless", "asks", "--folder", str(tmp_path))
+    (question,) = server.until(run, lambda actions: [a for a in actions if a["phase"] == "PAUSED"])
+    server.stop()
+    server.up()
+    server.ask("signal", run=run, action=question["id"], value=False)
+    assert REPEATED in str(server.finish(run)["root"]["error"])
+    (tmp_path / "mended").touch()
+    server.flyte("rerun", run, "--recover", "--name", "again")
+    assert server.finish("again")["outputs"] == [REPEATED]
+    assert "has no output URI" not in server.logs("again")

@@ -2,6 +2,8 @@
 
 import pytest
 
+REPEATED = "notify synchronous unannotated optional unannotated bare_generator stream raises raises_for_value"
+
 
 @pytest.mark.submits("traces", "main", "--folder", "{folder}")
 def test_traces_and_children_run_once_though_their_parent_is_tried_three_times(outcome):
@@ -20,6 +22,12 @@ def test_a_failing_trace_raises_in_its_task_and_is_recorded_as_failed(outcome):
     assert "this trace fails" in outcome.outputs[0]
     (trace,) = [a for a in outcome.actions.values() if a["type"] == "TRACE"]
     assert (trace["name"], trace["phase"]) == ("refuse", "FAILED")
+
+
+@pytest.mark.submits("valueless", "retried")
+def test_a_retry_runs_the_traces_without_a_value_again(outcome):
+    assert outcome.outputs == [REPEATED]
+    assert outcome.root["attempts"] == 2
 
 
 @pytest.mark.submits("checkpoints", "main")

@@ -86,3 +86,11 @@ def test_an_app_gets_the_outputs_as_parameters(client, local_run):
     (url,) = (app["url"] for app in apps if app["app"]["name"] == f"display-{name}")
     response = httpx.get(f"{url}/", trust_env=False, timeout=120).raise_for_status()
     assert response.json() == {"sdk": client.version, "note": "note", "tree": TREE}
+
+
+def test_a_task_with_traces_that_return_nothing_is_retried(client):
+    name = f"valueless-{client.version.replace('.', '-')}"
+    command = ("run", "--name", name, "valueless.py", "retried")
+    client.run(client.bin / "flyte", "--config", client.config, *command, cwd=ROOT / "tests/conformance/programs")
+    done = client.server.finish(name, 400)
+    assert (done["phase"], done["root"]["attempts"]) == ("SUCCEEDED", 2), done["root"]

@@ -105,7 +105,9 @@ class ControlPlane:
         self.projects = Projects(db, settings)
         self.vault = Vault(db, secret_key_file)
         self.log_links = LogLinks(settings.log_links, settings.public_url or settings.endpoint)
-        self.watches = Watches(records, self.specs, self.feed, self.waiting, self.log_links, settings.heartbeat_seconds)
+        self.watches = Watches(
+            records, self.specs, self.feed, self.waiting, self.log_links, settings.heartbeat_seconds, storage
+        )
         self.aborts = Aborts(store, records)
         self.signals = Signals(store, records)
         self.callbacks = Callbacks(

@@ -157,7 +157,10 @@ def execution_error(error: ErrorRecord | None) -> Any:
 
 
 def action_output_uri(record: ActionRecord) -> str:
-    """Where outputs are, or will be looked for: the SDK warns in the user's log about every update without it."""
+    """Where outputs are. The SDK warns in the user's log about every update without a URI, so an action without
+    outputs gets its folder, which the SDK does not read. It does read that of a trace, unless the trace failed."""
+    if record.action_type == ActionType.TRACE and record.phase != ActionPhase.FAILED:
+        return record.output_uri
     return record.output_uri or f"{record.run_output_base.rstrip('/')}/{record.id.action}"
 
 

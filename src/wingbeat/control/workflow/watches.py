@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, closing, nullcontext
+from contextlib import aclosing, closing, nullcontext, suppress
 from typing import Any
 
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.workflow.run_definition_pb2 import RunDetails
-from flyteidl2.workflow.state_service_pb2 import ControlMessage
+from flyteidl2.workflow.state_service_pb2 import ActionUpdate, ControlMessage
 
 from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.control.data.specs import Specs
@@ -19,15 +19,24 @@ from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.feed import Feed, News
 from wingbeat.control.workflow.waiting import Waiting
 from wingbeat.database import RecordNotFound, Records
-from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType
+from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, ActionType, RunId
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, StorageUnavailable
 
 SENTINEL = ControlMessage(sentinel=True)
 
 
 class Watches:
     def __init__(
-        self, records: Records, specs: Specs, feed: Feed, waiting: Waiting, log_links: LogLinks, heartbeat: float
+        self,
+        records: Records,
+        specs: Specs,
+        feed: Feed,
+        waiting: Waiting,
+        log_links: LogLinks,
+        heartbeat: float,
+        storage: Storage | None = None,
     ) -> None:
+        self._storage = storage
         self._records = records
         self._specs = specs
         self._feed = feed
@@ -48,6 +57,15 @@ class Watches:
         A condition is told of once it has ended. The SDK that hears of one before its task has asked for it (the
         second attempt of a task, a task after a restart of the server) takes it for a task, drops the answer that
         comes later, and gives None to the waiting code."""
+        empty_outputs = ""
+
+        async def update(record: ActionRecord) -> ActionUpdate:
+            nonlocal empty_outputs
+            message: ActionUpdate = wire.action_update(record)
+            if not message.output_uri:
+                message.output_uri = empty_outputs = empty_outputs or await self._store_empty_outputs(parent.run_id)
+            return message
+
         watch = self._waiting.open(parent)
         with self._feed.children(parent) as changes:
             changes.on_record = watch.saw
@@ -56,18 +74,34 @@ class Watches:
                     changes.offer(record)
                 for record in await changes.take(0):
                     if _is_told(record):
-                        yield wire.action_update(record)
+                        yield await update(record)
                 yield SENTINEL
                 changes.can_wait = _goes_on
                 while True:
                     changed = await changes.take(self._heartbeat)
                     told = [record for record in changed if _is_told(record)]
                     for record in told:
-                        yield wire.action_update(record)
+                        yield await update(record)
                     if not told:
                         yield SENTINEL
             finally:
                 watch.close()
+
+    async def _store_empty_outputs(self, run: RunId) -> str:
+        """The URI of an empty `Outputs` message, for the run's traces that stored none; empty if it cannot be written.
+
+        Given no URI, the SDK logs a warning for each such trace, and its oldest supported versions fail the replay."""
+        with suppress(RecordNotFound, OutsideStorage, StorageUnavailable):
+            # The server chose the root's folder, whereas a trace may name any.
+            root = await self._records.get(run.action(ROOT_ACTION))
+            if self._storage is not None and not root.tracked:
+                uri = f"{root.run_output_base.rstrip('/')}/empty-outputs.pb"
+                try:
+                    await self._storage.head(uri)
+                except ObjectMissing:
+                    await self._storage.put(uri, b"")
+                return uri
+        return ""
 
     async def record(self, id: ActionId) -> AsyncGenerator[ActionRecord, None]:
         """The states of one record, the last of which is terminal; repeated as the sign of life. Raises Missing."""

@@ -1,0 +1,104 @@
+"""Traces, a child and a condition that leave no outputs, in a task that is launched again."""
+
+import pathlib
+from collections.abc import AsyncIterator, Iterator
+
+import flyte
+
+env = flyte.TaskEnvironment(name="valueless")
+ran = []
+
+
+@flyte.trace
+async def notify() -> None:
+    ran.append("notify")
+
+
+@flyte.trace
+def synchronous() -> None:
+    ran.append("synchronous")
+
+
+@flyte.trace
+async def unannotated(value: int | None):
+    ran.append("unannotated")
+    return value
+
+
+@flyte.trace
+async def optional() -> int | None:
+    ran.append("optional")
+
+
+@flyte.trace
+async def raises() -> None:
+    ran.append("raises")
+    raise KeyError("caught")
+
+
+@flyte.trace
+async def raises_for_value() -> int:
+    ran.append("raises_for_value")
+    raise KeyError("caught")
+
+
+@flyte.trace
+def generator() -> Iterator[int]:
+    ran.append("generator")
+    yield from ()
+
+
+@flyte.trace
+def bare_generator():
+    ran.append("bare_generator")
+    yield from ()
+
+
+@flyte.trace
+async def stream() -> AsyncIterator[int]:
+    ran.append("stream")
+    for item in ():
+        yield item
+
+
+@flyte.trace
+async def zero() -> int:
+    ran.append("zero")
+    return 0
+
+
+@env.task
+async def child() -> None:
+    pass
+
+
+async def calls() -> str:
+    """Returns the traces whose bodies ran in this launch."""
+    assert [await notify(), synchronous(), await unannotated(None), await optional(), await child()] == [None] * 5
+    assert [await unannotated(3), await zero()] == [3, 0]
+    assert [*generator(), *bare_generator(), *[item async for item in stream()]] == []
+    for failing in (raises, raises_for_value):
+        try:
+            await failing()
+        except KeyError:
+            continue
+        raise AssertionError("the error was lost")
+    return " ".join(ran)
+
+
+@env.task(retries=1)
+async def retried() -> str:
+    result = await calls()
+    if flyte.ctx().attempt_number == 0:
+        raise ConnectionError("again, please")
+    return result
+
+
+@env.task
+async def asks(folder: str) -> str:
+    result = await calls()
+    condition = await flyte.new_condition.aio("go", data_type=bool)
+    assert await condition.wait.aio() is False
+    if not pathlib.Path(folder, "mended").exists():
+        raise ConnectionError(result)
+    return result
