@@ -114,7 +114,7 @@ class ControlPlane:
             self.signals, records, self.vault.derive("answers to conditions"), settings.public_url or settings.endpoint
         )
         self.webhooks = Webhooks(self.callbacks)
-        recovery = Recovery(records, storage)
+        recovery = Recovery(records, storage, db)
         self.notifier = Notifier(
             db,
             endpoint=settings.public_url or settings.endpoint,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
+import hashlib
 import posixpath
 import shlex
 import tarfile
@@ -15,6 +16,7 @@ import time
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 from wingbeat._aliases import forward_attributes
@@ -122,6 +124,36 @@ def _inspect_archive(storage: Storage, uri: str) -> str:
             words = str(error).partition("\n")[0] or "it is truncated"
             return f"is not a tar archive ({words}). {_ANEW}"
     return ""
+
+
+def content_digest(storage: Storage, uri: str, *, pickled: bool) -> str:
+    """Equal for bundles of the same files, whatever their order, times, owners and compression. Empty for a bundle
+    that is damaged or above INSPECT_BYTES. Raises what `reading` does."""
+    with reading(storage, uri) as (size, pieces):
+        if size > INSPECT_BYTES:
+            return ""
+        if pickled:
+            return _sha256(pieces(0, -1))
+        files = {}
+        try:
+            reader: Any = _Reader(pieces(0, -1), float("inf"))
+            with tarfile.open(fileobj=reader, mode="r|*") as archive:
+                for member in archive:
+                    if member.offset + member.size > INSPECT_BYTES:
+                        return ""
+                    file = archive.extractfile(member) if member.isfile() else None
+                    content = _sha256(iter(partial(file.read, 1 << 20), b"")) if file else member.linkname
+                    files[posixpath.normpath(member.name)] = member.type, member.mode & 0o100, content
+        except _BROKEN:
+            return ""
+    return _sha256(ascii(each).encode() for each in sorted(files.items()))
+
+
+def _sha256(pieces: Iterator[bytes]) -> str:
+    digest = hashlib.sha256()
+    for piece in pieces:
+        digest.update(piece)
+    return digest.hexdigest()
 
 
 def escapes(member: tarfile.TarInfo) -> str:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -35,7 +36,7 @@ from wingbeat.control.rpc.errors import InvalidRequest, Missing
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.database import Connection, Database, get_blob, put_blob
 from wingbeat.database.paging import SortKey
-from wingbeat.database.times import from_micros
+from wingbeat.database.times import from_micros, to_micros
 from wingbeat.execution.fields import Mode, carry_over, newer_text
 from wingbeat.resources import TaskId, normalize_org
 
@@ -88,6 +89,20 @@ def find_spec(c: Connection, id: TaskId) -> bytes | None:
     key = (id.org, id.project, id.domain, id.name, id.version)
     rows = c.query(f"SELECT spec_digest FROM tasks WHERE {_KEY}", key)
     return get_blob(c, str(rows[0][0])) if rows else None
+
+
+def current_specs(c: Connection, id: TaskId, since: dt.datetime) -> list[bytes]:
+    """The serialized TaskSpecs of this version and of the latest one, if they were deployed after `since`."""
+    rows = c.query(
+        "SELECT version, updated_at, spec_digest FROM tasks WHERE org = ? AND project = ? AND domain = ? AND name = ? "
+        "ORDER BY created_at DESC",
+        (id.org, id.project, id.domain, id.name),
+    )
+    return [
+        get_blob(c, digest) or b""
+        for version, updated_at, digest in rows
+        if version in (id.version, rows[0][0]) and updated_at > to_micros(since)
+    ]
 
 
 def missing_task(id: TaskId) -> Missing:

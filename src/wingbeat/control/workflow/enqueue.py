@@ -126,7 +126,7 @@ class Enqueuer:
         self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, anew: bool
     ) -> None:
         record = child_record(id, request, task, now())
-        taken = await self._recovery.take(parent, record)
+        taken = await self._recovery.verify(await self._recovery.take(parent, record), record, spec)
         if taken.event is not None:
             await self._taken_over(record, spec, taken.event)
             return
@@ -134,16 +134,12 @@ class Enqueuer:
             await self._warnings.admit(parent, request, task)
         action = child_action(id, parent, request, recover_from=taken.source)
         await self._normalize_key(action, request.task.spec.task_template)
+        traces, stale = await self._recovery.verify_traces(await self._recovery.traces(id, taken.source), spec)
         try:
-            await self._store.create(
-                action,
-                record=record,
-                spec=spec,
-                others=await self._recovery.traces(id, taken.source),
-                anew=anew,
-            )
+            await self._store.create(action, record=record, spec=spec, others=traces, anew=anew)
         except (Conflict, NotFound):
             raise _gone(id, request.parent_action_name, "is being aborted") from None
+        await self._recovery.report(record, taken.stale or stale)
 
     async def _normalize_key(self, action: TaskAction, template: Any) -> None:
         action.metadata.annotations.pop(ANNOTATION_SDK_KEY, None)  # inherited from the parent

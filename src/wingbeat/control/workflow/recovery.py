@@ -2,7 +2,8 @@
 
 The SDK names the children of an action by what they are (task, code, inputs, place among its siblings), so the same
 work has the same name in every run. A child whose namesake succeeded is recorded as RECOVERED with the outputs of that
-one, and never runs. The root action always runs: it is what decides which children there are.
+one, and never runs, unless its code has changed (see `staleness`). The root action always runs: it is what decides
+which children there are.
 
 Where to look is an annotation of each parent, the name of the run in which its namesake ran itself. That need not be
 the run that is recovered: what this one had taken over has its children in the run before.
@@ -15,6 +16,7 @@ from collections import OrderedDict
 from typing import Any
 
 import msgspec
+import structlog
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
 
@@ -22,7 +24,8 @@ from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.control.rpc.names import missing_run
-from wingbeat.database import RecordNotFound, Records
+from wingbeat.control.workflow.staleness import Staleness, origin_of
+from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionEvent,
@@ -37,6 +40,8 @@ from wingbeat.resources import (
 from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 
+log = structlog.get_logger("wingbeat.control")
+
 REMEMBERED_RUNS = 256
 CHECKS_AT_ONCE = 32
 """Looks into the storage at the same time, when the traces of an action are taken over."""
@@ -48,10 +53,14 @@ class Taken(msgspec.Struct):
 
     event: ActionEvent | None = None
     source: str = ""
+    stale: str = ""
+    """Why it runs although its namesake succeeded."""
 
 
 class Recovery:
-    def __init__(self, records: Records, storage: Storage) -> None:
+    def __init__(self, records: Records, storage: Storage, db: Database | None = None) -> None:
+        self._reported: OrderedDict[tuple[RunId, str], None] = OrderedDict()
+        self._staleness = Staleness(db, records, storage)
         self._records = records
         self._storage = storage
         self._forced_by_run: OrderedDict[RunId, frozenset[str]] = OrderedDict()
@@ -152,6 +161,34 @@ class Recovery:
             if is_there
         ]
 
+    async def verify(self, taken: Taken, record: ActionRecord, spec: bytes) -> Taken:
+        """What `take` has matched by name, unless other code than `spec` computed it."""
+        if taken.event is None or not (reason := await self._staleness.of_child(record, spec)):
+            return taken
+        source, record.recovered_from = origin_of(record).run, ""
+        return Taken(source=source, stale=reason)
+
+    async def verify_traces(self, traces: list[ActionRecord], spec: bytes) -> tuple[list[ActionRecord], str]:
+        """Those of one task's `traces` that its code `spec` computed, and why the others run again."""
+        by_run = {origin_of(trace).run: trace for trace in traces}
+        stale = {run: await self._staleness.of_code(trace, spec) for run, trace in by_run.items()}
+        return [trace for trace in traces if not stale[origin_of(trace).run]], max(stale.values(), default="")
+
+    async def report(self, record: ActionRecord, reason: str) -> None:
+        """Record why the stored action, or its traces, run again: on it, and once on its run and in the log."""
+        if not reason:
+            return
+        run = record.id.run_id
+        events = [_warning(record, f"not recovered: {reason}")] if record.parent else []
+        summary = "recovery runs finished actions again"
+        events.append(_warning(await self._records.get(run.action(ROOT_ACTION)), f"{summary}: {reason}"))
+        if (run, reason) not in self._reported:
+            log.warning(summary, run=str(run), reason=reason)
+            self._reported[run, reason] = None
+            if len(self._reported) > REMEMBERED_RUNS:
+                self._reported.popitem(last=False)
+        await self._records.apply(events)
+
     async def _forced_in(self, run: RunId) -> frozenset[str]:
         forced = self._forced_by_run.get(run)
         if forced is None:
@@ -167,6 +204,13 @@ class Recovery:
         except (ObjectMissing, OutsideStorage):
             return False
         return True
+
+
+def _warning(record: ActionRecord, message: str) -> ActionEvent:
+    """Records merge events of equal time and text, so the creation time makes it idempotent."""
+    at = record.created_at
+    reasons = (Reason(message, at, warning=True),)
+    return ActionEvent(id=record.id, attempt=1, phase=ActionPhase.QUEUED, occurred_at=at, reasons=reasons)
 
 
 def _forced(run_spec: Any) -> frozenset[str]:

@@ -179,6 +179,7 @@ class Submission:
         normalize_key(action, template, seen)
         spec = wanted.spec.SerializeToString(deterministic=True)
         traces = await self._recovery.traces(id, recover_from, wanted.run_spec)
+        traces, stale = await self._recovery.verify_traces(traces, spec)
         if rules:
             await self._notifier.plan(run, at, rules)
         try:
@@ -187,6 +188,7 @@ class Submission:
             if rules:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
+        await self._recovery.report(record, stale)
         ignored += unknown_queue(wanted.run_spec.queue, self._settings)
         ignored += self._notifier.missing(rules, self._settings.start_command)
         if reasons := (*events, *(Reason(message, at, warning=True) for message in ignored)):

@@ -1,0 +1,197 @@
+"""A recovery reuses a result only if the same code would compute it again."""
+
+import base64
+import gzip
+import io
+import json
+import tarfile
+import uuid
+from pathlib import Path
+
+import pytest
+from flyteidl2.core.types_pb2 import LiteralType, SimpleType
+from flyteidl2.task.common_pb2 import OutputReferences
+from flyteidl2.task.task_definition_pb2 import TaskIdentifier
+from flyteidl2.task.task_service_pb2 import DeployTaskRequest
+from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TaskAction, TraceAction
+from structlog.testing import capture_logs
+from tests.control.test_recovery import recovers, runs
+
+from wingbeat.control.data import bundles
+from wingbeat.control.data.blobs import bundle_uri
+from wingbeat.resources import ActionPhase
+
+FILES = {"flow.py": b"RATE = 2", "data.csv": b"1"}
+EDITED = {**FILES, "flow.py": b"RATE = 3"}
+ALL = {"child", "ask", "draw"}
+
+
+@pytest.fixture
+def code(plane, make):
+    """Uploads a bundle to a new place, and returns a task that runs it."""
+
+    async def build(files=FILES, *, kind="--tgz", version="v1", other="a", rate="1", pod=False, retries=0, **more):
+        buffer, uri = io.BytesIO(), plane.storage.join("uploads", uuid.uuid4().hex)
+        with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
+            for name, content in files.items():
+                member = tarfile.TarInfo(name)
+                member.size, member.uname = len(content), uri[-8:]
+                archive.addfile(member, io.BytesIO(content))
+        await plane.storage.put(uri, gzip.compress(files["flow.py"], mtime=0) if kind == "--pkl" else buffer.getvalue())
+        cache = json.dumps({"image_lookup": {"other": other}, "build_run_ids": {"other": {"name": uri}}})
+        args = ["--version", version, "--image-cache", base64.b64encode(gzip.compress(cache.encode())).decode()]
+        args += [kind, uri] * bool(kind) + ["--resolver", "default", "mod", "flow"] * (kind != "--pkl")
+        spec = make.task_spec(version=version, args=args, **more)
+        template = spec.task_template
+        template.container.env.add(key="RATE", value=rate)
+        template.metadata.retries.retries = retries
+        if pod:
+            primary = {"name": "primary", "image": template.container.image, "args": list(template.container.args)}
+            template.k8s_pod.pod_spec.update({"containers": [primary]})
+        return spec
+
+    return build
+
+
+async def call(plane, run, name, spec, parent="a0"):
+    await plane.enqueue(run, name, parent, task=TaskAction(spec=spec))
+    if await runs(plane, run, name):
+        prefix = plane.storage.join("runs", run, name)
+        await plane.storage.put(f"{prefix}/outputs.pb", b"")
+        await plane.succeeds(run, name, output_uri=prefix)
+
+
+async def play(plane, run, spec, source="", *, child=None, prompt="Ship?"):
+    """A run with a child, a condition and a trace. Returns those that were recovered."""
+    await plane.create(run, task_spec=spec, run_spec=recovers(plane, source) if source else None)
+    await call(plane, run, "child", child or spec)
+    condition = ConditionAction(name="go", prompt=prompt, type=LiteralType(simple=SimpleType.BOOLEAN))
+    await plane.enqueue(run, "ask", condition=condition)
+    if await runs(plane, run, "ask"):
+        await plane.succeeds(run, "ask")
+    await plane.storage.put(uri := plane.storage.join("runs", run, "draw", "outputs.pb"), b"")
+    await plane.enqueue(run, "draw", trace=TraceAction(name="draw", outputs=OutputReferences(output_uri=uri)))
+    children = await plane.control.records.children(plane.id(run))
+    return {each.id.action for each in children if each.phase is ActionPhase.RECOVERED}
+
+
+async def warnings(plane, run, name="a0"):
+    attempts = await plane.control.records.attempts(plane.id(run, name))
+    return [reason.message for attempt in attempts for reason in attempt.reasons if reason.warning]
+
+
+@pytest.mark.parametrize(
+    ("both", "change", "what"),
+    [
+        ({}, {"files": EDITED}, "the code bundle"),
+        ({}, {"files": {**FILES, "data.csv": b"2"}}, "the code bundle"),
+        ({}, {"files": {"flow.py": FILES["flow.py"], "other.csv": b"1"}}, "the code bundle"),
+        ({"pod": True}, {"files": EDITED}, "the code bundle"),
+        ({"kind": "--pkl"}, {"files": EDITED}, "the code bundle"),
+        ({"kind": ""}, {"version": "v2"}, "the version"),
+        ({}, {"image": "another"}, "the image"),
+        ({}, {"other": "b"}, "the image of environment 'other'"),
+        ({}, {"rate": "2"}, "an environment variable"),
+    ],
+)
+async def test_with_other_code_everything_runs_again_and_says_why(plane, code, both, change, what):
+    await play(plane, "first", await code(**both))
+    with capture_logs() as logged:
+        assert await play(plane, "second", await code(**both, **change), "first") == set()
+    reason = f"{what} has changed since run first"
+    for name in ("child", "ask"):
+        assert await warnings(plane, "second", name) == [f"not recovered: {reason}"]
+    assert await warnings(plane, "second") == [f"recovery runs finished actions again: {reason}"]
+    assert [line["reason"] for line in logged if "recovery" in line["event"]] == [reason]
+
+
+@pytest.mark.parametrize("both", [{}, {"pod": True}, {"kind": "--pkl"}])
+async def test_the_same_code_is_recognized_in_another_upload_and_version(plane, code, both):
+    await play(plane, "first", await code(**both))
+    again = await code(dict(reversed(FILES.items())), version="v2", retries=3, **both)
+    assert await play(plane, "second", again, "first") == ALL
+    assert await warnings(plane, "second") == []
+
+
+async def test_a_chain_compares_with_the_code_that_computed_the_result(plane, code):
+    await play(plane, "first", await code())
+    assert await play(plane, "second", await code(), "first") == ALL
+    assert await play(plane, "third", await code(EDITED), "second") == set()
+    assert await play(plane, "fourth", await code(EDITED), "third") == ALL
+    assert await play(plane, "fifth", await code(), "fourth") == set()
+
+
+async def test_what_an_earlier_release_reused_from_other_code_is_not_passed_on(plane, code, monkeypatch):
+    async def no_difference(*arguments):
+        return ""
+
+    old, new = await code(), await code(EDITED)
+    await play(plane, "first", old)
+    await plane.enqueue("first", "stage", task=TaskAction(spec=old))
+    await call(plane, "first", "leaf", old, "stage")
+    with monkeypatch.context() as patch:
+        patch.setattr("wingbeat.control.data.code.CodeComparison.difference", no_difference)
+        assert await play(plane, "second", new, "first") == ALL
+        await call(plane, "second", "stage", new)
+        await call(plane, "second", "leaf", new, "stage")
+    assert await play(plane, "third", new, "second") == set()
+    await call(plane, "third", "stage", new)
+    assert await runs(plane, "third", "stage")
+
+
+async def test_a_child_with_code_of_its_own_is_judged_by_that(plane, code):
+    await play(plane, "first", await code())
+    assert await play(plane, "caller", await code(EDITED), "first", child=await code()) == {"child"}
+    assert await play(plane, "callee", await code(), "first", child=await code(EDITED)) == {"ask", "draw"}
+
+
+async def test_the_traces_of_a_child_follow_its_code(plane, code):
+    await plane.create("first")
+    await plane.enqueue("first", "child", task=TaskAction(spec=await code()))
+    await plane.storage.put(uri := plane.storage.join("runs", "outputs.pb"), b"")
+    await plane.enqueue("first", "draw", "child", trace=TraceAction(outputs=OutputReferences(output_uri=uri)))
+    for run, files, kept in (("same", FILES, 1), ("edited", EDITED, 0)):
+        await plane.create(run, run_spec=recovers(plane, "first"))
+        await call(plane, run, "child", await code(files))
+        assert len(await plane.control.records.children(plane.id(run, "child"))) == kept
+        assert len(await warnings(plane, run, "child")) == 1 - kept
+
+
+@pytest.mark.parametrize("version", ["d1", "d2"])
+async def test_the_callers_of_a_task_that_was_deployed_again_run_again(plane, code, version):
+    async def deploy(files, version, name="shared.score"):
+        spec = await code(files, name=name, version=version)
+        id = TaskIdentifier(project="default", domain="development", name=name, version=version)
+        await plane.tasks.deploy_task(DeployTaskRequest(task_id=id, spec=spec))
+        return spec
+
+    own, deployed = await code(), await deploy(FILES, "d1")
+    await play(plane, "first", own)
+    await call(plane, "first", "middle", own, "child")
+    await call(plane, "first", "score", deployed, "middle")
+    await deploy(FILES, version)
+    await deploy(EDITED, "v2", "env.main")  # The run calls its own copy of this one.
+    assert await play(plane, "second", own, "first") == ALL
+    await deploy(EDITED, version)
+    assert await play(plane, "third", own, "second") == {"ask", "draw"}
+    assert "shared.score" in (await warnings(plane, "third", "child"))[0]
+
+
+async def test_an_answer_is_not_reused_for_another_question(plane, code):
+    await play(plane, "first", await code())
+    assert await play(plane, "second", await code(), "first", prompt="Delete?") == {"child", "draw"}
+
+
+@pytest.mark.parametrize("problem", ["deleted", "damaged", "large"])
+async def test_a_bundle_that_cannot_be_compared_counts_as_changed(plane, code, problem, monkeypatch):
+    await play(plane, "first", old := await code())
+    uri = bundle_uri(old.task_template)
+    if problem == "large":
+        monkeypatch.setattr(bundles, "INSPECT_BYTES", 4)
+    else:
+        Path(uri).parent.chmod(0o700)
+        Path(uri).unlink()
+        if problem == "damaged":
+            await plane.storage.put(uri, b"\x1f\x8b damaged")
+    assert await play(plane, "second", await code(), "first") == set()
+    assert "cannot be compared" in (await warnings(plane, "second"))[0]
