@@ -16,6 +16,7 @@ import msgspec
 import structlog
 
 from wingbeat._aliases import forward_attributes
+from wingbeat._renamed_methods import renamed_methods
 from wingbeat.crashpoints import crash_point
 from wingbeat.engine import checkpoints
 from wingbeat.engine.admission import Admission, Backend
@@ -69,6 +70,7 @@ class _Reconcile(msgspec.Struct):
     """To be recorded with the next transition."""
 
 
+@renamed_methods(wake="requeue")
 class Controller:
     """Reconciles every action of a store until it is stopped."""
 

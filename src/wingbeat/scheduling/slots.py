@@ -10,6 +10,7 @@ from collections.abc import Callable, Hashable
 
 import msgspec
 
+from wingbeat._renamed_methods import renamed_methods
 from wingbeat.resources import ActionId, TaskAction
 from wingbeat.scheduling.budget import Budget, Claim
 from wingbeat.scheduling.reservations import Reservations
@@ -32,6 +33,7 @@ class SlotRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The attempt is running already."""
 
 
+@renamed_methods(limits="is_limited", leave="release", saw="on_watch_event", came="grant")
 class ConcurrencySlots:
     def __init__(self, budget: Budget, admit: Callable[[], None], requeue: Callable[[ActionId], None]) -> None:
         """`admit` must run the budget's admission and pass each admitted slot or reservation to `grant`, which calls
@@ -62,6 +64,9 @@ class ConcurrencySlots:
 
     def is_limited(self, request: SlotRequest) -> bool:
         """Whether a limit applies to the request."""
+        return self._is_limited(request)
+
+    def _is_limited(self, request: SlotRequest) -> bool:
         return request.pending_group is not None or self.budget.limits(request.queue, request.run_limit)
 
     def token_of(self, action: ActionId) -> str:
@@ -179,4 +184,4 @@ class ConcurrencySlots:
         return self.acquire(turn, held=had)
 
     def limits(self, turn: SlotRequest) -> bool:
-        return self.is_limited(turn)
+        return self._is_limited(turn)

@@ -263,5 +263,7 @@ def masker_of(request: dict[str, Any]) -> Masker:
 
 if __name__ == "wingbeat.machine.forkserver.supervisor":  # The zygote imports it under another name, without Wingbeat.
     from wingbeat._aliases import forward_attributes
+    from wingbeat._renamed_methods import renamed_methods
 
+    renamed_methods(patience="select_timeout")(Supervisor)
     forward_attributes(__name__)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from wingbeat._renamed_methods import renamed_methods
 from wingbeat.kubernetes import Client, ObjectCache, Resource
 from wingbeat.plugins.pod.build import LABEL_ATTEMPT, LABEL_GENERATION, LABEL_MANAGED
 from wingbeat.plugins.pod.kueue import LABEL_QUEUE, Kueue, Queues, Workload
@@ -25,6 +26,7 @@ async def _never(pod: Pod) -> bool:
     return False
 
 
+@renamed_methods(wake="requeue")
 class PodWatch:
     """By the uid of their action. `run` has to run beside the engine."""
 

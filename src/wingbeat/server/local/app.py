@@ -222,8 +222,8 @@ class Server(Assembly):
         options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
         self.controller = build_engine(settings, self.store, plugins, **options)
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
-        self.machine.on_change(self.controller.requeue)
-        await self.reusable.replicas.start(self.controller.requeue)
+        self.machine.on_change(self._requeue)
+        await self.reusable.replicas.start(self._requeue)
         self._stack.push_async_callback(self.reusable.replicas.close)
         if self.slurm:
             self.usage_probe = await self.slurm.connect(self.controller, self.usage_probe)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 
+from wingbeat._renamed_methods import renamed_methods
 from wingbeat.apps.local.dataplane import Load
 from wingbeat.apps.local.envoy.admin import Admin, AdminError
 
@@ -31,6 +32,7 @@ class Flow:
         self.active, self._total, self._at = active, total, now
 
 
+@renamed_methods(look="poll")
 class Meter:
     """Looks often while something is in flight. `Flow.busy` so is a time average, of many looks."""
 
