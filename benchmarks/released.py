@@ -12,7 +12,7 @@ from pathlib import Path
 from uv import find_uv_bin
 
 RELEASED = "722d37e"
-LAST_RELEASE = "400dcbc"
+LAST_RELEASE = "41a2064"
 REPOSITORY = Path(__file__).parents[1]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "wingbeat" / "releases"
 _TOOL_BIN = "tools/wingbeat/bin"

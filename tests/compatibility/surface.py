@@ -2,6 +2,9 @@
 
 PYTHONPATH=RELEASE/src python tests/compatibility/surface.py http://localhost:8090 > tests/compatibility/COMMIT.json
 
+Then run `exports.py`, add the commit to `COMMITS` in `test_released.py`, and set `LAST_RELEASE` in
+`benchmarks/released.py`.
+
 The snapshots of fb73b67 and 722d37e have the names of all modules. Since then, only what a package exports in `__all__`
 is public, and what `public.py` covers.
 """
@@ -159,7 +162,8 @@ def routes(endpoint: str, requests: Iterable[str]) -> dict[str, int]:
 def guarded_routes() -> list[str]:
     """The routes and RPCs that have an access rule. This includes those that only a server with `--auth` mounts."""
     rules = import_module("wingbeat.server.access.routes")
-    return [*rules.ROUTE_RULES, *(path for path in rules.RPC_RULES if path.startswith("/wingbeat."))]
+    documented = json.loads((SOURCE.parents[1] / "docs/reference/openapi.json").read_text())["paths"]
+    return [*(rules.ROUTE_RULES | documented), *(path for path in rules.RPC_RULES if path.startswith("/wingbeat."))]
 
 
 def data_endpoint(endpoint: str) -> str:

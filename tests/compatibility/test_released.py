@@ -1,16 +1,18 @@
 """Everything public in a release is still there. Additions pass. Never edit a snapshot to make these tests pass."""
 
 import json
+import subprocess
+import sys
 from importlib import import_module
 from importlib.util import find_spec
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
-from tests.compatibility import surface
+from tests.compatibility import exports, surface
 from tests.support.cli import Cli
 
-COMMITS = ("fb73b67", "722d37e", "400dcbc")
+COMMITS = ("fb73b67", "722d37e", "400dcbc", "41a2064")
 RELEASES = {name: json.loads(Path(__file__).with_name(f"{name}.json").read_text()) for name in COMMITS}
 each_release = pytest.mark.parametrize("released", RELEASES.values(), ids=RELEASES)
 ABSENT = object()
@@ -86,6 +88,12 @@ def test_modules_names_and_signatures(released):
             elif callable_ and not accepts_old_calls(old.replace(",", " ").split(), new := surface.parameters(value)):
                 broken.append(f"{where}({old}) is now ({','.join(new)})")
     assert not broken, "\n".join(broken)
+
+
+def test_no_name_leaves_an_all():
+    current = json.loads(subprocess.check_output([sys.executable, exports.__file__]))
+    recorded = json.loads(exports.SNAPSHOT.read_text())
+    assert {commit: gone for commit in COMMITS if (gone := removed(recorded[commit], current))} == {}
 
 
 @each_release

@@ -1,6 +1,7 @@
 """Runs tasks and apps as local processes: launches, zygotes and resource limits."""
 
 from wingbeat._aliases import forward_attributes
+from wingbeat.machine import zygote as zygote
 from wingbeat.machine.budget import BudgetSettings as BudgetSettings
 from wingbeat.machine.local import LocalMachine as LocalMachine
 from wingbeat.machine.protocol import APP_TOKEN as APP_TOKEN
