@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import datetime as dt
+import json
 import socket
 import ssl
 
+import h2.connection
+import h2.events
 import httpx
 import msgspec
 import pytest
+import websockets
 from dataplane_support import HELLO_HOST, HELLO_PATH, Planes, route, running, says
 
 from wingbeat.apps.local.certificates import Authority
 from wingbeat.apps.local.dataplane import DataPlaneUnavailable
+from wingbeat.apps.local.envoy import EnvoyDataPlane
+from wingbeat.apps.local.envoy import plane as envoy_plane
 
 
 def trusting(path: object) -> ssl.SSLContext:
@@ -83,3 +90,56 @@ async def test_a_certificate_that_is_none_is_said(planes: Planes) -> None:
         planes.ingress = msgspec.structs.replace(planes.ingress, certificate=given)
         with pytest.raises(DataPlaneUnavailable, match=r"TLS: .*given\.pem"):
             await planes.start()
+
+
+async def offers_websockets_over_http2(planes):
+    """If so, a browser uses them, and sends no Sec-WebSocket-Key."""
+    trust = trusting(planes.folder / "authority.pem")
+    trust.set_alpn_protocols(["h2", "http/1.1"])
+    reader, writer = await asyncio.open_connection("127.0.0.1", planes.ingress.port, ssl=trust)
+    with contextlib.closing(writer):
+        assert writer.get_extra_info("ssl_object").selected_alpn_protocol() == "h2"
+        client, events = h2.connection.H2Connection(), []
+        client.initiate_connection()
+        writer.write(client.data_to_send())
+        while not any(isinstance(event, h2.events.RemoteSettingsChanged) for event in events):
+            events = client.receive_data(await reader.readexactly(1))
+        return bool(client.remote_settings.enable_connect_protocol)
+
+
+@pytest.mark.parametrize("proxies", [(), ("127.0.0.1",)])
+async def test_a_browser_gets_http2_and_opens_websockets_over_http1(planes, proxies):
+    async def greets(scope, receive, send):
+        await send({"type": "websocket.accept"})
+        await send({"type": "websocket.send", "text": "hello"})
+        while (await receive())["type"] != "websocket.disconnect":
+            pass
+
+    planes.configure(authority=True, trusted_proxies=proxies)
+    async with running(greets) as port:
+        await planes.serve(port)
+        assert not await offers_websockets_over_http2(planes)
+        trust = trusting(planes.folder / "authority.pem")
+        trust.set_alpn_protocols(["http/1.1"])
+        async with websockets.connect(planes.path.replace("http", "wss"), ssl=trust, proxy=None) as connection:
+            assert await connection.recv() == "hello"
+
+
+@pytest.mark.parametrize("planes", [EnvoyDataPlane], indirect=True)
+async def test_an_envoy_of_an_earlier_release_stops_offering_websockets_over_http2(planes, monkeypatch):
+    listeners = envoy_plane.listeners
+
+    def earlier(*arguments):
+        return json.loads(json.dumps(listeners(*arguments)).replace('"allow_connect": false', '"allow_connect": true'))
+
+    planes.configure(authority=True, workers=1)
+    with monkeypatch.context() as patch:
+        patch.setattr(envoy_plane, "listeners", earlier)
+        await (await planes.start(route())).close(keep=True)
+    process = (planes.folder / "process.json").read_text()
+    assert await offers_websockets_over_http2(planes)
+    await planes.start(route())
+    async with asyncio.timeout(30):  # The workers get the new listener after the main thread has reported it.
+        while await offers_websockets_over_http2(planes):
+            await asyncio.sleep(0.01)
+    assert (planes.folder / "process.json").read_text() == process

@@ -6,6 +6,8 @@ import sys
 from pathlib import Path
 
 import grpc
+import h2.connection
+import h2.events
 import httpx
 import pytest
 import websockets
@@ -139,6 +141,35 @@ async def test_streams_outlive_the_request_timeout(serving, make, gateway_to):
         assert (await client.get("/slow")).status_code == 504
         timed_out.set()
         assert (await socket.recv(), await events.aread()) == ("late", b"early late")
+
+
+@pytest.mark.parametrize("key", ["", "a2V5IG9mIGEgY2xpZW50IQ=="], ids=["from-http2", "from-http1"])
+async def test_a_websocket_arrives_over_http2(serving, make, gateway_to, key):
+    async def app(scope, receive, send):
+        await send({"type": "websocket.accept"})
+        await send({"type": "websocket.send", "bytes": b"key " + dict(scope["headers"])[b"sec-websocket-key"]})
+        while (await receive())["type"] != "websocket.disconnect":
+            pass
+
+    headers = {":method": "CONNECT", ":protocol": "websocket", ":scheme": "http", ":authority": HOST, ":path": "/"}
+    headers |= {"sec-websocket-version": "13"} | ({"sec-websocket-key": key} if key else {})
+    await serving.deploy("web", make.spec(security_context=ANONYMOUS))
+    async with running(app) as port, gateway_to(port) as client:
+        reader, writer = await asyncio.open_connection("127.0.0.1", client.base_url.port)
+        edge, events = h2.connection.H2Connection(), {}
+
+        async def event(kind):
+            while kind not in events:
+                writer.write(edge.data_to_send())
+                events.update((type(each), each) for each in edge.receive_data(await reader.readexactly(1)))
+            return events[kind]
+
+        with contextlib.closing(writer):
+            edge.initiate_connection()
+            await event(h2.events.RemoteSettingsChanged)
+            edge.send_headers(1, list(headers.items()))
+            assert dict((await event(h2.events.ResponseReceived)).headers)[b":status"] == b"200"
+            assert f"key {key}".encode() in (await event(h2.events.DataReceived)).data
 
 
 async def test_a_grpc_server_may_speak_first(serving, make, gateway_to):

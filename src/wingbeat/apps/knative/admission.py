@@ -7,9 +7,11 @@ or can reach the API server.
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import hmac
 import re
+import secrets
 import socket
 import time
 from collections.abc import Awaitable, Callable
@@ -110,6 +112,9 @@ class Admission:
         headers = access.with_cookie(headers, target.editor.cookie if target.editor else "")
         kept = {name.decode(): value.decode() for name, value in headers}
         changes = {name: kept.get(name, "") for name in ("authorization", "cookie") if kept.get(name) != sent.get(name)}
+        if sent.get("upgrade", "").lower() == "websocket" and "sec-websocket-key" not in sent:
+            # A WebSocket that began on HTTP/2 (RFC 8441) has no key, and the app's HTTP/1.1 handshake requires one.
+            changes["sec-websocket-key"] = base64.b64encode(secrets.token_bytes(16)).decode()
         return AuthResponse(
             200,
             headers={

@@ -93,8 +93,12 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
     """`trusted`: for connections from a trusted reverse proxy."""
     address = ingress.host if name == PUBLIC else "127.0.0.1"
     caller = [_SET_CALLER] if name == INTERNAL and ingress.auth_socket else []
+    # Browsers speak HTTP/2 only over TLS. Offered RFC 8441, they send no Sec-WebSocket-Key, and Envoy adds none to the
+    # HTTP/1.1 upgrade that the app gets. Without the offer, they open WebSockets over HTTP/1.1.
+    for_browsers = name == PUBLIC and ingress.tls
     return connection_manager(
         name,
+        http2_protocol_options={"allow_connect": not for_browsers},
         request_headers_timeout=f"{ingress.header_timeout:g}s",
         use_remote_address=True,
         xff_num_trusted_hops=int(trusted),  # With none, Envoy overwrites X-Forwarded-Proto.

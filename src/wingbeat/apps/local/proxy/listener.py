@@ -13,10 +13,13 @@ import sys
 from collections.abc import Callable
 from typing import Any, cast
 
+from h2.settings import SettingCodes
 from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.asyncio.tcp_server import TCPServer
 from hypercorn.asyncio.worker_context import WorkerContext
 from hypercorn.config import Config as HypercornConfig
+from hypercorn.protocol import ProtocolWrapper
+from hypercorn.protocol.h2 import H2Protocol
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.local.proxy.application import Application
@@ -84,7 +87,22 @@ class Listener:
         loop = asyncio.get_running_loop()
         reader, writer = _streams(transport, data)
         app = ASGIWrapper(cast(Any, self.application))
-        self.run(TCPServer(app, loop, self._http2, self._context, {}, reader, writer).run())
+        self.run(_Http2Server(app, loop, self._http2, self._context, {}, reader, writer).run())
+
+
+class _Http2Server(TCPServer):  # type: ignore[misc]
+    """Never offers WebSockets over HTTP/2 (RFC 8441) to a TLS client, since the proxy tunnels only HTTP/1.1 upgrades.
+    Hypercorn has no setting for that, so the offer is removed before its first frame."""
+
+    @property
+    def protocol(self) -> ProtocolWrapper:
+        return self._wrapper
+
+    @protocol.setter
+    def protocol(self, wrapper: ProtocolWrapper) -> None:
+        self._wrapper = wrapper
+        if isinstance(wrapper.protocol, H2Protocol):
+            del wrapper.protocol.connection.local_settings[SettingCodes.ENABLE_CONNECT_PROTOCOL]
 
 
 async def _peek(client: socket.socket) -> bytes:
