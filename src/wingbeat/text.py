@@ -5,7 +5,13 @@ from __future__ import annotations
 import codecs
 import io
 import re
+import unicodedata
 from pathlib import Path
+
+INVISIBLE = "\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
+BLANK = rf"[\s{INVISIBLE}]"
+"""A pattern for one space of any width."""
+_LOOKALIKE = re.compile(rf"[{INVISIBLE}\u2010-\u2015\u2212\uff0d\u2018-\u201f\u00ab\u00bb]|[^\S\x00-\x7f]")
 
 
 def read_text(path: Path, errors: str = "strict") -> str:
@@ -13,6 +19,18 @@ def read_text(path: Path, errors: str = "strict") -> str:
     content = path.read_bytes()
     encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     return io.TextIOWrapper(io.BytesIO(content), encoding, errors).read()
+
+
+def trimmed(text: str) -> str:
+    """Like `str.strip`, but also without zero-width characters at the ends."""
+    return text.strip("".join(set(re.findall(BLANK, text))))
+
+
+def refuse_lookalikes(text: str, subject: str) -> None:
+    """Raises ValueError for the dashes, quotes and spaces that come with text from a web page or word processor."""
+    if match := _LOOKALIKE.search(text):
+        character = f"U+{ord(match[0]):04X} {unicodedata.name(match[0], '')}".strip()
+        raise ValueError(f"{subject} contains {character}; retype it with plain dashes, quotes and spaces")
 
 
 def encodable(text: str, backslash: str = "\\") -> str:

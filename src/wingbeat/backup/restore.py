@@ -190,7 +190,7 @@ def _update_settings(path: Path, manifest: Manifest, data_dir: Path, postgresql:
     if path.exists():
         path.replace(path.with_name(f"{path.name}.original"))
     path.touch(mode=0o600)
-    text = yaml.safe_dump(new, sort_keys=False) if new else ""
+    text = yaml.safe_dump(new, sort_keys=False, width=float("inf")) if new else ""
     if old is None:
         # Still invalid: starting with defaults could turn off a protection.
         text += f"restore_error: correct {path.name}.original, copy its other settings here, and delete this line\n"

@@ -14,7 +14,7 @@ from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import describe_duration
 from wingbeat.server.config.settings import Settings
 
-_OPTIONS = ("slurm_queues", "slurm_gpus", "slurm_options", "slurm_setup")
+_OPTIONS = ("slurm_queues", "slurm_gpus", "slurm_options", "slurm_interruptible", "slurm_setup")
 """They may be long, and do not widen the table."""
 
 
@@ -25,20 +25,24 @@ _OPTIONS = ("slurm_queues", "slurm_gpus", "slurm_options", "slurm_setup")
 def config(output: str, server: str = "up", **values: Any) -> None:
     """Show the value and source of every setting."""
     settings = settings_of(values, server)
+    effective, warnings = settings.shown(), list[str]()
     with explained(settings.data_dir, server):
         settings.check_slurm()
         if settings.slurm_folder:
-            from wingbeat.server.local.slurm import site_of
+            from wingbeat.server.local.slurm import parsed_settings, site_of
 
-            site_of(settings)
-        for warning in settings.warnings():
+            site = site_of(settings)
+            effective |= parsed_settings(site)
+            warnings += site.warnings
+        for warning in (*settings.warnings(), *warnings):
             click.echo(f"Warning: {warning}", err=True)
-    shown = {name: value for name, value in settings.shown().items() if name in NAMES[server]}
+    shown = {name: value for name, value in effective.items() if name in NAMES[server]}
     origins = settings.origins
     if output == "json":
         facts = {name: {"value": value, "origin": origins[name]} for name, value in shown.items()}
         click.echo(json.dumps(facts, indent=2))
         return
+    shown |= {name: "; ".join(shown[name]) for name in _OPTIONS if isinstance(shown.get(name), list)}
     texts = {
         name: _age(value) if value and name.startswith(("keep_", "image_ttl")) else _text(value).replace("\n", "; ")
         for name, value in shown.items()

@@ -12,10 +12,11 @@ from wingbeat.cli.errors import explained
 from wingbeat.cli.settings_help import help_text, placeholder
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.settings import Settings, default_data_dir, find_data_dir, flag, load_settings
+from wingbeat.server.config.slurm import TABLES, TEXTS
 from wingbeat.server.local.folder import DataFolder
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
-_REPEATABLE = ("allow_host", "share", "share_port", "quotas", "report_hosts", "slurm_queues", "slurm_gpus")
+_REPEATABLE = ("allow_host", "share", "share_port", "quotas", "report_hosts", *TABLES, *TEXTS)
 
 
 def setting_options(*names: str, command: str = "up") -> Decorator:

@@ -308,7 +308,12 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
         raise _port_taken(settings, settings.port)
     _warn_of_private_storage(settings)
     _choose_isolation(settings, folder)
-    for warning in settings.warnings():
+    warnings = list(settings.warnings())
+    if settings.slurm_folder:
+        from wingbeat.server.local.slurm import site_of
+
+        warnings += site_of(settings).warnings
+    for warning in warnings:
         click.echo(f"Warning: {warning}", err=True)
     log = folder.log_file
     rotate(log)

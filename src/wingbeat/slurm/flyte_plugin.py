@@ -28,6 +28,7 @@ from wingbeat.storage import COPYING_SCRIPT, Storage
 FUNCTION, BATCH_SCRIPT = "slurm", "slurm_script"
 MAX_SCRIPT_BYTES = 120_000
 """It is passed in a variable, which Linux limits to 128 KiB."""
+_MOST_WARNINGS = 10
 _SCRIPT_VARIABLE = "_WINGBEAT_SCRIPT"
 
 
@@ -58,15 +59,9 @@ class Config(msgspec.Struct):
 
     def options(self) -> Options:
         """The script's leading `#SBATCH` lines, overridden by the configuration. Raises ValueError."""
-        directives: list[Options] = []
-        for line in map(str.strip, self.text.splitlines()):
-            if line.startswith("#SBATCH"):
-                directives.append(sbatch.parse(line.removeprefix("#SBATCH"), dropped=sbatch.OWNED))
-            elif line and not line.startswith("#"):
-                break
         fields = {name.removesuffix("_limit").replace("_", "-"): value for name, value in self.sbatch.items()}
         given = {name: _option_value(value) for name, value in (fields | self.sbatch_options).items()}
-        return sbatch.merge(*directives, sbatch.checked(given))
+        return sbatch.merge(sbatch.parse_script(self.text), sbatch.checked(given))
 
     @property
     def setup(self) -> list[str]:
@@ -131,7 +126,7 @@ def with_apptainer(context: TaskExecutionContext) -> TaskExecutionContext:
 
 
 def ignored_warning(template: Any) -> str:
-    """Names the container settings that have no effect, if any. Raises PermanentPluginError."""
+    """Names the container settings and `#SBATCH` lines that have no effect, if any. Raises PermanentPluginError."""
     if (config := config_of(template)) is None:
         return ""
     if OPTIONS in template.config:
@@ -139,7 +134,9 @@ def ignored_warning(template: Any) -> str:
         why, ignored = "in Apptainer and not in Pyxis", [*for_pyxis, *config.pyxis_options]
     else:
         why, ignored = "in the image's environment and not in a container", config.ignored()
-    return f"ignored, because the job runs {why}: {ignored}" if ignored else ""
+    warnings = [f"ignored, because the job runs {why}: {ignored}"] if ignored else []
+    sbatch.parse_script(config.text, warnings.append)
+    return ". ".join(warnings[:_MOST_WARNINGS])
 
 
 def with_command(context: TaskExecutionContext) -> TaskExecutionContext:

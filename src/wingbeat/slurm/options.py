@@ -7,6 +7,9 @@ import re
 import shlex
 from collections.abc import Iterable, Mapping
 
+from wingbeat.slurm import syntax
+from wingbeat.text import refuse_lookalikes
+
 Options = dict[str, str | None]
 """By long name. None is a flag, and an empty value omits the option."""
 
@@ -48,32 +51,66 @@ _SHORT = {
     "w": "nodelist",
     "x": "exclude",
 }
+_FREE_TEXT = ("comment", "extra")
+_NEED_VALUE = {*_SHORT.values(), *_FREE_TEXT, "mail-user", "wckey", "export", "reservation"} - {
+    *("hold", "no-kill", "overcommit", "oversubscribe", "verbose")
+}
+"""Without one, sbatch would take the next option as their value."""
 _EXCLUSIVE = ({"mem", "mem-per-cpu", "mem-per-gpu"}, {"cpus-per-task", "cpus-per-gpu"}, {"requeue", "no-requeue"})
 _PLACEHOLDER = re.compile(r"\{(\w*)\}")
 _TIME = re.compile(r"(?:([0-9]{1,5})-)?([0-9]{1,8})(?::([0-9]{1,4}))?(?::([0-9]{1,4}))?")
 
 
-def parse(text: str, *, dropped: Iterable[str] = ()) -> Options:
-    """Options as on a command line or in `#SBATCH` lines, without those that are `dropped`. Raises ValueError."""
+def _ignore(message: str) -> None:
+    pass
+
+
+def _refuse(message: str) -> None:
+    raise ValueError(message)
+
+
+def parse(text: str, *, dropped: Iterable[str] = (), warn: syntax.Report = _ignore) -> Options:
+    """Options as on a command line or in `#SBATCH` lines, without those that are `dropped`. `warn` gets a message for
+    each that has no effect. Raises ValueError."""
     options: Options = {}
-    name = ""
-    for word in shlex.split(text, comments=True):
-        if name and not word.startswith("-"):
-            options[name], name = word, ""
-        elif match := re.fullmatch(r"--([a-z][-a-z0-9_]*)(?:=(.*))?|-([A-Za-z])(.+)?", word, re.DOTALL):
-            if not (name := match[1] or _SHORT.get(match[3], "")):
-                raise ValueError(f"sbatch has no option -{match[3]}")
-            options[name] = match[2] if match[1] else match[4]
-            name = name if options[name] is None else ""
-        elif word == "hetjob":
-            raise ValueError("heterogeneous jobs (hetjob) are not supported; use a task for each component")
-        else:
-            raise ValueError(f"{word[:100]!r} is not an sbatch option; write it as --NAME=VALUE")
+    for name, value in _pairs(syntax.split(text, warn, _refuse), ", and put commands in slurm_setup"):
+        rivals = next((group for group in _EXCLUSIVE if name in group and "{" not in (value or "")), ())
+        for other, old in options.items():
+            if old != "" and (old != value if other == name else other in rivals and value != ""):
+                warn(f"ignoring {render({other: old})}, because {render({name: value})} replaces it")
+        options[name] = value
     return checked({name: value for name, value in options.items() if name not in dropped})
 
 
+def parse_script(script: str, warn: syntax.Report = _ignore) -> Options:
+    """A batch script's options, without the `OWNED` ones. `warn` gets what sbatch would skip. Raises ValueError."""
+    lines = (_pairs(syntax.split(line, warn, warn)) for line in syntax.header(script, warn))
+    return merge(*(checked({name: value for name, value in line if name not in OWNED}) for line in lines))
+
+
+def _pairs(given: Iterable[str | None], advice: str = "") -> list[tuple[str, str | None]]:
+    pairs: list[tuple[str, str | None]] = []
+    name = ""
+    for word in given:
+        if word is None:
+            name = ""
+        elif name and not word.startswith("-"):
+            pairs[-1], name = (name, word), ""
+        elif match := re.fullmatch(r"--([a-z][-a-z0-9_]*)(?:=(.*))?|-([A-Za-z])(.+)?", word, re.DOTALL):
+            if not (name := match[1] or _SHORT.get(match[3], "")):
+                raise ValueError(f"sbatch has no option -{match[3]}")
+            pairs.append((name, value := match[2] if match[1] else match[4]))
+            name = name if value is None else ""
+        elif word == "hetjob":
+            raise ValueError("heterogeneous jobs (hetjob) are not supported; use a task for each component")
+        else:
+            refuse_lookalikes(word, repr(word[:100]))
+            raise ValueError(f"{word[:100]!r} is not an sbatch option; write it as --NAME=VALUE{advice}")
+    return pairs
+
+
 def checked(options: Options) -> Options:
-    """Raises ValueError for options that would break the tracking of the job."""
+    """Raises ValueError for options that would break the tracking of the job, or that sbatch would misread."""
     for name, value in options.items():
         if not re.fullmatch(r"[a-z][-a-z0-9_]*", name) or "\0" in (value or ""):
             raise ValueError(f"{name[:100]!r} is not a valid sbatch option")
@@ -81,6 +118,10 @@ def checked(options: Options) -> Options:
         if full := next((each for each in (*OWNED, *_UNSUPPORTED) if each.startswith(name)), ""):
             advice = "call the task many times, and they are submitted as an array" if full == "array" else "remove it"
             raise ValueError(f"--{full} cannot be set, because Wingbeat submits and tracks the job; {advice}")
+        if value is None and name in _NEED_VALUE:
+            raise ValueError(f"--{name} needs a value; write --{name}=VALUE")
+        if value and name not in _FREE_TEXT and not value.startswith("/"):
+            refuse_lookalikes(value, f"the value {value[:100]!r} of --{name}")
     if time := options.get("time"):
         parse_minutes(time)
     return options
@@ -122,6 +163,15 @@ def words(options: Options) -> tuple[str, ...]:
     return tuple(
         f"--{name}" if value is None else f"--{name}={value}" for name, value in options.items() if value != ""
     )
+
+
+def render(options: Options) -> str:
+    """One line that parses to `options`."""
+
+    def quoted(value: str) -> str:
+        return shlex.quote(value) if re.search(r"""[\s#;'"\\]""", value) else value
+
+    return " ".join(f"--{name}" if value is None else f"--{name}={quoted(value)}" for name, value in options.items())
 
 
 def parse_minutes(text: str) -> int:

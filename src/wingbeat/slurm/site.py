@@ -61,6 +61,8 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     poll_interval: float = 30.0
     max_jobs: int = 1000
     connect_timeout: float = 120.0
+    warnings: tuple[str, ...] = ()
+    """About options that were written, but have no effect."""
 
     def job_options(self, demand: Demand, partitions: Mapping[str, Partition]) -> tuple[Options, int]:
         """The options, and the time limit in minutes. `partitions` has the default one as "". Raises LaunchError."""

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from difflib import get_close_matches
 from typing import Any, get_args, get_origin
 
 import yaml  # type: ignore[import-untyped]
 from pydantic.fields import FieldInfo
 
+from wingbeat.server.config.slurm import TABLES, TEXTS
+from wingbeat.server.config.slurm_yaml import preserve_lines
+
 PAIR_LISTS = (
     *("queues", "kueue", "run_limits", "quotas", "plugin_for", "log_links", "deliveries", "oidc_roles"),
-    *("slurm_queues", "slurm_gpus"),
+    *TABLES,
 )
 """Lists of NAME=VALUE, which may also be written as mappings."""
 PROJECT_LISTS = ("share", "share_port")
@@ -36,13 +39,15 @@ for _tag in ("int", "float", "timestamp"):
     _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _Loader.construct_yaml_str)
 
 
-def load_yaml(text: str, only: str = "") -> Any:
+def load_yaml(text: str, only: str = "", warn: Callable[[str], object] = lambda message: None) -> Any:
     """With `only`, other settings are skipped unchecked; misspellings of it are kept. Raises yaml.YAMLError."""
     loader = _Loader(text)
     node = loader.get_single_node()
     if only and isinstance(node, yaml.MappingNode):
         loader.flatten_mapping(node)
         node.value = [pair for pair in node.value if get_close_matches(str(pair[0].value).lower(), [only], cutoff=0.8)]
+    elif isinstance(node, yaml.MappingNode):
+        preserve_lines(text, node, warn)
     return None if node is None else loader.construct_document(node)
 
 
@@ -63,6 +68,14 @@ def _amounts(quota: dict[Any, Any]) -> str:
     return " ".join(f"{resource}:{str(amount).replace(' ', '')}" for resource, amount in quota.items())
 
 
+def _lines(value: Any) -> Any:
+    if not isinstance(value, list | tuple):
+        return "" if value is None else value
+    if not all(isinstance(each, str) for each in value):
+        raise ValueError("each entry of the list must be text; put it in quotes")
+    return "\n".join(value)
+
+
 def normalize(name: str, field: FieldInfo, value: Any) -> Any:
     """`value` in the form that the setting's type validates. Raises ValueError."""
     choices = get_args(field.annotation)
@@ -81,8 +94,10 @@ def normalize(name: str, field: FieldInfo, value: Any) -> Any:
         return tuple(_by_project(value))
     if isinstance(value, dict) and name == "quotas":
         value = {project: _amounts(quota) if isinstance(quota, dict) else quota for project, quota in value.items()}
-    if isinstance(value, dict) and name.startswith("slurm_"):
-        value = {key: "" if options is None else options for key, options in value.items()}
+    if name in TEXTS:
+        return _lines(value)
+    if isinstance(value, dict) and name in TABLES:
+        value = {key: _lines(options) for key, options in value.items()}
     if isinstance(value, dict) and name in PAIR_LISTS:
         if not all(isinstance(each, str) for each in value.values()):
             raise ValueError("each entry needs one value, as in `NAME: VALUE`")

@@ -11,9 +11,14 @@ from pydantic import BeforeValidator, Field
 from pydantic_settings import NoDecode
 
 from wingbeat.server.config.field_types import Port, Resolved, Seconds, checked, matching
+from wingbeat.text import BLANK, trimmed
 
 JOB_RECORDS = "slurm/launches/*.json"
 """In the data folder: one file for each job that the server tracks."""
+TEXTS = ("slurm_options", "slurm_interruptible", "slurm_setup")
+"""Settings that consist of lines, which may also be given as a list."""
+TABLES = ("slurm_queues", "slurm_gpus")
+"""Settings with such lines for each name."""
 _LOGIN_NODE_BUDGET = {"cpus": 2, "memory": "4GiB", "gpus": 0, "auto_preload": False, "apps_workers": 1}
 
 
@@ -21,8 +26,8 @@ def parse_table(entries: Iterable[str]) -> dict[str, str]:
     """Job options by name. Raises ValueError."""
     table = {}
     for entry in entries:
-        name, equals, options = (part.strip() for part in entry.partition("="))
-        if not equals or not name or name.startswith("-"):
+        name, equals, options = (trimmed(part) for part in entry.partition("="))
+        if not equals or not name or re.search(r"(^|[\s:])-\S|^-|#SBATCH", name):
             raise ValueError(f"{entry[:100]!r} is not NAME=OPTIONS, as in `cpu=--partition=main --time=1:00:00`")
         if name in table:
             raise ValueError(f"{name!r} appears twice; remove one")
@@ -31,8 +36,11 @@ def parse_table(entries: Iterable[str]) -> dict[str, str]:
 
 
 def _entries(value: Any) -> Any:
-    """Options may contain commas, so a variable separates its entries with semicolons."""
-    return tuple(filter(None, map(str.strip, re.split(r"[;\n]", value)))) if isinstance(value, str) else value
+    """Options may contain commas, so a variable separates its entries with semicolons or newlines. A line of options
+    or a comment continues the entry above it."""
+    if not isinstance(value, str):
+        return value
+    return tuple(filter(None, map(str.strip, re.split(rf";|\n(?!{BLANK}*[-#])", value))))
 
 
 Table = Annotated[tuple[str, ...], NoDecode, BeforeValidator(_entries), checked(parse_table)]
@@ -50,7 +58,8 @@ class SlurmFields:
     )
     slurm_default_queue: str = Field("", description="Queue for every task that requests resources and names none.")
     slurm_options: str = Field(
-        "", description="sbatch options for all jobs. An empty value, as in `--mem=`, omits that option."
+        "",
+        description="sbatch options or `#SBATCH` lines for all jobs. An empty value, as in `--mem=`, omits an option.",
     )
     slurm_gpus: Table = Field(
         (), description="sbatch options by GPU type, as in `A100=--gres=gpu:a100:{gpus}`. Repeatable."

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
+import os
 import shutil
 import socket
 import ssl
@@ -51,7 +52,9 @@ from wingbeat.slurm.node.protocol import SERVER_NAME, AppsRoute
 from wingbeat.slurm.node.tunnel import forward
 from wingbeat.slurm.plugins import OnSlurm, as_job
 from wingbeat.slurm.site import Site
+from wingbeat.slurm.syntax import check_commands
 from wingbeat.storage import Storage
+from wingbeat.text import trimmed
 
 STATE = "slurm"
 """In the data folder."""
@@ -70,12 +73,24 @@ def site_of(settings: Settings) -> Site:
             f"the nodes cannot reach a server on {settings.host}; remove `host`, or name another address"
         )
 
+    warnings = [
+        f"ignoring {name}: jobs do not inherit the server's SBATCH_ variables; set the option in slurm_options"
+        for name, value in sorted(os.environ.items())
+        if name.startswith("SBATCH_") and value
+    ]
+    setup = trimmed(settings.slurm_setup.replace("\r\n", "\n"))
+    try:
+        check_commands(setup)
+    except ValueError as error:
+        raise SettingsError(f"slurm_setup (from {settings.origins['slurm_setup']}): {error}") from None
+
     def parse(setting: str, text: str, entry: str = "") -> sbatch.Options:
+        where = f"{setting} (from {settings.origins[setting]}): {entry}"
         try:
-            options = sbatch.parse(text)
+            options = sbatch.parse(text, warn=lambda message: warnings.append(where + message))
             sbatch.check_placeholders(options)
         except ValueError as error:
-            raise SettingsError(f"{setting} (from {settings.origins[setting]}): {entry}{error}") from None
+            raise SettingsError(f"{where}{error}") from None
         return options
 
     def table(setting: str) -> dict[str, sbatch.Options]:
@@ -92,11 +107,22 @@ def site_of(settings: Settings) -> Site:
         options=parse("slurm_options", settings.slurm_options),
         gpus=table("slurm_gpus"),
         interruptible=parse("slurm_interruptible", settings.slurm_interruptible),
-        setup=settings.slurm_setup.replace("\r\n", "\n").strip(),
+        setup=setup,
         poll_interval=settings.slurm_poll_interval,
         max_jobs=settings.slurm_max_jobs,
         connect_timeout=settings.slurm_connect_timeout,
+        warnings=tuple(warnings),
     )
+
+
+def parsed_settings(site: Site) -> dict[str, str | list[str]]:
+    """The settings that hold job options, as they were understood."""
+    return {
+        "slurm_options": sbatch.render(site.options),
+        "slurm_interruptible": sbatch.render(site.interruptible),
+        "slurm_queues": [f"{name}={sbatch.render(options)}" for name, options in site.queues.items()],
+        "slurm_gpus": [f"{name}={sbatch.render(options)}" for name, options in site.gpus.items()],
+    }
 
 
 def prepare_site(settings: Settings) -> Site:
@@ -158,7 +184,7 @@ class SlurmBackend:
             raise SettingsError(str(error)) from None
         except Unreachable as error:
             warnings = [f"Slurm does not answer, so its settings were not checked: {error}"]
-        for warning in warnings:
+        for warning in (*site.warnings, *warnings):
             log.warning(warning)
         try:
             await self.machine.start()

@@ -31,7 +31,7 @@ def check_slurm(settings: Settings, timeout: float) -> Iterator[Result]:
     try:
         settings.check_slurm()
         site = prepare_site(settings)
-        _, warnings = asyncio.run(check_site(site))
+        warnings = [*site.warnings, *asyncio.run(check_site(site))[1]]
     except (SettingsError, WrongSetting, SlurmError) as error:
         yield Result("slurm", "FAIL", str(error), "see docs/slurm/settings.md")
         return
