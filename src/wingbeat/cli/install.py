@@ -6,7 +6,6 @@ import base64
 import io
 import json
 import os
-import re
 import shutil
 import subprocess
 import tarfile
@@ -16,10 +15,10 @@ from typing import Any
 import click
 
 from wingbeat.cli.cluster import check_packages
+from wingbeat.cli.env_file import read_env_file
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.manifests import check_values, read_values
 from wingbeat.cli.start_errors import REASON
-from wingbeat.text import read_text
 
 RELEASE, BUCKET_SECRET, DATABASE_SECRET = "wingbeat", "bucket-access", "postgres"
 ADMIN_FOLDER = Path("wingbeat-admin")
@@ -30,7 +29,6 @@ ADD_ADMIN = (
     "tar -c --remove-files wingbeat-admin"
 )
 _HELP = "wingbeat install --help"
-_VARIABLE = re.compile(r"""(?:export\s+)?([A-Za-z_]\w*)\s*=\s*(["']?)(.*)\2""", re.ASCII)
 _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
 
@@ -111,16 +109,9 @@ def _values(file: Path | None, options: dict[str, Any], namespace: str) -> dict[
 
 def _read_variables(file: Path) -> dict[str, str]:
     try:
-        lines = [line.strip() for line in read_text(file).split("\n")]
-    except (OSError, ValueError) as error:
-        raise click.BadParameter(f"{file} cannot be read: {error}", param_hint="--storage-env") from None
-    variables = {}
-    for number, line in enumerate(lines, 1):
-        if match := _VARIABLE.fullmatch(line):
-            variables[match[1]] = match[3]
-        elif line and not line.startswith("#"):  # Without the line itself, which may be a key.
-            raise click.BadParameter(f"line {number} of {file} is not NAME=VALUE", param_hint="--storage-env")
-    return variables
+        return read_env_file(file)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--storage-env") from None
 
 
 def _check_tools(chart: Path) -> None:
