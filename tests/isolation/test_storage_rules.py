@@ -22,7 +22,7 @@ from wingbeat.resources import RunId
 from wingbeat.server.local.sandbox_storage import storage_mounts
 from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage
 from wingbeat.storage.layout import owner_of
-from wingbeat.storage.leftovers import sweep_projects
+from wingbeat.storage.leftovers import sweep
 from wingbeat.storage.readonly import set_raw_data_writable
 
 DOMAINS = ("dev", "prod")
@@ -178,5 +178,5 @@ async def test_the_sweep_removes_only_staged_entries_and_they_are_never_listed(s
         for each in (path, links / path.name):
             os.utime(each, (1, 1), follow_symlinks=False)
     assert list(await storage.stored()) == [str(other)]
-    sweep_projects(storage.base_uri)
+    await sweep(storage.base_uri)
     assert (staged.exists(), other.exists(), list(links.iterdir())) == (False, True, [])

@@ -46,3 +46,24 @@ def test_jobs_that_slurm_has_forgotten_are_decided_by_their_results(server, stal
     done = server.finish(killed)
     assert (done["phase"], done["root"]["attempts"]) == ("SUCCEEDED", 1)
     assert f"[JobLost] Slurm job {jobs['killed']}" in events(done)
+
+
+def test_uploads_of_running_jobs_survive_a_restart_and_those_of_killed_jobs_are_removed(server, stale_cluster):
+    runs = [server.start("uploads", "dataset", "--gate", gate(server, "upload"))]
+    runs += [server.start("uploads", "held_open", "--gate", gate(server, "upload"), "--name", "a.kept")]
+    started(server, "upload", 2)
+    runs += [server.start("uploads", "held_open", "--gate", gate(server, "upload"), "--name", "a.killed")]
+    job, storage = started(server, "upload", 3), server.home / "shared/storage"
+    server.kill()
+    (leftover,) = storage.glob(".incoming/*.killed")
+    stale_cluster.shell(f"scancel --signal=KILL {job}")
+    server.up()
+    until(lambda: not leftover.exists(), 120, server.log_tail)
+    started(server, "upload", 4)
+    (server.home / "upload").touch()
+    phases = [server.finish(run)["phase"] for run in runs]
+    stored = sorted(int(path.read_text()) for path in storage.glob("raw/**/train/*/x"))
+    assert (phases, len(stored)) == (["SUCCEEDED"] * 3, 1500)
+    assert stored == list(range(1500))
+    assert [path.read_text() for path in storage.glob("raw/**/a.k*")] == ["before, after"] * 2
+    assert not any((storage / ".incoming").iterdir())

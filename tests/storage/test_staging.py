@@ -1,15 +1,17 @@
-"""Writes to the storage folder are atomic, and what killed writers leave is removed."""
+"""Writes to the storage folder are atomic: they store everything or fail."""
 
 import errno
-import os
 import subprocess
 import sys
 from pathlib import Path
 
+import pyarrow
 import pytest
+from pyarrow import parquet
 
-from wingbeat.sdk import adapter, staging
+from wingbeat.sdk import adapter, staging, trees
 from wingbeat.sdk.folder import FolderFileSystem
+from wingbeat.sdk.removal import remove_tree
 from wingbeat.storage import FolderStorage
 
 
@@ -23,17 +25,47 @@ def fs():
     return FolderFileSystem()
 
 
-def test_the_sweep_removes_only_what_no_writer_holds(root):
-    held, descriptor = staging.new_file(str(root))
-    left, closed = staging.new_file(str(root))
-    os.close(closed)
-    (root / ".incoming/folder/sub").mkdir(parents=True)
-    with staging.new_folder(str(root)) as held_folder:
-        for path in (held, left, held_folder, root / ".incoming/folder"):
-            os.utime(path, (1, 1))
-        staging.sweep(str(root))
-        assert {str(path) for path in (root / ".incoming").iterdir()} == {held, held_folder}
-    os.close(descriptor)
+@pytest.mark.parametrize("merges", [False, True])
+@pytest.mark.parametrize("after", ["train/1/y", "train/2/x"])
+@pytest.mark.parametrize("removed", ["", "train", "train/0", "train/0/x", "train/1/x"])
+def test_a_folder_that_loses_staged_files_is_not_published(root, fs, tmp_path, monkeypatch, removed, after, merges):
+    for number in range(3):
+        (tmp_path / f"source/train/{number}").mkdir(parents=True)
+        (tmp_path / f"source/train/{number}/x").touch()
+    (tmp_path / "source/train/1/y").touch()
+    if merges:
+        fs.pipe_file(f"{root}/dir/old", b"")
+    copy = trees.copy
+
+    def copy_and_remove(source, target):
+        copy(source, target)
+        if target.endswith(after):
+            remove_tree(target.removesuffix(after) + removed)
+
+    monkeypatch.setattr(trees, "copy", copy_and_remove)
+    with pytest.raises(FileNotFoundError, match=f"write it again: '{root}/dir'"):
+        fs.put(tmp_path / "source", f"{root}/dir", recursive=True)
+    assert [path.name for path in root.glob("*/*")] == ["old"] * merges
+
+
+@pytest.mark.parametrize("name", ["file", "_flytecheckpoints"])
+def test_a_file_whose_staged_copy_is_removed_fails_and_leaves_the_previous_one(root, fs, name):
+    fs.pipe_file(f"{root}/{name}", b"old")
+    with pytest.raises(FileNotFoundError, match="write it again"), fs.open(f"{root}/{name}", "wb") as file:
+        Path(file.name).unlink()
+        file.write(b"new")
+    assert (root / name).read_bytes() == b"old"
+
+
+@pytest.mark.parametrize("writes_on", [False, True])
+def test_a_data_frame_whose_staged_folder_is_removed_is_not_published(root, writes_on):
+    lost = pytest.raises(FileNotFoundError, match="write it again")
+    with lost, staging.library_output(str(root), f"{root}/frame") as staged:
+        parquet.write_to_dataset(pyarrow.table({"part": [1], "x": [1]}), staged, ["part"])
+        remove_tree(Path(staged).parent)
+        if writes_on:
+            parquet.write_to_dataset(pyarrow.table({"part": [2], "x": [2]}), staged, ["part"])
+    assert list(root.rglob("*")) == [root / ".incoming"]
 
 
 @pytest.mark.parametrize(("mode", "result"), [("w", "new"), ("a", "old linenew"), ("r+", "new line")])

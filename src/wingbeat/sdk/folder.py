@@ -161,10 +161,7 @@ class FolderFileSystem(AsyncFileSystem):  # type: ignore[misc]
                 rpath = os.path.join(rpath, os.path.basename(source))
             self.put_file(source, rpath)
         elif recursive:
-            with staging.new_folder(_root(target), target) as staged:
-                for name in trees.with_parents(trees.files_below(source, upload=True), staged):
-                    trees.copy(f"{source}/{name}", f"{staged}/{name}")
-                staging.publish_folder(staged, target)
+            staging.upload_folder(_root(target), source, target)
         else:
             raise IsADirectoryError(errno.EISDIR, "this is a folder; use Dir.from_local or recursive=True", source)
         return str(rpath)

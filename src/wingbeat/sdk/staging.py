@@ -1,7 +1,7 @@
 """Atomic writes to a storage folder: content is staged in its `.incoming` folder, then renamed into place.
 
-A writer holds a lock on what it stages. The kernel releases it when the writer dies, which is how `sweep` recognizes
-leftovers.
+Each entry is named after its owner (`owners.py`), and the server removes it once that has ended. A writer that loses
+any part of its entry fails.
 
 A rename cannot leave its mount. A sandbox that sees only its project therefore stages at the top of the target's mount,
 and leaves a link to that place in its `.incoming`, which is `.incoming/projects/<project>` on the host.
@@ -13,22 +13,24 @@ import contextlib
 import errno
 import fcntl
 import os
-import time
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 
-from . import trees
+from . import owners, trees
 from .removal import remove_tree
 from .visibility import INCOMING as INCOMING
 from .visibility import writable_mount
 
 PROJECTS = "projects"
-_UNLOCKED_SECONDS = 2
-"""An entry is created before it is locked, so the sweep ignores new ones."""
-_WITHOUT_LOCKS_SECONDS = 24 * 3600
+
+
+def _lost(target: str) -> FileNotFoundError:
+    why = f"the upload was removed from {INCOMING} before it finished (its task ended, or it was idle for a day)"
+    return FileNotFoundError(errno.ENOENT, f"{why}; write it again", target)
 
 
 def _new_name(root: str, target: str, suffix: str = "") -> str:
-    name, incoming = os.urandom(12).hex() + suffix, os.path.join(root, INCOMING)
+    name, incoming = owners.new_name() + suffix, os.path.join(root, INCOMING)
     if target and (mount := writable_mount(root, target)):
         link, incoming = os.path.join(incoming, name), os.path.join(mount, trees.MOUNT_STAGING)
         os.symlink(os.path.relpath(incoming, root), link)
@@ -38,13 +40,14 @@ def _new_name(root: str, target: str, suffix: str = "") -> str:
 
 
 def _lock(descriptor: int) -> int:
+    """For a server on this host that cannot observe the owner, such as one of release 0.3.0."""
     with contextlib.suppress(OSError):  # Some network file systems have no locks.
         fcntl.flock(descriptor, fcntl.LOCK_SH)
     return descriptor
 
 
 def new_file(root: str, mode: int = 0o666, suffix: str = "", target: str = "") -> tuple[str, int]:
-    """The path and descriptor of an empty staged file. It is safe from `sweep` while the descriptor is open."""
+    """The path and descriptor of an empty staged file."""
     path = _new_name(root, target, suffix)
     return path, _lock(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode))
 
@@ -87,54 +90,90 @@ def publish(staged: str, target: str) -> None:
     try:
         os.replace(staged, target)
     except OSError as error:
+        if error.errno == errno.ENOENT and os.path.isdir(parent):
+            raise _lost(target) from None
         if error.errno != errno.EXDEV:  # Another disk is mounted inside the storage folder.
             raise
         trees.replace_with_copy(staged, target)
         os.unlink(staged)
 
 
-def publish_folder(staged: str, target: str) -> None:
-    """Move the files of a staged folder below `target`: all at once if it is new, otherwise one by one."""
+def _publish_folder(staged: str, target: str, names: Sequence[str]) -> None:
+    """Move the files `names` of a staged folder below `target`: all at once if it is new, otherwise one by one."""
     with contextlib.suppress(OSError):
         os.makedirs(os.path.dirname(target), exist_ok=True)
         os.rename(staged, target)
         return
-    names = list(trees.files_below(staged))
     for name in names:
         prepare(os.path.join(target, name))
     for name in names:
         publish(os.path.join(staged, name), os.path.join(target, name))
 
 
-def sweep(root: str) -> None:
-    """Remove what killed writers left."""
-    with contextlib.suppress(OSError):
-        folder = os.open(os.path.join(root, INCOMING), os.O_RDONLY)
+def upload_folder(root: str, source: str, target: str) -> None:
+    """Store all files of the local folder `source` below `target`, or raise OSError."""
+    with new_folder(root, target) as staged:
+        names: list[str] = []
+        sizes = Counter({"": 0})  # the number of entries that each staged folder must have
         try:
-            for name in set(os.listdir(folder)) - {PROJECTS}:
-                with contextlib.suppress(OSError):
-                    remove_abandoned(folder, name)
-        finally:
-            os.close(folder)
+            for name in trees.files_below(source, upload=True):
+                if (parent := name.rpartition("/")[0]) not in sizes:
+                    _make_subfolder(staged, parent, sizes)
+                trees.copy(f"{source}/{name}", f"{staged}/{name}")
+                sizes[parent] += 1
+                names.append(name)
+            if not all(_has_entries(f"{staged}/{below}", size) for below, size in sizes.items()):
+                raise _lost(target)
+        except OSError as error:
+            if error.errno in (errno.ENOENT, errno.ESTALE) and str(error.filename).startswith(staged):
+                raise _lost(target) from None
+            raise
+        _publish_folder(staged, target, names)
 
 
-def is_new(folder: int, name: str) -> bool:
-    return time.time() - os.lstat(name, dir_fd=folder).st_mtime < _UNLOCKED_SECONDS
-
-
-def remove_abandoned(folder: int, name: str) -> bool:
-    """Remove a staged entry unless its writer lives; returns whether it did. Only the server calls this."""
-    if is_new(folder, name):
-        return False
-    descriptor = os.open(name, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW, dir_fd=folder)
-    found = os.fstat(descriptor)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    except OSError:
-        if time.time() - found.st_mtime <= _WITHOUT_LOCKS_SECONDS:
+def _has_entries(folder: str, count: int) -> bool:
+    if count == 1:  # On a network file system, a refused rmdir is one request, and a listing is several.
+        try:
+            os.rmdir(folder)
+        except OSError as error:
+            if error.errno == errno.ENOTEMPTY:
+                return True
+        else:
             return False
-    finally:
-        os.close(descriptor)
-    return remove_tree(name, dir_fd=folder)
+    return len(os.listdir(folder)) >= count
+
+
+def _make_subfolder(staged: str, below: str, sizes: Counter[str]) -> None:
+    """Unlike `os.makedirs`, this never creates a folder a second time."""
+    missing = []
+    while below not in sizes:
+        missing.append(below)
+        below = below.rpartition("/")[0]
+    for each in reversed(missing):
+        sizes[each] = 0
+        with contextlib.suppress(FileExistsError):  # The file system ignores case.
+            os.mkdir(f"{staged}/{each}")
+            sizes[each.rpartition("/")[0]] += 1
+
+
+@contextlib.contextmanager
+def library_output(root: str, target: str) -> Iterator[str]:
+    """A path at which a library writes a file or a folder, which becomes `target` after the block.
+
+    Libraries create missing parents and carry on, so a sentinel file shows that the staged folder is still the first.
+    """
+    with new_folder(root, target) as folder:
+        staged, sentinel = f"{folder}/frame", f"{folder}/intact"
+        os.close(os.open(sentinel, os.O_WRONLY | os.O_CREAT, 0o600))
+        yield staged
+        names = list(trees.files_below(staged)) if os.path.isdir(staged) else None
+        is_file = names is None and os.path.exists(staged)
+        try:
+            os.unlink(sentinel)  # A lookup could be answered from this host's cache.
+        except FileNotFoundError:
+            raise _lost(target) from None
+        if names is not None:
+            _publish_folder(staged, target, names)
+        elif is_file:
+            prepare(target)
+            publish(staged, target)

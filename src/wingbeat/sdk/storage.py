@@ -99,17 +99,12 @@ def _encode(original: _Function) -> _Function:
             with plain_paths():
                 return await call()
         target = given or context.raw_data.get_random_remote_path()
-        with staging.new_folder(root, local_path(target)) as folder:
-            df.uri = staged = os.path.join(folder, "frame")
+        with staging.library_output(root, local_path(target)) as staged:
+            df.uri = staged
             try:
                 literal = await call()
             finally:
                 df.uri = given
-            if os.path.isdir(staged):
-                staging.publish_folder(staged, local_path(target))
-            elif os.path.exists(staged):
-                staging.prepare(local_path(target))
-                staging.publish(staged, local_path(target))
         for dataset in (literal.scalar.structured_dataset, df.literal):
             dataset.uri = dataset.uri.replace(staged, target, 1)
         return literal

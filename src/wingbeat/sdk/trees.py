@@ -140,12 +140,3 @@ def copy_folder(source: str, target: str, copy_file: Callable[[str, str], None] 
         os.makedirs(f"{target}/{below}", exist_ok=True)
         for entry in files:
             copy_file(entry.path, f"{target}/{below}{entry.name}")
-
-
-def with_parents(names: Iterator[str], folder: str) -> Iterator[str]:
-    """Yield the relative `names`, after creating each one's parent below `folder`."""
-    last = None
-    for name in names:
-        if (parent := os.path.dirname(name)) != last:
-            os.makedirs(os.path.join(folder, last := parent), exist_ok=True)
-        yield name

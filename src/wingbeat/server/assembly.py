@@ -66,6 +66,7 @@ from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import DISK_FREE, publish
 from wingbeat.storage import DataServer, FolderStorage, open_storage
+from wingbeat.storage.leftovers import ObserveLaunches, keep_sweeping
 from wingbeat.stores import Store
 from wingbeat.supervisor import Loop, Supervisor, cancel
 
@@ -106,6 +107,8 @@ class Assembly(ABC):
     budget: Budget | None = None
     usage_probe: UsageProbe | None = None
     """Measures running attempts for the console. `open_backend` or `start_engine` sets it."""
+    observe_launches: ObserveLaunches | None = None
+    """For the sweep of staged uploads. `open_backend` sets it."""
     expose_editor: Expose | None = None
     """Routes the ingress to a debug session. `build_apps` sets it."""
 
@@ -202,6 +205,8 @@ class Assembly(ABC):
         await self._stack.enter_async_context(self.supervisor)
         self.checks["background loops"] = self.supervisor.check
         await self.open_backend()
+        if self.has_control_plane and isinstance(self.storage, FolderStorage):
+            self.background("staging sweep", partial(keep_sweeping, self.storage.base_uri, self.observe_launches))
         if settings.traces:
             from wingbeat.server.tracing import Tracing
 

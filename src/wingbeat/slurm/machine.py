@@ -61,7 +61,8 @@ class SlurmMachine:
         self.site, self._host, self._tls, self._authority = site, host, tls, authority
         self._confinement, self._variables = confinement, variables
         self._records = Records(state_dir)
-        self._files = JobFiles(site.folder, self._records.identity.mark)
+        self.marker = self._records.identity.mark
+        self._files = JobFiles(site.folder, self.marker)
         queues = {name: Queue(priority=priority) for name, priority in priorities.items()}
         capacity = Capacity(cpus=site.max_jobs, memory=sys.maxsize, gpus=sys.maxsize, queues=queues)
         self._table, commands = JobTable(self._records, capacity), Commands()

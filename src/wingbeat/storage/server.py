@@ -19,7 +19,6 @@ import socket
 import ssl
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http import HTTPStatus
@@ -30,9 +29,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 
 from wingbeat.host_names import LOOPBACK as LOOPBACK
 from wingbeat.host_names import HostNames
-from wingbeat.sdk import staging
 from wingbeat.storage.folder import FolderStorage
-from wingbeat.storage.leftovers import sweep_projects
 from wingbeat.storage.opening import open_storage
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageFull, StorageUnavailable
 from wingbeat.storage.signing import AGAIN, BadToken, Grant, Signer
@@ -42,7 +39,6 @@ from wingbeat.tls import HANDSHAKE, ServerCertificate
 _PROBED = ("/", "/healthz", "/readyz")
 """Paths of load balancers' health checks, which send host names of their own."""
 _CONNECTIONS = 128
-_SWEEP_SECONDS = 3
 _TRANSFERS = 24
 """Uploads at the same time, each with 2 MiB of buffers; further ones wait."""
 _IDLE = 60.0
@@ -377,13 +373,6 @@ def main() -> None:
             pass
         server.drain(5)
 
-    def sweep() -> None:
-        while isinstance(storage, FolderStorage):
-            staging.sweep(storage.base_uri)
-            sweep_projects(storage.base_uri)
-            time.sleep(_SWEEP_SECONDS)
-
-    threading.Thread(target=sweep, daemon=True).start()
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.drain, args=(5,), daemon=True).start())
     threading.Thread(target=until_input_ends, daemon=True).start()
     with suppress(BrokenPipeError):  # the server is gone already, which the thread above sees too

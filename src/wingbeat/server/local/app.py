@@ -58,6 +58,7 @@ from wingbeat.server.local.log_rotation import keep_rotating
 from wingbeat.server.local.process_metrics import ProcessMetrics
 from wingbeat.server.local.sandbox_credentials import task_storage_variables
 from wingbeat.server.local.sandboxes import sandboxes
+from wingbeat.server.local.staging import LaunchObserver
 from wingbeat.server.runtime import (
     configure_logging as configure_logging,
 )
@@ -138,6 +139,7 @@ class Server(Assembly):
         self.budget = self.machine.budget
         await self.machine.start()
         self._stack.push_async_callback(lambda: self.machine.stop(keep=self.keep_running()))
+        machines: dict[str, Machine] = {self.folder.id: self.machine}
         if settings.slurm_folder and self.access:
             from wingbeat.server.local.slurm import SlurmBackend
 
@@ -145,6 +147,8 @@ class Server(Assembly):
             self._stack.push_async_callback(self.slurm.machine.stop)
             await self.slurm.start()
             self.background("job certificate", self.slurm.keep_certificate)
+            machines[self.slurm.machine.marker] = self.slurm.machine
+        self.observe_launches = LaunchObserver(machines).observe
         if (limit := self.settings.cache_disk) and settings.isolation == "sandbox":
             self.background("cache limit", partial(Caches(data).enforce, limit, self.machine.busy_projects))
         self._places, self._task_places = self._environments(self.folder.server())
