@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import datetime as dt
 import json
+import os
 import sys
 
 import pytest
 
 from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.resources import ActionId
+from wingbeat.server.local.slurm import STATE
+from wingbeat.slurm.files import Records
+from wingbeat.slurm.jobs import Record
 
 from .conftest import Cli
 from .test_errors import Golden
@@ -65,6 +70,18 @@ def test_old_ones_go_after_a_question_and_what_is_in_use_stays(cli: Cli, store: 
     assert store.get(NEW)
     store.release("a-launch")
     assert json.loads(cli("images", "prune", "--older-than", "0s", "--yes", "--output", "json").out) == [NEW]
+
+
+def test_prune_keeps_the_environment_of_a_slurm_job(cli: Cli, store: EnvironmentStore) -> None:
+    records = Records(cli.data / STATE)
+    records.save(Record(token="a.job", action=ActionId("org", "project", "domain", "run", "a0"), attempt=1))
+    store.acquire(NEW, "a.job")
+    os.utime(store.root / "leases" / NEW / "a.job", (1, 1))
+    cli("images", "prune", "--older-than", "0s", "--yes")
+    assert store.get(NEW)
+    records.remove("a.job")
+    cli("images", "prune", "--older-than", "0s", "--yes")
+    assert not store.get(NEW)
 
 
 def test_without_any_the_command_says_how_one_comes_to_be(cli: Cli) -> None:

@@ -180,7 +180,8 @@ def _live(settings: Settings) -> list[str]:
     from wingbeat.machine.launch.facts import all_tokens
 
     attempts = settings.data_dir / "attempts"
-    return list(all_tokens(attempts)) if attempts.is_dir() else []
+    jobs = [record.stem for record in settings.data_dir.glob("slurm/launches/*.json")]
+    return [*jobs, *(all_tokens(attempts) if attempts.is_dir() else ())]
 
 
 def _facts(info: EnvironmentInfo) -> dict[str, Any]:
