@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import gc
 import itertools
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING
 import hypothesis
 import pytest
 import structlog
+from tests.support import certificates, commands, stages
 
 if TYPE_CHECKING:
     from kubernetes_server import ApiServer
@@ -48,21 +50,51 @@ structlog.configure(
     ]
 )
 
+certificates.load_once()
+
+
+def pytest_addoption(parser):
+    parser.addoption("--stage", choices=("default", "processes"), help="run only the tests of this stage of the gate")
+
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config):
+    if config.getoption("stage") == "default":
+        config.pluginmanager.register(stages.ProcessGuard())
     # `.ci/run` reads durations and skips from these files. Tests that run pytest themselves must not add to them.
     if folder := os.environ.pop("WINGBEAT_JUNIT_FOLDER", None):
         config.option.xmlpath = f"{folder}/{uuid.uuid4().hex}.xml"
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
+    if stage := config.getoption("stage"):
+        stages.select(stage, items, config)
     for item in items:
+        item.add_marker(pytest.mark.xdist_group(stages.group_of(item)))
         if "knative_resources" in item.fixturenames:
             item.add_marker(pytest.mark.knative)
         if (needs := item.get_closest_marker("needs")) and not _available(needs.args[0]):
             item.add_marker(pytest.mark.skip(reason=f"NOT RUN: needs {needs.args[0]}"))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    commands.fork_servers = stages.forks_servers(item)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_report_to_serializable():
+    """A lone surrogate in a log or a traceback would crash the xdist worker that sends it."""
+    return _encodable((yield))
+
+
+def _encodable(value):
+    if isinstance(value, dict):
+        return {key: _encodable(each) for key, each in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(map(_encodable, value))
+    return value.encode(errors="backslashreplace").decode() if isinstance(value, str) else value
 
 
 @functools.cache
@@ -76,21 +108,18 @@ def pytest_collection_finish():
     gc.set_threshold(20_000, 20, 20)
 
 
-@pytest.fixture(scope="session", autouse=True)
-def _default_certificates_are_loaded_once():
-    """Otherwise each of a thousand httpx clients spends longer on them than on its requests."""
-    from httpx._transports import default as transport
+@pytest.fixture(scope="session")
+def starts_processes():
+    """Every fixture and test that starts Python or a server uses this, which moves it to the stage `processes`."""
 
-    create, bundle = transport.create_ssl_context, os.environ.get("SSL_CERT_FILE")
-    shared = functools.cache(create)
 
-    def create_ssl_context(**options):
-        usual = options["verify"] is True and not options["cert"] and os.environ.get("SSL_CERT_FILE") == bundle
-        return (shared if usual else create)(**options)
+@pytest.fixture(scope="session")
+def base_environment(tmp_path_factory, starts_processes):
+    """`link_into` saves an image store from building and compiling the SDK."""
+    from tests.support.base_environment import BaseEnvironment
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(transport, "create_ssl_context", create_ssl_context)
-        yield
+    folder = tmp_path_factory.getbasetemp()
+    return BaseEnvironment((folder.parent if "PYTEST_XDIST_WORKER" in os.environ else folder) / "base-environment")
 
 
 @pytest.fixture(scope="session")
@@ -115,17 +144,39 @@ def postgresql_server() -> Iterator[str]:
         yield server.url("{name}")
 
 
-@pytest.fixture
-def postgresql_url(postgresql_server: str) -> Iterator[str]:
-    """An empty database of its own."""
+@contextlib.contextmanager
+def _postgresql_database(server, template="template1"):
     import psycopg
 
     name = f"test{next(_numbers)}"
-    with psycopg.connect(postgresql_server.format(name="postgres"), autocommit=True) as db:
-        db.execute(f"CREATE DATABASE {name}")
-    yield postgresql_server.format(name=name)
-    with psycopg.connect(postgresql_server.format(name="postgres"), autocommit=True) as db:
+    with psycopg.connect(server.format(name="postgres"), autocommit=True) as db:
+        db.execute(f"CREATE DATABASE {name} TEMPLATE {template}")
+    yield name
+    with psycopg.connect(server.format(name="postgres"), autocommit=True) as db:
         db.execute(f"DROP DATABASE {name} WITH (FORCE)")
+
+
+@pytest.fixture
+def postgresql_url(postgresql_server: str) -> Iterator[str]:
+    """An empty database of its own."""
+    with _postgresql_database(postgresql_server) as name:
+        yield postgresql_server.format(name=name)
+
+
+@pytest.fixture(scope="session")
+def _migrated_template(postgresql_server):
+    from tests.support.databases import migrate
+
+    with _postgresql_database(postgresql_server) as name:
+        migrate(postgresql_server.format(name=name))
+        yield name
+
+
+@pytest.fixture
+def migrated_postgresql_url(postgresql_server, _migrated_template):
+    """A database of its own, with the newest schema."""
+    with _postgresql_database(postgresql_server, _migrated_template) as name:
+        yield postgresql_server.format(name=name)
 
 
 @pytest.fixture(scope="session")

@@ -15,6 +15,7 @@ from flyteidl2.app.app_payload_pb2 import CreateRequest, GetRequest, UpdateReque
 from flyteidl2.app.app_service_connect import AppServiceClient
 from flyteidl2.core.literals_pb2 import KeyValuePair
 from flyteidl2.core.tasks_pb2 import Container, ContainerPort
+from tests.support.databases import migrated
 
 from wingbeat.apps import AppId
 from wingbeat.apps.service import AppServing
@@ -113,7 +114,9 @@ def settings(**fields: Any) -> AppSettings:
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
     """Where it is."""
-    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "wingbeat.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 @pytest.fixture
@@ -123,12 +126,12 @@ def platform():
 
 
 @pytest.fixture
-async def start(tmp_path: Path, database: Any, platform: Any) -> AsyncIterator[Any]:
+async def start(tmp_path: Path, database: Any, platform: Any, starts_processes) -> AsyncIterator[Any]:
     """Starts app serving on one data folder; again for a server that comes after another one."""
     ends = []
 
     async def begin(**fields: Any) -> Serving:
-        db = await open_database(database)
+        db = await open_database(migrated(database))
         projects = Projects(db, ControlSettings(endpoint="http://127.0.0.1", run_base="/data"))
         await projects.ensure_default()
         backend, clock = platform[0](), Clock()

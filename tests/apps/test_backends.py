@@ -47,7 +47,7 @@ BACKENDS = {"the least": subprocesses, "this machine": local}
 
 
 @pytest.fixture(params=BACKENDS)
-async def backend(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[AppBackend]:
+async def backend(request: pytest.FixtureRequest, tmp_path: Path, starts_processes) -> AsyncIterator[AppBackend]:
     async with BACKENDS[request.param](tmp_path) as started:
         yield started
 

@@ -64,7 +64,7 @@ class Team(Server):
 
 
 @pytest.fixture(scope="session")
-def team(tmp_path_factory):
+def team(tmp_path_factory, starts_processes):
     server = Team(tmp_path_factory.mktemp("team"))
     server.up()
     try:
@@ -76,7 +76,7 @@ def team(tmp_path_factory):
 
 
 @pytest.fixture
-def own_team(tmp_path):
+def own_team(tmp_path, starts_processes):
     """Makes a server with further options, not yet started."""
     made = []
     yield lambda *options: made.append(Team(tmp_path, *options)) or made[-1]

@@ -35,7 +35,7 @@ HTML = {"accept": "text/html"}
 
 
 @pytest.fixture(scope="module", params=["envoy", pytest.param("fallback", marks=pytest.mark.slow)])
-def team(request, tmp_path_factory):
+def team(request, tmp_path_factory, starts_processes):
     root = tmp_path_factory.mktemp("apps")
     server = Team(root, "--apps-certificate", "local")
     if request.param == "fallback":

@@ -6,6 +6,7 @@ import httpx
 import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey, OctKey
+from tests.support.databases import migrated
 
 from wingbeat.auth import Role, Unauthenticated
 from wingbeat.auth.authenticator import Credentials, LoginFailed
@@ -52,7 +53,9 @@ def test_a_login_redirects_only_within_the_server(team, http, target):
 
 @pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 async def test_sessions_expire_and_follow_the_current_mapping(kind, request, tmp_path):
-    db = await open_database(tmp_path / "db" if kind == "sqlite" else request.getfixturevalue("postgresql_url"))
+    db = await open_database(
+        migrated(tmp_path / "db") if kind == "sqlite" else request.getfixturevalue("migrated_postgresql_url")
+    )
 
     def sessions(rule, seconds=600):
         return Sessions(db, Users(db), GroupRoles([rule]), seconds)

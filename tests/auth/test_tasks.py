@@ -86,6 +86,7 @@ def test_a_run_with_a_given_certificate(own_team, tmp_path):
 
 
 @pytest.mark.needs("user namespaces")
+@pytest.mark.usefixtures("starts_processes")
 def test_an_unprivileged_task_cannot_uncover_hidden_files(tmp_path):
     data = tmp_path / "data"
     (data / "work").mkdir(parents=True)

@@ -19,7 +19,7 @@ class Site(Server):
 
 
 @pytest.fixture
-def site(tmp_path):
+def site(tmp_path, starts_processes):
     """Creates servers, not yet started."""
     sites = []
 

@@ -14,7 +14,7 @@ GOLDEN = Path(__file__).parent / "golden"
 
 
 @pytest.fixture
-def cli(tmp_path: Path) -> Iterator[Cli]:
+def cli(tmp_path: Path, starts_processes) -> Iterator[Cli]:
     cli = Cli(tmp_path)
     yield cli
     for folder in (cli.data, *tmp_path.glob("*/data")):

@@ -47,6 +47,7 @@ def test_the_url_for_programs_leads_where_apps_answer(host, shown):
     assert found.public(app, "web-default-development") == f"http://{shown}:30081/_app/default/development/web"
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_servers_that_start_together_choose_different_ports_before_either_listens(tmp_path):
     program = """
 import pathlib, sys

@@ -50,6 +50,7 @@ def test_a_good_computer_has_no_failure_and_every_finding_is_told(cli: Cli) -> N
     assert all(name in text.out for name in names)
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_whatever_is_not_right_comes_with_what_to_do(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, unused_port: int
 ) -> None:
@@ -81,10 +82,12 @@ def test_whatever_is_not_right_comes_with_what_to_do(
     assert "localhost" not in findings["proxy"].detail
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_storage_that_is_no_absolute_path_fails(settings):
     assert find(settings.model_copy(update={"storage": "$HOME/data"}), "storage").level is Level.FAIL
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_taken_port_fails_only_when_it_was_asked_for(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -93,6 +96,7 @@ def test_a_taken_port_fails_only_when_it_was_asked_for(settings: Settings, monke
         assert find(settings, "port").level is Level.WARN
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_another_version_of_the_client_is_noticed(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "package_version", lambda name: "1.2.3")
     finding = find(settings, "client SDK")
@@ -100,6 +104,7 @@ def test_another_version_of_the_client_is_noticed(settings: Settings, monkeypatc
 
 
 @pytest.mark.parametrize(("auth", "expected"), [("true", {"isolation", "user"}), ("false", set())])
+@pytest.mark.usefixtures("starts_processes")
 def test_a_shared_server_as_root_without_sandboxes_gets_warnings(settings, monkeypatch, auth, expected):
     monkeypatch.setenv("WINGBEAT_AUTH", auth)
     monkeypatch.setenv("WINGBEAT_ISOLATION", "host")
@@ -160,6 +165,7 @@ def test_the_file_system_is_that_of_the_nearest_folder_that_exists() -> None:
     assert (file_system_type(Path("/")) != "unknown") is root_is_mounted  # in a chroot it is not
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_each_environment_is_probed_in_its_own_interpreter(settings: Settings, tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text("import flyte._utils.asyncify as it; del it.run_sync_in_thread")
     changed = tmp_path / "python"

@@ -26,12 +26,14 @@ def restricted(*arguments):
 
 
 @pytest.mark.needs("bubblewrap")
+@pytest.mark.usefixtures("starts_processes")
 def test_doctor_names_the_sysctl_that_blocks_namespaces(tmp_path):
     findings = json.loads(restricted("-m", "wingbeat.cli", "doctor", "-o", "json", "--data-dir", tmp_path).stdout)
     assert [found["check"] for found in findings if REMEDY in found["todo"]] == ["sandbox", "mount namespaces"]
 
 
 @pytest.mark.needs("bubblewrap")
+@pytest.mark.usefixtures("starts_processes")
 def test_a_blocked_sandbox_is_not_reported_as_missing():
     program = "import asyncio, wingbeat.plugins.container.engines as e; asyncio.run(e.choose('sandbox'))"
     error = restricted("-c", program).stderr

@@ -170,11 +170,13 @@ def test_version_names_what_it_speaks(cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("module", ["flyteidl2", "connectrpc", "google", "obstore", "pydantic", "asyncio"])
+@pytest.mark.usefixtures("starts_processes")
 def test_the_command_starts_without_what_it_does_not_need(module: str) -> None:
     program = f"import sys, wingbeat.cli, wingbeat.cli.root, wingbeat.cli.version; sys.exit({module!r} in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program]).returncode == 0
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_checks_and_settings_import_no_wire() -> None:
     program = "import sys, wingbeat.cli.up, wingbeat.cli.doctor; sys.exit('flyteidl2' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program]).returncode == 0

@@ -48,6 +48,7 @@ def test_the_zygote_module_has_the_names_of_the_forkserver():
     assert not hasattr(sys.modules["wingbeat.machine.zygote"], "never_released")
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_importing_every_live_module_imports_no_legacy_code():
     paths = (path.relative_to(SOURCE.parent).with_suffix("") for path in SOURCE.rglob("*.py"))
     live = [path for path in paths if not {"_legacy", "__main__", "startup"} & set(path.parts)]
@@ -56,6 +57,7 @@ def test_importing_every_live_module_imports_no_legacy_code():
     assert python("-c", program + "print([name for name in sys.modules if 'wingbeat._legacy' in name])") == "[]"
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_the_copying_script_still_loads_and_runs_by_path():
     script = str(SOURCE / "storage" / "copying.py")
     assert python("-c", f"import runpy; print(repr(runpy.run_path({script!r})['install']()))") == "''"

@@ -71,6 +71,7 @@ def test_the_plugin_guide_describes_only_listed_members():
     assert described - members == set()
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_the_embedding_example_starts_and_stops_a_server(tmp_path, unused_tcp_port):
     (example,) = python_blocks(public.PAGE.read_text())
     program = example.replace("...", "import flyte.remote; print(flyte.remote.Project.get('default').pb2.id + '!')")

@@ -90,6 +90,7 @@ def test_modules_names_and_signatures(released):
     assert not broken, "\n".join(broken)
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_no_name_leaves_an_all():
     current = json.loads(subprocess.check_output([sys.executable, exports.__file__]))
     recorded = json.loads(exports.SNAPSHOT.read_text())
@@ -111,6 +112,7 @@ def test_routes_with_an_access_rule(commit):
     assert set(RELEASES[commit]["guarded routes"]) - set(surface.guarded_routes()) == set()
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_rpcs_and_http_routes(tmp_path, unused_tcp_port):
     cli, endpoint = Cli(tmp_path), f"http://localhost:{unused_tcp_port}"
     try:

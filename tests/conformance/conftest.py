@@ -13,8 +13,10 @@ import pathlib
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
+from tests.support import commands
 from tests.support import server as harness
 from tests.support.result import Result
 
@@ -121,7 +123,7 @@ class Outcome:
 
 @pytest.fixture(scope="session")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """The server that most tests share."""
+    """The server that most tests share. It starts as it does for users."""
     root = tmp_path_factory.mktemp("wingbeat")
     it = Server(root / "data", root / "home", "--containers", "sandbox")
     if ON_CLUSTER:
@@ -130,13 +132,14 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         with serving(it, tmp_path_factory.getbasetemp()):
             yield it
         return
-    it.up()
+    with mock.patch.object(commands, "fork_servers", False):
+        it.up()
     yield it
     it.stop()
 
 
 @pytest.fixture
-def start_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Server]]:
+def start_server(tmp_path_factory: pytest.TempPathFactory, starts_processes) -> Iterator[Callable[..., Server]]:
     """Servers of a test's own: `start_server("--cpus", "2")`."""
     started: list[Server] = []
 

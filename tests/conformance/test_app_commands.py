@@ -29,6 +29,7 @@ def test_a_served_app_is_reached_by_python_and_served_again_it_is_the_same(serve
     server.flyte("delete", "app", "greeter")
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_deployed_command_is_stopped_started_and_deleted(server):
     server.flyte("deploy", "greeting.py", "files")
     server.flyte("update", "app", "files", "--deactivate", "--wait")
@@ -42,6 +43,7 @@ def test_a_deployed_command_is_stopped_started_and_deleted(server):
     assert httpx.get(app["url"]).status_code == 404
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_an_app_that_ends_at_once_fails_the_command_and_its_words_are_kept(server):
     assert server.flyte("serve", "greeting.py", "broken", check=False).code != 0
     app = shown(server, "unlucky")
@@ -65,6 +67,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.needs("user namespaces")
+@pytest.mark.usefixtures("starts_processes")
 def test_a_parameter_mounted_in_tmp_is_seen_by_its_app_and_not_on_the_host(server, tmp_path):
     (tmp_path / "mounted.py").write_text(MOUNTED)
     (tmp_path / "weights.bin").write_text("heavy")

@@ -48,7 +48,7 @@ class Apps:
 
 
 @pytest.fixture(scope="module")
-def apps(server: Any) -> Iterator[Apps]:
+def apps(server: Any, starts_processes) -> Iterator[Apps]:
     server.flyte("deploy", "kinds.py", "everything", cwd=SERVING)
     yield Apps(server)
     for name in ("everything", "hooks", "plain", "fast", "calls", "page", "raw", "given", "broken", "own"):

@@ -1,6 +1,8 @@
 """What each reading command of the CLI prints."""
 
 import pytest
+from tests.support.result import run_name
+from tests.support.server import BIN
 
 FINISHED = pytest.mark.submits("hello", "main", "--n", "3", options=("--name", "for-commands", "--label", "bird=wren"))
 
@@ -97,3 +99,9 @@ def test_inputs_that_are_missing_or_of_the_wrong_type_never_become_a_run(server)
     assert missing.code != 0 and "--big" in missing.flat
     wrong = server.flyte("run", "simple_types.py", "no_value", "--n", "many", check=False)
     assert wrong.code != 0 and "many" in wrong.flat
+
+
+def test_the_installed_flyte_command_runs_a_workflow(server):
+    """The other tests' commands are forks of a patched worker."""
+    printed = server.run(BIN / "flyte", "--config", server.data / "flyte.yaml", "run", "hello.py", "main", "--n", "4")
+    assert server.finish(run_name(printed))["outputs"] == [14]

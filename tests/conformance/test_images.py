@@ -18,7 +18,8 @@ def other_python():
     return next((python.minor for python in installed() if python.minor != OWN), OWN)
 
 
-def test_tasks_of_one_run_see_each_their_own_packages_and_python(server):
+def test_tasks_of_one_run_see_each_their_own_packages_and_python(server, base_environment):
+    base_environment.link_into(server.data / "images")
     other = other_python()
     seen = server.go("layered", "several", OTHER_PYTHON=other, timeout=200)
     assert seen["phase"] == "SUCCEEDED", seen["root"]

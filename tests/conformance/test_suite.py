@@ -1,15 +1,10 @@
-"""This suite itself: every program is listed and used."""
+"""This suite itself: every program is used."""
 
 import pathlib
 import re
 
 HERE = pathlib.Path(__file__).parent
 PROGRAMS = sorted(p.stem for p in (HERE / "programs").glob("*.py"))
-
-
-def test_the_readme_lists_every_program_in_a_line_each():
-    listed = re.findall(r"^- `(\w+)\.py`: \S", (HERE / "README.md").read_text(), re.MULTILINE)
-    assert sorted(listed) == PROGRAMS
 
 
 def test_every_program_is_run_by_a_test():

@@ -40,7 +40,7 @@ class BackEnd:
 
 
 @pytest.fixture(scope="session", params=[pytest.param(name, marks=each[2]) for name, each in BACK_ENDS.items()])
-def back_end(request):
+def back_end(request, starts_processes):
     fixture, reusable, _ = BACK_ENDS[request.param]
     return BackEnd(request.param, request.getfixturevalue(fixture), reusable)
 

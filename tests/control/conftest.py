@@ -35,6 +35,7 @@ from flyteidl2.workflow.run_service_connect import RunServiceClient
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 from flyteidl2.workflow.state_service_connect import StateServiceClient
 from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceClient
+from tests.support.databases import migrated
 
 from wingbeat.control import Builder, ControlPlane, ControlSettings, LogLine
 from wingbeat.database import open_database
@@ -226,7 +227,7 @@ def more_settings() -> dict[str, Any]:
 
 @pytest.fixture
 async def plane(tmp_path: Path, database_at: Path | str, more_settings: dict[str, Any]) -> AsyncIterator[Plane]:
-    db = await open_database(database_at)
+    db = await open_database(migrated(database_at))
     store = SqlStore(db)
     storage = open_storage(str(tmp_path / "data"))
     settings = ControlSettings(

@@ -46,7 +46,9 @@ DAY = dt.date(2026, 8, 1)
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database_at(request, tmp_path):
-    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "wingbeat.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 def named(name: str) -> ArtifactName:

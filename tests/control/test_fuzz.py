@@ -117,7 +117,9 @@ def renamed(name, request, rng):
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database_at(request, tmp_path):
-    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "wingbeat.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 @pytest.fixture
@@ -163,6 +165,12 @@ def assert_clean(fuzzer):
 
 async def test_random_requests_cause_no_internal_error(fuzzer):
     await fuzzer.run(1500)
+    assert_clean(fuzzer)
+
+
+@pytest.mark.slow
+async def test_five_thousand_requests_cause_no_internal_error(fuzzer):
+    await fuzzer.run(5000)
     assert_clean(fuzzer)
 
 

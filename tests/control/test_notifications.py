@@ -27,7 +27,9 @@ WORKFLOW = "/workflows/1a2b/triggers/manual/paths/invoke?api-version=1"
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database_at(request, tmp_path):
-    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "wingbeat.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ pytestmark = pytest.mark.postgresql
 
 
 @pytest.fixture
-def database_at(postgresql_url):
-    return postgresql_url
+def database_at(migrated_postgresql_url):
+    return migrated_postgresql_url
 
 
 @pytest.fixture

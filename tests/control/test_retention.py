@@ -24,7 +24,9 @@ ALL = RetentionPolicy(runs=MONTH, uploads=MONTH)
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database_at(request, tmp_path):
-    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "wingbeat.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 class RunLogs:

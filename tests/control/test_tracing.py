@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import pytest
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
 
@@ -33,6 +34,7 @@ async def test_a_run_is_one_trace_with_a_span_for_each_attempt_and_reconcile(pla
     assert spans["child", 1].status.description == "ValueError: it broke"
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_nothing_of_it_is_imported_unless_traces_are_asked_for():
     code = (
         "import sys, wingbeat.server.app; print([name for name in sys.modules if name.startswith('opentelemetry.sdk')])"

@@ -31,7 +31,9 @@ START = dt.datetime(2026, 1, 2, 3, 4, 5, tzinfo=dt.UTC)
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database_at(request, tmp_path):
-    return tmp_path / "wingbeat.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "wingbeat.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 @pytest.fixture

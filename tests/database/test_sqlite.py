@@ -32,6 +32,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_every_acknowledged_write_survives_kill_9(tmp_path: Path) -> None:
     path = tmp_path / "db"
     child = await asyncio.create_subprocess_exec(

@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import json
 import os
+import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 from urllib.parse import parse_qsl
 
 import httpx
@@ -88,6 +90,43 @@ class Planes:
         """Asks for a host name without asking a resolver."""
         base = self.internal if inside else self.public
         return httpx.AsyncClient(base_url=base, headers={"host": host}, timeout=30)
+
+
+class SharedEnvoy(Planes):
+    """A place whose Envoy the next test adopts, as a restarted server does. Between tests, that Envoy has the usual
+    ingress and neither routes nor clusters. A test with another ingress gets a new one."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._usual = self.ingress
+        self._idle = None
+
+    async def start(self, *routes, **more):
+        if self._idle and self.ingress != self._usual:
+            await self.close()
+        self._idle = None
+        return await super().start(*routes, **more)
+
+    async def end_test(self):
+        try:
+            if self._last and self.ingress == self._usual:
+                await self._last.set_routes([])
+                with mock.patch("wingbeat.apps.local.envoy.plane.LINGER_SECONDS", -1):
+                    await self._last._drop_retired()
+                await self._last._limiter.close(keep=False)
+                await self._last.close(keep=True)
+                self._idle, self._last = self._last._process, None
+        finally:
+            self.ingress = self._usual
+            if self._last:
+                await self.close()
+
+    async def close(self):
+        await super().close()
+        if self._idle:
+            await self._idle.end()
+        self._idle = self._last = None
+        shutil.rmtree(self.folder, ignore_errors=True)
 
 
 @contextlib.asynccontextmanager

@@ -174,6 +174,7 @@ async def test_an_app_that_died_while_no_server_ran_is_woken_by_the_next_request
         assert await answer == {b"back": 8}
 
 
+@pytest.mark.real_start
 async def test_a_killed_data_plane_is_started_again_as_it_was(planes: Planes) -> None:
     async with running(says("still here")) as port, planes.client() as client:
         await planes.serve(port)
@@ -284,6 +285,7 @@ async def test_an_app_with_a_limit_gets_no_more_at_once_when_it_wakes(planes: Pl
         await server.stop(0)
 
 
+@pytest.mark.real_start
 async def test_each_request_is_noted_without_its_query(planes: Planes) -> None:
     async with running(says("ok")) as port, planes.client() as client:
         await planes.serve(port)
@@ -298,6 +300,7 @@ async def test_each_request_is_noted_without_its_query(planes: Planes) -> None:
     assert "secret" not in text
 
 
+@pytest.mark.real_start
 async def test_nothing_of_a_running_app_passes_through_the_server(planes: Planes) -> None:
     async with small_server(b"ok") as port:
         plane = await planes.serve(port)

@@ -139,6 +139,7 @@ async def test_an_app_hears_that_its_client_has_gone_a17_53(planes: Planes) -> N
         await asyncio.wait_for(gone.wait(), 30)
 
 
+@pytest.mark.real_start
 async def test_large_bodies_pass_in_both_directions_in_constant_memory_a17_52(planes: Planes) -> None:
     part, count = b"0123456789abcdef" * 4096, 2048  # 128 MiB
 

@@ -22,6 +22,8 @@ from wingbeat.apps.local.dataplane import DataPlaneUnavailable
 from wingbeat.apps.local.envoy import EnvoyDataPlane
 from wingbeat.apps.local.envoy import plane as envoy_plane
 
+pytestmark = pytest.mark.real_start
+
 
 def trusting(path: object) -> ssl.SSLContext:
     return ssl.create_default_context(cafile=str(path))

@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 
 import httpx
+import pytest
 from dataplane_support import HELLO, Planes, route, running, says, small_server
 
 from wingbeat.apps.backend import AppId, Timeouts
@@ -21,6 +22,7 @@ async def test_many_requests_for_a_sleeping_app_wake_it_once_and_are_answered(pl
     assert demand == [HELLO]
 
 
+@pytest.mark.real_start
 async def test_a_running_app_is_reached_without_the_server(planes: Planes) -> None:
     first = await planes.start(route())
     async with running(says("here")) as port, httpx.AsyncClient() as client:

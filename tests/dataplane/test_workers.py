@@ -90,6 +90,7 @@ async def test_a_limited_app_has_websockets_and_a_first_byte_timeout(planes: Pla
 
 
 @pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.real_start
 async def test_the_limiter_is_adopted_restarted_and_ended(planes: Planes, workers: int) -> None:
     def limiter() -> tuple[int, int]:
         state = json.loads((planes.folder / "limiter" / "process.json").read_text())

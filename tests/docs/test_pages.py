@@ -93,11 +93,6 @@ def test_the_first_workflow_is_the_same_everywhere():
     assert (ROOT / "examples" / "hello.py").read_text() == HELLO
 
 
-def test_the_readme_has_exactly_two_set_up_commands():
-    text = (ROOT / "README.md").read_text()
-    assert re.findall(r"^    make (\w+)", text, re.M) == ["demo", "test"]
-
-
 def test_every_metric_is_described_with_its_labels():
     page = (DOCS / "operations" / "monitoring.md").read_text()
     described = dict(re.findall(r"^\| `(wingbeat_\w+)` \| (.*?) \|", page, re.M))

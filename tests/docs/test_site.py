@@ -26,13 +26,14 @@ def build(config: Path, folder: Path) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def site(tmp_path_factory: pytest.TempPathFactory, starts_processes) -> Path:
     folder = tmp_path_factory.mktemp("site")
     done = build(ROOT / "mkdocs.yml", folder)
     assert done.returncode == 0, done.stderr
     return folder
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_forgotten_page_and_broken_links_fail_the_build(tmp_path: Path) -> None:
     for name in ("scripts", "benchmarks", "CHANGELOG.md"):
         (tmp_path / name).symlink_to(ROOT / name)

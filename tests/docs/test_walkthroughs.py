@@ -85,7 +85,7 @@ class Reader:
 
 
 @pytest.fixture
-def reader(tmp_path: Path, unused_tcp_port_factory: Callable[[], int]) -> Iterator[Reader]:
+def reader(tmp_path: Path, unused_tcp_port_factory: Callable[[], int], starts_processes) -> Iterator[Reader]:
     reader = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory())
     yield reader
     run_command(["wingbeat", "stop"], env=reader.env, cwd=tmp_path)

@@ -9,6 +9,7 @@ import random
 import pytest
 from engine_support import RUN, USER, Handmade, World, new_action
 from google.protobuf.duration_pb2 import Duration
+from tests.support.databases import migrated
 
 from wingbeat.catalog import OutputCatalog
 from wingbeat.database import open_database
@@ -97,7 +98,7 @@ class CachedWorld(World):
 
 @pytest.fixture
 async def world(tmp_path):
-    database = await open_database(tmp_path / "w.db")
+    database = await open_database(migrated(tmp_path / "w.db"))
     (tmp_path / "data").mkdir()
     it = CachedWorld(database, open_storage(str(tmp_path / "data")), str(tmp_path / "data"))
     await it.controller.start()

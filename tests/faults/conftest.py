@@ -17,7 +17,7 @@ from faults_support import PROGRAMS, Server
 
 
 @pytest.fixture
-def make_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Server]]:
+def make_server(tmp_path_factory: pytest.TempPathFactory, starts_processes) -> Iterator[Callable[..., Server]]:
     """Servers that are not started yet, each with a data folder of its own (or with `data`)."""
     made: list[Server] = []
 

@@ -168,7 +168,7 @@ def golden_of(server: Server) -> Golden:
 
 
 @pytest.fixture(scope="session")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+def server(tmp_path_factory: pytest.TempPathFactory, starts_processes) -> Iterator[Server]:
     """A server on which a run has ended already, so that client and server know the programs."""
     it = Server(tmp_path_factory.mktemp("golden"))
     try:
@@ -193,7 +193,7 @@ def make_golden() -> Callable[[Server], Golden]:
 
 
 @pytest.fixture
-def start_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Server]]:
+def start_server(tmp_path_factory: pytest.TempPathFactory, starts_processes) -> Iterator[Callable[[], Server]]:
     started: list[Server] = []
 
     def start() -> Server:

@@ -18,9 +18,10 @@ UNBUILDABLE = {
 
 
 @pytest.mark.parametrize("name", UNBUILDABLE)
-def test_an_image_that_cannot_be_built_says_which_layer_and_what_to_do(server, golden, name):
+def test_an_image_that_cannot_be_built_says_which_layer_and_what_to_do(server, golden, name, base_environment):
     if name == "image-command-writes-outside" and works():
         pytest.skip(works())
+    base_environment.link_into(server.data / "images")
     result = server.flyte("run", "mistakes.py", UNBUILDABLE[name])
     assert result.code != 0
     # The client itself says why, and where all of it is.

@@ -106,11 +106,13 @@ async def test_a_subresource_of_another_site_is_refused_and_a_link_is_not(starte
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs the kernel's socket tables")
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_process_of_the_same_user_may_call(started):
     assert await from_uid(started, "same") == "200 OK\n\n"
 
 
 @pytest.mark.skipif(sys.platform != "linux" or os.getuid() != 0, reason="needs to become another user")
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_process_of_another_user_is_refused(started):
     answer = await from_uid(started, "65534")
     assert answer.startswith("403 this server belongs to uid 0")
@@ -119,6 +121,7 @@ async def test_a_process_of_another_user_is_refused(started):
 
 
 @pytest.mark.skipif(sys.platform != "linux" or os.getuid() != 0, reason="needs to become another user")
+@pytest.mark.usefixtures("starts_processes")
 async def test_other_users_may_call_when_that_is_allowed(start):
     started = await start(Gate(allow_other_users=True))
     assert await from_uid(started, "65534") == "200 OK\n\n"

@@ -11,9 +11,10 @@ from images_support import Builds, wheel
 
 
 @pytest.fixture(scope="session")
-def builds(tmp_path_factory: pytest.TempPathFactory) -> Builds:
+def builds(tmp_path_factory: pytest.TempPathFactory, base_environment) -> Builds:
     """One store for all: what begins alike is built once."""
-    return Builds(tmp_path_factory.mktemp("images"))
+    base_environment.link_into(root := tmp_path_factory.mktemp("images"))
+    return Builds(root)
 
 
 @pytest.fixture(scope="session")

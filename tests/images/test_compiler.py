@@ -26,7 +26,7 @@ def idle_machine(monkeypatch):
 
 
 @pytest.fixture
-def store(tmp_path):
+def store(tmp_path, starts_processes):
     return EnvironmentStore(tmp_path / "images")
 
 

@@ -30,6 +30,7 @@ LINKS = {
 
 @pytest.mark.needs("bubblewrap")
 @pytest.mark.parametrize("layout", LINKS)
+@pytest.mark.usefixtures("starts_processes")
 def test_a_linked_resolv_conf_is_readable_in_the_sandbox(tmp_path, layout):
     setup = f"{LINKS[layout]}; echo nameserver 127.0.0.53 > /etc/resolv.conf"
     command = ["unshare", "-Urm", sys.executable, "-c", PROGRAM, tmp_path, setup]

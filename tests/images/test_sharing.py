@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import concurrent.futures
 
+import pytest
 from flyteidl2.imagebuilder.definition_pb2 import Layer, PipOptions, PipPackages
 from images_support import Builds, run, spec
 
@@ -15,6 +16,7 @@ def wren(wheels, number: str = "1.0") -> bytes:
     return spec(Layer(pip_packages=PipPackages(packages=[f"wren=={number}"], options=options)))
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_twenty_that_ask_for_the_same_new_image_cause_one_build(tmp_path, wheels):
     def ask(number: int) -> tuple[str, str]:
         one = Builds(tmp_path)

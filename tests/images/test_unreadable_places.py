@@ -18,6 +18,7 @@ print(json.dumps([[each.path for each in pythons.installed(sys.argv[1])], progra
 
 
 @pytest.mark.parametrize("closed", ["pyenv", "pyenv/versions", "pyenv/versions/3.99", "uv", "above", "above/bin"])
+@pytest.mark.usefixtures("starts_processes")
 def test_other_interpreters_are_still_found(tmp_path: Path, closed: str) -> None:
     for folder in ("pyenv/versions/3.99/bin", "uv/python", "above/bin", "open/bin"):
         (tmp_path / folder).mkdir(parents=True)

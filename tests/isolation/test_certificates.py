@@ -42,6 +42,7 @@ ln -s /var/lib/keys /etc/ssl/private
 
 @pytest.mark.needs("sandboxes")
 @pytest.mark.parametrize("program", [TASK, BUILD_STEP], ids=["task", "build step"])
+@pytest.mark.usefixtures("starts_processes")
 def test_linked_certificates_are_readable_and_linked_keys_are_not(tmp_path, program):
     command = ["unshare", "-Urmpf", "--mount-proc", sys.executable, "-c", HOST + program, tmp_path, SUSE]
     done = subprocess.run(command, capture_output=True, text=True)

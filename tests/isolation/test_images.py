@@ -29,7 +29,7 @@ def output(server, *arguments, **options):
 
 
 @pytest.fixture(scope="module")
-def team(tmp_path_factory):
+def team(tmp_path_factory, starts_processes):
     """Its administrator's uv.toml names a folder with the package `wren`."""
     root = tmp_path_factory.mktemp("team")
     server = new_server(root, "--auth", "--isolation", "sandbox")

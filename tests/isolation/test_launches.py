@@ -30,7 +30,7 @@ PYTHON = {sys.prefix, sys.base_prefix, str(Path(wingbeat.__file__).parent)}
 
 
 @pytest.fixture
-def folders(tmp_path):
+def folders(tmp_path, starts_processes):
     with tempfile.TemporaryDirectory(prefix="wb-", dir="/tmp") as short:
         found = Folders(tmp_path, Path(short), uuid.uuid4().hex)
         yield found

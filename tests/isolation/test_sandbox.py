@@ -42,7 +42,7 @@ def services(host):
 
 
 @pytest.fixture(scope="module")
-def team(host, services):
+def team(host, services, starts_processes):
     """Its data folder and settings file are inside a shared folder."""
     settings = host / "results" / "settings.yaml"
     settings.write_text(
@@ -132,6 +132,7 @@ def test_two_tasks_that_serve_on_one_port_get_their_own_answers(team, host):
     assert team.finish(name)["outputs"] == [["small", "large"]]
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_outbound_connections_and_names_work_but_not_to_the_hosts_loopback(tmp_path):
     """In a network namespace, with a resolver on its loopback as systemd-resolved is."""
     command = ["unshare", "-Urnm", sys.executable, "-m", "tests.isolation.outbound", tmp_path]

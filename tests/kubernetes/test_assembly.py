@@ -4,8 +4,6 @@ import asyncio
 import contextlib
 import json
 import os
-import subprocess
-import sys
 from functools import partial
 
 import pytest
@@ -20,7 +18,7 @@ from tests.server.support import (
     entries,
     until,
 )
-from tests.support.commands import run_command
+from tests.support.commands import run_command, start_command
 
 from wingbeat.apps.local.ports import free_port
 from wingbeat.kubernetes import Election
@@ -53,7 +51,7 @@ def running(spans, kubeconfig, namespace, tmp_path):
         settings["storage"] = tmp_path / "storage"
         config.write_text(shared + "".join(f"{name}: {value}\n" for name, value in settings.items()))
         with log.open("wb") as output:
-            process = subprocess.Popen([sys.executable, "-m", "wingbeat.cli", command], stdout=output, stderr=output)
+            process = start_command(["wingbeat", command], stdout=output, stderr=output)
         try:
             await asyncio.to_thread(until, lambda: entries(log, "ready") or process.poll() is not None)
             yield process.pid, log

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from kubernetes_server import alone_in
 
 BUILDS = """
@@ -17,6 +18,7 @@ with alone_in(Path(sys.argv[1])):
 """
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_who_builds_waits_for_another_checkout_says_so_and_finds_what_that_one_made(tmp_path: Path) -> None:
     command = [sys.executable, "-c", BUILDS, tmp_path]
     scripts = Path(__file__).parents[2] / "scripts"

@@ -16,6 +16,7 @@ import httpx
 import pytest
 from kubernetes_server import ApiServer, built
 from tests.conformance.connector_server import connector_server
+from tests.support.commands import start_command
 
 from wingbeat.kubernetes import Client, ClusterSecrets, Election, Scope, load_credentials
 from wingbeat.resources import ActionPhase, CacheStatus, RunId
@@ -80,8 +81,8 @@ async def start(
         }
         log = tmp_path / f"{name}.log"
         with log.open("wb") as output:
-            process = subprocess.Popen(
-                [sys.executable, "-m", "wingbeat.cli", "controller", *(f"--{k}={v}" for k, v in options.items())],
+            process = start_command(
+                ["wingbeat", "controller", *(f"--{k}={v}" for k, v in options.items())],
                 stdout=output,
                 stderr=output,
                 env={**os.environ, "POD_NAME": name},

@@ -17,6 +17,7 @@ import httpx
 import pytest
 import yaml
 from tests.conformance.connector_server import PROGRAMS, connector_server
+from tests.support.commands import run_command, start_command
 
 from wingbeat.kubernetes import Client
 from wingbeat.logs.archive import parse_line
@@ -76,8 +77,8 @@ async def flyte_command(
     where = "--database-actions" if actions == "database" else "--no-database-actions"
     log = tmp_path / "serve.log"
     with log.open("wb") as output:
-        server = subprocess.Popen(
-            [sys.executable, "-m", "wingbeat.cli", "serve", where, *(f"--{k}={v}" for k, v in options.items())],
+        server = start_command(
+            ["wingbeat", "serve", where, *(f"--{k}={v}" for k, v in options.items())],
             stdout=output,
             stderr=output,
             env={**os.environ, "WINGBEAT_AUTH": str(bool(auth))},
@@ -91,10 +92,10 @@ async def flyte_command(
     (tmp_path / "flyte.yaml").write_text(yaml.safe_dump(config))
 
     def run(*arguments: str, folder: Path = HELLO.parent) -> str:
-        command = [Path(sys.executable).with_name("flyte"), "--config", tmp_path / "flyte.yaml", *arguments]
+        command = ["flyte", "--config", tmp_path / "flyte.yaml", *arguments]
         environment = {**os.environ, "NO_COLOR": "1", "COLUMNS": "200"}
         environment |= {"SSL_CERT_FILE": str(tmp_path / "user" / "ca.pem")} if auth else {}
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, env=environment, timeout=200)
+        done = run_command(command, cwd=folder, env=environment, timeout=200)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
@@ -110,7 +111,7 @@ async def flyte_command(
                 await asyncio.sleep(0.1)
         if auth:
             add = ["users", "add", "member", "--endpoint", endpoint, "--data-dir", "data", "--folder", "user"]
-            subprocess.run([sys.executable, "-m", "wingbeat.cli", *add], cwd=tmp_path, check=True)
+            run_command(["wingbeat", *add], env=os.environ, cwd=tmp_path).check_returncode()
             (tmp_path / "user" / "config.yaml").replace(tmp_path / "flyte.yaml")
         yield run
     finally:

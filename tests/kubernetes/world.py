@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from flyteidl2.core import tasks_pb2
 from google.protobuf.json_format import MessageToDict
+from tests.support.databases import migrated
 
 from wingbeat.database import Database, Records, open_database
 from wingbeat.engine import Controller, Policy
@@ -277,7 +278,7 @@ async def idle_world(
     rights = [each for each in objects if each["kind"] in ("ServiceAccount", "Role", "RoleBinding")]
     (folder / "account").mkdir()
     account = load_credentials(await install(client, rights, folder / "account"))
-    database = await open_database(folder / "records.db")
+    database = await open_database(migrated(folder / "records.db"))
     async with Client(account) as own:
         it = make(client, own, namespace, database, folder)
         try:

@@ -19,7 +19,7 @@ from wingbeat.machine.system.processes import send
 
 
 @pytest.fixture
-def folders(tmp_path: Path) -> Iterator[Folders]:
+def folders(tmp_path: Path, starts_processes) -> Iterator[Folders]:
     short = Path(tempfile.mkdtemp(prefix="wb-", dir="/tmp"))
     found = Folders(tmp_path, short, uuid.uuid4().hex)
     yield found

@@ -50,6 +50,7 @@ async def test_folders_are_seen_at_absolute_paths_that_this_computer_has_not(fol
     assert not Path("/image-data").exists() and not Path("/usr/image").exists()
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_where_the_kernel_gives_no_views_it_says_so(tmp_path):
     none_here = "echo 0 > /proc/sys/user/max_mnt_namespaces"
     script = f"{none_here}; exec {sys.executable} -I {SEEN} {SECRETS_FOLDER} {tmp_path}/view"
@@ -57,6 +58,7 @@ def test_where_the_kernel_gives_no_views_it_says_so(tmp_path):
     assert said.stdout == "creating a mount namespace: No space left on device\n", said.stderr
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_private_folder_replaces_the_hosts_and_keeps_an_images_files(tmp_path):
     """As a user without privileges, for whom the closed folder cannot be read."""
     for name in ("image/base.txt", "host/stale.txt", "closed/secret.txt", "launch/work/code.py"):

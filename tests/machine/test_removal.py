@@ -49,12 +49,14 @@ def remove_as_a_user(path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", [0o000, 0o400, 0o500])
+@pytest.mark.usefixtures("starts_processes")
 def test_a_deep_tree_is_removed_with_few_descriptors_whatever_its_modes(top, mode):
     nest(top / "tree", 5000, mode)
     remove_as_a_user(top / "tree")
     assert not [*top.iterdir()]
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_shared_file_keeps_its_mode(top):
     (top / "shared").touch(0o444)
     (top / "tree").mkdir()

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.support.databases import migrated
 
 from wingbeat.auth.locations import Locations
 from wingbeat.control import ControlSettings
@@ -51,7 +52,7 @@ def database_at(tmp_path):
 
 @pytest.fixture
 async def served(tmp_path: Path, database_at) -> AsyncIterator[Served]:
-    db = await open_database(database_at)
+    db = await open_database(migrated(database_at))
     storage = FolderStorage(tmp_path / "data")
     logs = MemoryLogs()
     feed = Feed(db)

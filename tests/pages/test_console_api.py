@@ -14,7 +14,9 @@ API = "/wingbeat/v1/shop/development"
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.postgresql)])
 def database_at(request, tmp_path):
-    return tmp_path / "test.db" if request.param == "sqlite" else request.getfixturevalue("postgresql_url")
+    if request.param == "sqlite":
+        return tmp_path / "test.db"
+    return request.getfixturevalue("migrated_postgresql_url")
 
 
 async def get(served, resource, status=200, **params):

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from tests.support.databases import migrated
 
 from wingbeat.database import Records, open_database
 from wingbeat.logs.folder import LogFolder
@@ -18,7 +19,7 @@ from .made import Maker, MemoryLogs
 
 @pytest.fixture
 async def make(tmp_path: Path) -> AsyncIterator[Maker]:
-    db = await open_database(tmp_path / "test.db")
+    db = await open_database(migrated(tmp_path / "test.db"))
     yield Maker(Records(db), FolderStorage(tmp_path / "data"), MemoryLogs())
     await db.close()
 

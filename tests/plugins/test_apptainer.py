@@ -92,6 +92,7 @@ def test_home_is_the_tasks_or_the_images(config, literal, home):
 
 
 @pytest.mark.parametrize(("name", "problem"), [("a.sif", "load it in slurm_setup"), ("b.sif", "b.sif cannot be read")])
+@pytest.mark.usefixtures("starts_processes")
 def test_a_host_without_apptainer_or_the_image_says_so(tmp_path, monkeypatch, name, problem):
     monkeypatch.setattr(apptainer, "program", lambda: "/nowhere/apptainer")
     (tmp_path / "a.sif").write_bytes(b"not a SIF file" * 20)

@@ -34,6 +34,7 @@ def test_on_this_computer_itself_the_folders_stand_where_their_paths_are_named()
 
 @pytest.mark.needs("bubblewrap")
 @pytest.mark.parametrize("parent", ["/var", ""])
+@pytest.mark.usefixtures("starts_processes")
 def test_a_sandbox_makes_room_for_paths_that_are_not_there(tmp_path, parent):
     script = f"cp {parent}/new-in/a {parent}/new-out/b && test -d /var/log && ! touch /etc/new"
     mounts = ((INPUTS, f"{parent}/new-in"), (OUTPUTS, f"{parent}/new-out"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 from types import SimpleNamespace
 
+import pytest
 from flyteidl2.core.literals_pb2 import Literal, Primitive, Scalar
 from flyteidl2.task.common_pb2 import Inputs
 from google.protobuf.duration_pb2 import Duration
@@ -16,6 +17,7 @@ from wingbeat.storage import FolderStorage
 START = dt.datetime(2026, 1, 2, 3, 4, 5, tzinfo=dt.UTC)
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_sleep_ends_when_it_would_have_though_the_server_was_restarted_r21_36(tmp_path):
     storage = FolderStorage(tmp_path / "blobs")
     inputs = Inputs()

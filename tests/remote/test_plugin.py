@@ -38,6 +38,7 @@ def test_each_patch_fits_the_locked_sdk(feature):
     assert internals.problem(feature) == ""
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_patches_that_do_not_fit_warn_and_leave_the_others_working(tmp_path):
     program = """
 import sys, flyte.remote._data as data
@@ -52,6 +53,7 @@ original = data.upload_dir
     assert "may fail on data frames" in warnings and "ModuleNotFoundError" in warnings
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_the_sdk_is_patched_once_under_all_names_of_the_plugin(tmp_path):
     (tmp_path / "wingbeat_client").symlink_to(SOURCE)
     program = """

@@ -26,6 +26,7 @@ INSTALLED[f"3.{sys.version_info.minor}"] = sys.executable
 
 
 @pytest.mark.parametrize("python", INSTALLED.values(), ids=INSTALLED)
+@pytest.mark.usefixtures("starts_processes")
 def test_only_known_waits_count_as_idle(python):
     found = {}
     for name, expected in EXPECTED.items():

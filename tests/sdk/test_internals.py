@@ -58,6 +58,7 @@ def test_a_need_is_checked_by_name_and_signature(need, problem):
     assert unmet((need,)).partition(" (Module")[0].partition(" (Attribute")[0] == problem
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_an_optimization_is_skipped_when_a_signature_has_changed():
     program = """
 from flyte._code_bundle import bundle

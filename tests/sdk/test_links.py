@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from wingbeat.execution import Contract, app_environment
 from wingbeat.sdk import adapter, passthrough
 from wingbeat.sdk.bundle import bundle
@@ -32,6 +34,7 @@ def links(*program: str) -> list[str]:
     return done.stdout.split()
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_on_one_machine() -> None:
     assert links(f"import runpy; runpy.run_path({adapter.__file__!r})['require']()\n{LINKS}\nmain()") == [
         OWN,
@@ -40,6 +43,7 @@ def test_on_one_machine() -> None:
     ]
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_in_the_pod_of_an_app_that_acts_as_its_caller() -> None:
     serve = "import flyte._bin.serve; flyte._bin.serve.main = main"
     assert links(f"{LINKS}\n{serve}\n{bundle(Path(passthrough.__file__))}", "fserve") == [OWN, OWN, OTHER]

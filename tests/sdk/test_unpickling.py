@@ -24,10 +24,11 @@ JMESPATH = f"jmespath {version('jmespath')}"
         pytest.param(("--isolation", "sandbox"), id="sandbox", marks=pytest.mark.needs("sandboxes")),
     ],
 )
-def server(request, tmp_path_factory):
+def server(request, tmp_path_factory, base_environment):
     root = tmp_path_factory.mktemp("unpickling")
     server = Server(root / "data", root / "home", *request.param)
     server.up()
+    base_environment.link_into(server.data / "images")
     yield server
     server.stop()
 
@@ -91,6 +92,7 @@ def test_the_error_keeps_its_code_and_names_the_library(load, content, code, nam
     assert message.count(PICKLED) == 1
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_other_outcomes_are_unchanged(load):
     with pytest.raises(FileNotFoundError):
         load(None)

@@ -14,6 +14,7 @@ from wingbeat.sdk.reusable.server import UNABLE
 
 
 @pytest.mark.parametrize("program", [["-c", SOURCE], [worker.__file__]], ids=["pod", "path"])
+@pytest.mark.usefixtures("starts_processes")
 def test_the_worker_loads_from_the_standard_library_alone_and_reports_the_missing_sdk(program, tmp_path):
     command = [sys.executable, "-S", *program, "socket", "1"]
     done = subprocess.run(command, cwd=tmp_path, env={}, capture_output=True, text=True)
@@ -22,6 +23,7 @@ def test_the_worker_loads_from_the_standard_library_alone_and_reports_the_missin
 
 
 @pytest.mark.parametrize(("program", "patch"), [("a0", editor), ("fserve", passthrough)])
+@pytest.mark.usefixtures("starts_processes")
 def test_a_patched_command_of_the_sdk_gets_its_arguments(program, patch, tmp_path):
     container = {"args": [program, "--help"]}
     assert run_patched(container, program, patch)
@@ -29,6 +31,7 @@ def test_a_patched_command_of_the_sdk_gets_its_arguments(program, patch, tmp_pat
     assert done.stdout.startswith(f"Usage: {program} "), done.stderr
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_bundled_script_runs_as_the_main_module_and_tracebacks_name_it(tmp_path):
     command = [sys.executable, "-S", "-c", bundle(RUNNER), '{"step": "unknown"}']
     done = subprocess.run(command, cwd=tmp_path, env={}, capture_output=True, text=True)

@@ -69,6 +69,7 @@ async def test_probes_write_once_and_report_an_outage(s3):
     assert s3.methods.count("PUT") == 1
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_server_stays_ready_without_its_bucket_and_probes_never_write(s3, tmp_path, unused_tcp_port):
     cli = Cli(tmp_path)
     variables = {"FLYTE_AWS_ENDPOINT": f"http://127.0.0.1:{s3.server_port}", "AWS_REGION": "us-east-1"}

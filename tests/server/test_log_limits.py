@@ -65,6 +65,7 @@ async def test_audit_entries_expire_on_postgresql(postgresql_url):
     assert actors == ["new"]
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_server_prunes_the_audit_log(tmp_path):
     folder = DataFolder(tmp_path / "data")
     folder.prepare()
@@ -77,6 +78,7 @@ def test_a_server_prunes_the_audit_log(tmp_path):
         server.stop()
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_the_log_of_the_fallback_proxy_is_rotated(tmp_path):
     (log := tmp_path / "proxy.log").touch()
     os.truncate(log, MAX_BYTES + 1)
@@ -93,6 +95,7 @@ async def test_the_log_of_the_fallback_proxy_is_rotated(tmp_path):
     assert (tmp_path / "proxy.log.1").stat().st_size > MAX_BYTES
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_zygote_writes_on_from_the_start_of_its_rotated_log(tmp_path, monkeypatch):
     (program := tmp_path / "zygote.py").write_text(
         "import os, sys\nos.write(2, bytes(11 << 20))\nprint(flush=True)\n"

@@ -22,6 +22,7 @@ for log in (logging.getLogger("a"), structlog.get_logger("b")):
 
 
 @pytest.mark.parametrize("format", ["text", "json"])
+@pytest.mark.usefixtures("starts_processes")
 def test_tracebacks_show_no_local_variables(format):
     env = {"DATABASE": "postgresql://u:hunter2@db/w"}
     log = subprocess.run([sys.executable, "-c", PROGRAM, format], env=env, capture_output=True, text=True).stderr

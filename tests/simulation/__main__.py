@@ -17,8 +17,8 @@ from pathlib import Path
 
 import structlog
 from tests.simulation.ledger import Block, Ledger
-from tests.simulation.mutants import MUTANTS
-from tests.simulation.simulator import Outcome, simulate
+from tests.simulation.mutants import LAST_FOUND_AT, MUTANTS
+from tests.simulation.simulator import ACTIONS, CALLS, FAULTS, Outcome, simulate
 
 from wingbeat.engine.transitions import STEPS
 
@@ -41,15 +41,16 @@ def run_some(first: int, last: int) -> Block:
     block = Block(first=first, last=last)
     for seed in range(first, last):
         try:
-            block.take(run_one(seed))
+            block.take(ran := run_one(seed))
+            assert ran.actions >= ACTIONS and len(ran.faults) >= FAULTS and ran.steps >= CALLS, "the seed is too small"
         except AssertionError as error:
             block.failures[seed] = str(error)[:300]
     return block
 
 
 def find(name: str, seeds: int) -> tuple[str, int, str]:
-    """The first seed that shows a seeded bug; -1 when none does."""
-    for seed in range(seeds):
+    """A seed that shows a seeded bug; -1 when none does."""
+    for seed in sorted(range(seeds), key=lambda seed: seed != LAST_FOUND_AT.get(name)):
         with MUTANTS[name]():
             try:
                 run_one(seed)

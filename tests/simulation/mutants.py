@@ -30,6 +30,13 @@ from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
 Change = Callable[[], contextlib.AbstractContextManager[Any]]
 MUTANTS: dict[str, Change] = {}
 """By what is wrong, in words."""
+LAST_FOUND_AT = {
+    "a write does not care what was written meanwhile": 69,
+    "the change of somebody else is taken for our own": 503,
+    "what a lost answer leaves unsure is taken for known": 195,
+    "a new engine does not count what is running": 26,
+}
+"""Seeds to try first, for the bugs that few seeds show. A change to the engine can make them useless, but not wrong."""
 
 
 def mutant(change: Callable[[], Any]) -> Callable[[], Any]:

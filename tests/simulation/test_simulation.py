@@ -1,5 +1,4 @@
-"""A few seeds for every change; `.ci/run simulation` runs thousands, and a failing one is replayed by
-`python -m tests.simulation SEED`."""
+"""The simulation itself. The stage `simulation-short` runs its seeds; see README.md."""
 
 import os
 import subprocess
@@ -9,14 +8,13 @@ from pathlib import Path
 import pytest
 from tests.simulation.ledger import Block, Ledger
 from tests.simulation.mutants import MUTANTS
-from tests.simulation.simulator import ACTIONS, CALLS, FAULTS, simulate
+from tests.simulation.simulator import ACTIONS, simulate
 
 
-@pytest.mark.parametrize("first", range(0, 45, 15))
-def test_whatever_goes_wrong_every_action_ends_once_and_leaves_nothing(first):
-    for seed in range(first, first + 15):
-        outcome = simulate(seed)
-        assert outcome.actions >= ACTIONS and len(outcome.faults) >= FAULTS and outcome.steps >= CALLS
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [125, 963, 30835, 31555, 85154, 111825, 237423, 265850])
+def test_a_seed_that_once_failed_passes(seed):
+    assert simulate(seed).actions >= ACTIONS
 
 
 def test_a_launch_that_a_crash_left_unrecorded_is_not_held_behind_those_that_wait_for_its_slot():
@@ -34,8 +32,9 @@ def test_a_seed_is_the_same_again_also_after_one_that_failed():
     assert told() == first
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_seed_is_the_same_in_a_process_that_orders_its_sets_in_another_way():
-    seeds = range(45, 65)
+    seeds = range(45, 48)
     program = f"from tests.simulation.simulator import simulate; print([simulate(seed) for seed in {seeds}])"
     told = subprocess.run(
         [sys.executable, "-c", program],

@@ -109,6 +109,7 @@ async def test_a_shared_access_signature_must_allow_writing(azurite: Azurite, mo
     assert azurite.keys("signature") == ["signature/wingbeat.txt"]
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_up_and_doctor_name_the_missing_account(tmp_path: Path) -> None:
     server = Wingbeat(tmp_path, Bucket("abfs://data", {}, lambda _: []), "wingbeat")
     for command in (("up", "--detach"), ("doctor",)):

@@ -14,7 +14,7 @@ ENVIRONMENT = {**os.environ, "DO_NOT_TRACK": "1", "FSSPEC_FILE": '{"auto_mkdir":
 
 
 @pytest.fixture(scope="module")
-def seen(tmp_path_factory: pytest.TempPathFactory) -> dict[str, object]:
+def seen(tmp_path_factory: pytest.TempPathFactory, starts_processes) -> dict[str, object]:
     prefix = tmp_path_factory.mktemp("raw") / "run" / "a0"
     command = [sys.executable, Path(__file__).with_name("task_operations.py"), prefix, COPYING_SCRIPT]
     done = subprocess.run(command, capture_output=True, text=True, env=ENVIRONMENT)
@@ -55,6 +55,7 @@ def test_every_operation_that_was_tried_is_checked(seen: dict[str, object]) -> N
     assert set(seen) == set(EXPECTED)
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_an_sdk_that_does_not_fit_is_left_alone_and_named() -> None:
     program = f"""
 import runpy, flyte.io
@@ -70,6 +71,7 @@ assert flyte.storage.get is before
     )
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_the_script_runs_the_sdks_own_command_in_its_process(tmp_path: Path) -> None:
     (tmp_path / "json.py").write_text("raise SystemExit('a module beside the task shadowed one of the system')")
     done = subprocess.run(
@@ -80,6 +82,7 @@ def test_the_script_runs_the_sdks_own_command_in_its_process(tmp_path: Path) -> 
     assert done.stdout.startswith("Usage: a0 ")
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_command_that_the_environment_lacks_is_named() -> None:
     done = subprocess.run([sys.executable, COPYING_SCRIPT, "nope"], capture_output=True, text=True, env=ENVIRONMENT)
     assert done.returncode == 1

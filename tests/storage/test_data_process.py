@@ -20,7 +20,7 @@ HOUR = dt.timedelta(hours=1)
 
 
 @pytest.fixture
-async def server(tmp_path: Path) -> AsyncIterator[DataServer]:
+async def server(tmp_path: Path, starts_processes) -> AsyncIterator[DataServer]:
     server = DataServer(tmp_path / "data", str(tmp_path / "blobs"))
     await server.start()
     yield server
@@ -193,6 +193,7 @@ async def test_a_range_that_no_file_has_is_passed_over(
     assert (answer.status_code, answer.content) == (200, b"all of it")
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_data_process_that_is_told_to_end_ends_well(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "wingbeat.storage.server", "--folder", str(tmp_path)),
@@ -301,6 +302,7 @@ async def test_a_killed_data_process_is_started_again_on_the_same_port(
     assert (await client.get(url)).content == b"x"
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_urls_outlive_a_restart_of_the_server(tmp_path: Path, client: httpx.AsyncClient) -> None:
     storage = FolderStorage(tmp_path / "blobs")
     await storage.put(storage.join("a"), b"x")
@@ -317,6 +319,7 @@ async def test_urls_outlive_a_restart_of_the_server(tmp_path: Path, client: http
     assert second.pid is None
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_the_data_process_takes_another_port_when_its_own_is_taken(tmp_path: Path) -> None:
     taken = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
     port = taken.sockets[0].getsockname()[1]
@@ -340,6 +343,7 @@ async def test_the_data_process_ends_when_its_server_is_gone(server: DataServer)
 
 
 @pytest.mark.faults
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_full_disk_is_answered_as_such(small_disk: Path, tmp_path: Path, client: httpx.AsyncClient) -> None:
     server = DataServer(tmp_path / "data", str(small_disk / "blobs"))
     await server.start()
@@ -363,6 +367,7 @@ def test_the_signing_key_is_private_and_kept(tmp_path: Path) -> None:
         Signer.load(tmp_path / "key")
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_clients_reach_it_by_the_url_that_they_were_told(
     tmp_path: Path, client: httpx.AsyncClient, unused_tcp_port: int
 ) -> None:

@@ -4,6 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from flyteidl2.core.literals_pb2 import Literal, LiteralCollection, LiteralMap, Scalar, StructuredDataset, Union
 
 from wingbeat.storage import frames_for_clients, frames_for_tasks
@@ -53,6 +54,7 @@ def test_values_nested_very_deeply_are_no_problem() -> None:
     assert place.scalar.structured_dataset.uri == "local:///x"
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_the_sdk_opens_what_clients_are_given_without_any_set_up(tmp_path: Path) -> None:
     program = f"""
 import asyncio, flyte, pandas as pd, pyarrow as pa

@@ -65,6 +65,7 @@ def aws(bucket, tmp_path, monkeypatch):
     return folder
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_sandbox_signs_with_the_servers_profile_and_gets_no_other(bucket, aws, tmp_path):
     access = sandbox_access("s3://bucket/prefix")
     assert not [value for value in access.values() if "ADMIN" in value or str(aws) in value]

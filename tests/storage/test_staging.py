@@ -160,6 +160,7 @@ def test_an_unfinished_write_leaves_no_folder(root, fs):
     assert not (root / "new").exists()
 
 
+@pytest.mark.usefixtures("starts_processes")
 def test_a_child_interpreter_keeps_its_own_sitecustomize_and_imports_no_sdk(tmp_path):
     (tmp_path / "sitecustomize.py").write_text("print('own')")
     env = {"PYTHONPATH": str(tmp_path)}

@@ -98,6 +98,7 @@ async def test_any_part_of_an_object_can_be_read(storage: Storage) -> None:
         pass
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_large_bodies_take_little_memory(tmp_path: Path) -> None:
     size = 300 << 20
     source = tmp_path / "large"

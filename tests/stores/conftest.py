@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.databases import migrated
 
 from wingbeat.database import Database, open_database
 from wingbeat.stores import SqlStore, Store
@@ -30,7 +31,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     """An empty database of each kind."""
     if request.param != "postgresql":
         return str(tmp_path / "wingbeat.db")
-    return str(request.getfixturevalue("postgresql_url"))
+    return str(request.getfixturevalue("migrated_postgresql_url"))
 
 
 @pytest.fixture
@@ -39,7 +40,7 @@ async def open_db(location: str) -> AsyncIterator[OpenDatabase]:
     async with AsyncExitStack() as stack:
 
         async def open() -> Database:
-            db = await open_database(location, poll_seconds=0.05)
+            db = await open_database(migrated(location), poll_seconds=0.05)
             stack.push_async_callback(db.close)
             return db
 

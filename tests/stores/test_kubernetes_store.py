@@ -10,6 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from tests.support.databases import migrated
 
 from wingbeat.database import Database, Records, open_database
 from wingbeat.kubernetes import Client, load_credentials
@@ -49,7 +50,7 @@ class Breakable(RecordReceiver):
 
 @pytest.fixture
 async def db(tmp_path: Path) -> AsyncIterator[Database]:
-    db = await open_database(tmp_path / "records.db")
+    db = await open_database(migrated(tmp_path / "records.db"))
     yield db
     await db.close()
 

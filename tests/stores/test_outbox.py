@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.support.databases import migrated
 
 from wingbeat.database import Database, Records, open_database
 from wingbeat.resources import ActionEvent, ActionId, ActionPhase, ActionRecord
@@ -35,7 +36,7 @@ class Breakable(RecordReceiver):
 
 @pytest.fixture
 async def db(tmp_path: Path) -> AsyncIterator[Database]:
-    db = await open_database(tmp_path / "records.db")
+    db = await open_database(migrated(tmp_path / "records.db"))
     yield db
     await db.close()
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import concurrent.futures
 import itertools
 import json
-import pathlib
 import subprocess
 import threading
 from typing import Any
 
-READBACK = pathlib.Path(__file__).with_name("readback.py")
+from .commands import READBACK as READBACK
+from .commands import start_command
 
 
 class NoResponse(AssertionError):
@@ -23,12 +23,12 @@ class Reader:
     def __init__(self, server: Any, *options: str) -> None:
         command = [*server.readback_command(), "--serve", *options]
         self._errors = open(server.home / "reader.log", "a")  # noqa: SIM115
-        self._process = subprocess.Popen(
-            [*server.client_wrapper, *command],
+        self._process = start_command(
+            command,
+            wrapper=server.client_wrapper,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
-            text=True,
             env=server.env,
             cwd=server.home,
         )

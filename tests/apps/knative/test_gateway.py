@@ -263,6 +263,7 @@ async def test_an_address_outlasts_its_dns_server(monkeypatch):
     assert (await resolver.address(INTERNAL), asked[:3]) == ("10.0.0.1:80", [f"{INTERNAL}."] * 3)
 
 
+@pytest.mark.usefixtures("starts_processes")
 async def test_a_port_that_is_in_use_is_reported(tmp_path):
     async with running(mirror) as port:
         with pytest.raises(DataPlaneUnavailable, match="in use"):

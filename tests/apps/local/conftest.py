@@ -18,7 +18,7 @@ from wingbeat.machine.system.processes import ProcessTable, send
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> Iterator[House]:
+def house(tmp_path: Path, starts_processes) -> Iterator[House]:
     short = Path(tempfile.mkdtemp(prefix="wb-", dir="/tmp"))
     marker = uuid.uuid4().hex
     yield House(tmp_path, short, marker)
