@@ -4,6 +4,10 @@ PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.ready
+WORKERS ?= -n auto --maxprocesses 8
+
+# Otherwise hundreds of test processes would compile the same modules.
+quick test: export PYTHONDONTWRITEBYTECODE =
 
 .PHONY: demo quick test setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-headlines
 
@@ -11,10 +15,10 @@ demo: setup
 	@$(BIN)/python scripts/demo.py
 
 quick: lint
-	@$(BIN)/python scripts/tests.py --quick
+	@$(BIN)/pytest $(WORKERS) --stage default --ignore tests/conformance
 
 test: setup lint types layers rules site
-	@$(BIN)/python scripts/tests.py
+	@$(BIN)/pytest $(WORKERS) --stage default
 
 setup: $(STAMP)
 	@$(BIN)/python console/bundle.py
@@ -25,6 +29,7 @@ $(STAMP): requirements.lock pyproject.toml scripts/setup.sh
 lint: $(STAMP)
 	@$(BIN)/ruff check .
 	@$(BIN)/ruff format --check .
+	@$(BIN)/python scripts/error_texts.py
 
 format: $(STAMP)
 	@$(BIN)/ruff check --fix .

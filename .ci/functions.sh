@@ -44,7 +44,7 @@ newest_sdk() {
 		python -m uv pip install -q --python "$venv" --upgrade flyte &&
 		"$venv/bin/flyte" --version || return
 	if [ "$("$venv/bin/flyte" --version)" = "$(.venv/bin/flyte --version)" ]; then
-		echo "The newest SDK is the locked one, with which the default stage runs all of $tests."
+		echo "The newest SDK is the locked one, with which the gate runs all of $tests."
 		tests=$tests/test_fanout.py
 	fi
 	"$venv/bin/python" -m pytest $tests -m "not slow and not podman and not browser"

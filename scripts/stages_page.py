@@ -17,7 +17,8 @@ TEXT = """\
 the paths that it guards, and what each need means.
 
 The seconds are those that `.ci/run` printed on two cores of an Intel Xeon at 2 GHz, with Python 3.11.7 and the needed
-programs cached; `slurm-ml`, `cluster-serving` and `cluster-builds` ran on a faster AMD EPYC.
+programs cached; `slurm-ml`, `cluster-serving`, `cluster-builds` and the stages with CPU seconds ran on a
+faster AMD EPYC.
 Another stage ran at the same time, so a stage alone is faster.
 
 ## The gate
@@ -28,27 +29,38 @@ Another stage ran at the same time, so a stage alone is faster.
 
 {slow}
 
+## Scheduled stages
+
+Long random runs, and stages whose results change mostly with our dependencies.
+`.ci/run scheduled` runs them, and `full` does not.
+
+{scheduled}
+
 ## Optional stages
 
-`.ci/run full` leaves them out.
+They run only when they are named.
 
 {optional}
 """
 
 
+def _row(stage: Stage) -> str:
+    times = f"{stage.seconds or 'not measured'} | {stage.cpu_seconds or ''}"
+    return f"| `{stage.name}` | {times} | {stage.about} | {', '.join(need.name for need in stage.needs)} |"
+
+
 def _table(stages: list[Stage]) -> str:
-    rows = [
-        f"| `{each.name}` | {each.seconds or 'not measured'} | {each.about} | {', '.join(n.name for n in each.needs)} |"
-        for each in stages
-    ]
-    return "\n".join(["| Stage | Seconds | What it checks | Needs |", "|---|---|---|---|", *rows])
+    heading = ["| Stage | Seconds | CPU seconds | What it checks | Needs |", "|---|---|---|---|---|"]
+    return "\n".join([*heading, *map(_row, stages)])
 
 
 def render() -> str:
     table = load(ROOT / ".ci" / "stages.toml")
     optional = [stage for stage in table.stages.values() if stage.optional]
-    slow = [stage for stage in table.stages.values() if not (stage.gate or stage.optional)]
-    return TEXT.format(gate=_table(table.gate()), slow=_table(slow), optional=_table(optional))
+    slow = [stage for stage in table.stages.values() if not (stage.gate or stage.optional or stage.scheduled)]
+    return TEXT.format(
+        gate=_table(table.gate()), slow=_table(slow), scheduled=_table(table.scheduled()), optional=_table(optional)
+    )
 
 
 if __name__ == "__main__":

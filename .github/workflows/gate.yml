@@ -46,4 +46,4 @@ jobs:
           python: ${{ matrix.python }}
       - run: sudo apt-get update && sudo apt-get install -y bubblewrap slirp4netns iproute2
       # Unlike `make test` alone, this fails if the sandbox tests cannot run or any other test is skipped.
-      - run: .ci/run default
+      - run: .ci/run default processes

@@ -4,6 +4,11 @@ on:
   schedule:
     - cron: "17 2 * * 1,4"
   workflow_dispatch:
+  workflow_call:
+    inputs:
+      group:
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -21,8 +26,10 @@ jobs:
       - id: list
         shell: bash
         run: |
-          stages=$(.ci/run slow --list | jq -Rnc '[inputs]')
+          stages=$(.ci/run "$GROUP" --list | jq -Rnc '[inputs]')
           echo "stages=$stages" >>"$GITHUB_OUTPUT"
+        env:
+          GROUP: ${{ inputs.group || 'slow' }}
 
   stage:
     needs: list

@@ -3,8 +3,9 @@
   .ci/run                 the gate that every change must pass
   .ci/run NAME...         the named stages
   .ci/run affected BASE   the stages that guard a path changed since the commit BASE
-  .ci/run slow            the stages outside the gate
-  .ci/run full            everything but the optional stages
+  .ci/run full            the gate and the slow stages, which a release must pass
+  .ci/run slow            `full` without the gate
+  .ci/run scheduled       long random runs, and the stages whose results change with dependencies
 
 A stage that lacks something is reported as NOT RUN, which fails the run.
 """
@@ -12,7 +13,6 @@ A stage that lacks something is reported as NOT RUN, which fails the run.
 from __future__ import annotations
 
 import argparse
-import contextlib
 import os
 import subprocess
 import sys
@@ -23,7 +23,6 @@ from pathlib import Path
 from .host import Host
 from .runner import FAILED, OK, Result, Runner
 from .table import Stage, Table, load, parse
-from .tracing import tracing, update_guards
 
 
 def _git(*arguments: str) -> str:
@@ -71,31 +70,24 @@ def _select(table: Table, words: Sequence[str]) -> list[Stage]:
             return table.full()
         case ["slow"]:
             return table.slow()
+        case ["scheduled"]:
+            return table.scheduled()
         case ["affected", base]:
             return table.affected(_changed_since(base), _commands_at(base))
         case ["affected", *_]:
             raise ValueError("`affected` takes one commit, such as: .ci/run affected origin/main")
     for word in words:
         if word not in table.stages:
-            raise ValueError(f"unknown stage '{word}'; use 'full' or 'slow' alone, or any of: {' '.join(table.stages)}")
+            names = " ".join(table.stages)
+            raise ValueError(f"unknown stage '{word}'; use 'full', 'slow' or 'scheduled' alone, or any of: {names}")
     return [table.stages[word] for word in dict.fromkeys(words)]
 
 
-def _record_traces(folder: Path, table: Table, passed: Sequence[Stage]) -> None:
-    """A slow stage is compared with the gate, and a stage of the gate with those that guard everything."""
-    gate = [stage.name for stage in table.gate()]
-    always = [stage.name for stage in table.gate() if "*" in stage.guards]
-    try:
-        update_guards(folder, always, [stage.name for stage in passed if stage.gate and stage.name not in always])
-        update_guards(folder, gate, [stage.name for stage in passed if not stage.gate])
-    except FileNotFoundError:
-        print("To update .ci/traced.toml, first trace the gate on this source: .ci/run --trace")
-
-
 def _print_table(rows: Sequence[tuple[str, Result]]) -> None:
-    print(f"{'stage':<17} {'state':<8} {'seconds':>7} {'tests':>6} {'skipped':>7}  note")
+    print(f"{'stage':<17} {'state':<8} {'seconds':>7} {'CPU s':>6} {'tests':>6} {'skipped':>7}  note")
     for name, row in rows:
-        print(f"{name:<17} {row.state:<8} {row.seconds:>7.0f} {row.tests:>6} {row.skipped:>7}  {row.note}".rstrip())
+        times = f"{row.seconds:>7.0f} {row.cpu_seconds:>6.0f}"
+        print(f"{name:<17} {row.state:<8} {times} {row.tests:>6} {row.skipped:>7}  {row.note}".rstrip())
 
 
 def main() -> int:
@@ -104,7 +96,6 @@ def main() -> int:
     parser.add_argument("-j", "--jobs", type=int, default=2, help="stages to run at a time (default: 2)")
     parser.add_argument("--list", action="store_true", help="only print the names of the stages")
     parser.add_argument("--prepare", action="store_true", help="only install what the stages need")
-    parser.add_argument("--trace", action="store_true", help="record what each stage executes, in .ci/traced.toml")
     options = parser.parse_intermixed_args()
     root, begin = Path.cwd(), time.monotonic()
     folder = root / ".ci" / "results"
@@ -126,22 +117,16 @@ def main() -> int:
     if subprocess.run(["make", "-s", "setup"]).returncode:
         print("`make setup` failed, so no stage ran", file=sys.stderr)
         return 1
-    with contextlib.ExitStack() as stack:
-        try:
-            tracer = stack.enter_context(tracing(root, [stage.name for stage in stages])) if options.trace else None
-        except ValueError as error:
-            parser.error(str(error))
-        runner = Runner(Host(root), table.skips, folder, tracer)
-        if options.prepare:
-            results = {stage: runner.prepare(stage) for stage in stages}
-        else:
-            results = runner.run_all(stages, options.jobs)
-    if tracer and not options.prepare:
-        _record_traces(folder, table, [stage for stage, result in results.items() if result.state == OK])
+    runner = Runner(Host(root), table.skips, folder)
+    if options.prepare:
+        results = {stage: runner.prepare(stage) for stage in stages}
+    else:
+        results = runner.run_all(stages, options.jobs)
     rows = list(results.values())
     state = OK if all(row.state == OK for row in rows) else FAILED
     tests, skipped = sum(row.tests for row in rows), sum(row.skipped for row in rows)
-    total = Result(state, time.monotonic() - begin, tests, skipped, "prepared" if options.prepare else f"at {commit}")
+    note = "prepared" if options.prepare else f"at {commit}"
+    total = Result(state, time.monotonic() - begin, sum(row.cpu_seconds for row in rows), tests, skipped, note)
     for stage, result in results.items():
         sys.stdout.writelines(f"failed in {stage.name}: {failure}\n" for failure in result.failures[:10])
     _print_table([*((stage.name, result) for stage, result in results.items()), ("total", total)])

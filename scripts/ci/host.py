@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import threading
 from pathlib import Path
 
+from . import cpu
 from .table import Need
 
 _SHARED = {"WINGBEAT_OPERATOR_CRDS": "crds", "WINGBEAT_KNATIVE_RELEASES": "releases"}
@@ -26,10 +28,11 @@ class Host:
         self._locks: dict[Need, threading.Lock] = {}
         self._apt = threading.Lock()
 
-    def start(self, command: str, **variables: str) -> subprocess.Popen[str]:
-        """Its `stdout` has both output streams."""
+    def start(self, command: str, cpu_report: Path | None = None, **variables: str) -> subprocess.Popen[str]:
+        """Its `stdout` has both output streams. `cpu_report` gets its CPU seconds when it ends."""
+        meter = [sys.executable, "-I", cpu.__file__, str(cpu_report)] if cpu_report else []
         return subprocess.Popen(
-            ["bash", "-c", f". .ci/functions.sh; set -eo pipefail\n{command}"],
+            [*meter, "bash", "-c", f". .ci/functions.sh; set -eo pipefail\n{command}"],
             cwd=self.root,
             env=self._variables | variables,
             stdin=subprocess.DEVNULL,

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
+
+_XDIST_GROUP = re.compile(r"@[^@\]]*$")
 
 
 @dataclass(frozen=True)
@@ -31,7 +34,8 @@ def read(folder: Path) -> Iterator[Case]:
             reason = None if skip is None else skip.get("message", "")
             problems = (each.get("message", "") for each in case if each.tag in ("failure", "error"))
             failure = next((message.partition("\n")[0] for message in problems), None)
-            yield Case(case.get("file", ""), case.get("name", ""), float(case.get("time", 0)), reason, failure)
+            name = _XDIST_GROUP.sub("", case.get("name", ""))
+            yield Case(case.get("file", ""), name, float(case.get("time", 0)), reason, failure)
 
 
 def slowest_files(cases: Iterable[Case], count: int = 5) -> list[tuple[str, float]]:

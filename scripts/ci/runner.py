@@ -13,7 +13,6 @@ from pathlib import Path
 from . import reports
 from .host import Host
 from .table import Skip, Stage
-from .tracing import Tracer
 
 OK, FAILED, NOT_RUN = "ok", "FAILED", "NOT RUN"
 
@@ -22,6 +21,7 @@ OK, FAILED, NOT_RUN = "ok", "FAILED", "NOT RUN"
 class Result:
     state: str
     seconds: float = 0
+    cpu_seconds: float = 0
     tests: int = 0
     skipped: int = 0
     note: str = ""
@@ -29,8 +29,8 @@ class Result:
 
 
 class Runner:
-    def __init__(self, host: Host, skips: Sequence[Skip], results: Path, tracer: Tracer | None = None) -> None:
-        self._host, self._skips, self._results, self._tracer = host, skips, results, tracer
+    def __init__(self, host: Host, skips: Sequence[Skip], results: Path) -> None:
+        self._host, self._skips, self._results = host, skips, results
 
     def prepare(self, stage: Stage) -> Result:
         problem = next(filter(None, map(self._host.problem, stage.needs)), "")
@@ -72,13 +72,12 @@ class Runner:
                     print(line, flush=True)
 
             begin = time.monotonic()
-            commands = f"{self._tracer.begin(stage.name)}\n{stage.run}" if self._tracer else stage.run
-            with self._host.start(commands, STAGE_TMP=scratch, WINGBEAT_JUNIT_FOLDER=str(folder)) as process:
+            cpu = folder / "cpu-seconds"
+            with self._host.start(stage.run, cpu, STAGE_TMP=scratch, WINGBEAT_JUNIT_FOLDER=str(folder)) as process:
                 for line in process.stdout or ():
                     write(line.removesuffix("\n"))
             seconds = time.monotonic() - begin
-            if self._tracer:
-                self._tracer.report(stage.name, folder)
+            cpu_seconds = float(cpu.read_text()) if cpu.exists() else 0
             cases = list(reports.read(folder))
             for file, spent in reports.slowest_files(cases):
                 write(f"{spent:7.1f} s  {file}")
@@ -89,7 +88,8 @@ class Runner:
         notes = [f"exit code {process.returncode}"] if process.returncode else []
         notes += [f"skips not listed in .ci/stages.toml: {len(unlisted)}"] if unlisted else []
         failures = tuple(f"{case.id}: {case.failure[:200]}" for case in cases if case.failure is not None)
-        return Result(FAILED if notes else OK, seconds, len(cases), len(skipped), "; ".join(notes), failures)
+        state = FAILED if notes else OK
+        return Result(state, seconds, cpu_seconds, len(cases), len(skipped), "; ".join(notes), failures)
 
     def _may_skip(self, case: reports.Case) -> bool:
         return any(skip.covers(case.id) and self._host.problem(skip.without) for skip in self._skips)

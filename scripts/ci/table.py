@@ -47,7 +47,10 @@ class Stage:
     guards: tuple[str, ...]
     seconds: int
     run: str
+    cpu_seconds: int = 0
     gate: bool = False
+    scheduled: bool = False
+    """It runs on a schedule instead of in `full`."""
     optional: bool = False
     """It runs only when it is named."""
     alone: bool = False
@@ -71,7 +74,10 @@ class Table:
         return [stage for stage in self.stages.values() if stage.gate]
 
     def full(self) -> list[Stage]:
-        return without_parts([stage for stage in self.stages.values() if not stage.optional])
+        return without_parts([stage for stage in self.stages.values() if not (stage.optional or stage.scheduled)])
+
+    def scheduled(self) -> list[Stage]:
+        return without_parts([stage for stage in self.stages.values() if stage.scheduled])
 
     def slow(self) -> list[Stage]:
         return [stage for stage in self.full() if not stage.gate]
@@ -115,8 +121,8 @@ def load(path: Path) -> Table:
 
 def parse(read: Callable[[str], str]) -> Table:
     """`read` returns the text of a file of `.ci`, which is empty if there is none."""
-    names = ("stages.toml", "tests.toml", "traced.toml")
-    content, lists, traced = (tomllib.loads(read(name).removeprefix("\ufeff")) for name in names)
+    names = ("stages.toml", "tests.toml")
+    content, lists = (tomllib.loads(read(name).removeprefix("\ufeff")) for name in names)
 
     def expand(guards: Iterable[str]) -> tuple[str, ...]:
         return tuple(each for guard in guards for each in (expand(group(guard[1:])) if guard[0] == "@" else [guard]))
@@ -138,7 +144,7 @@ def parse(read: Callable[[str], str]) -> Table:
 
     def stage(name: str, fields: dict[str, Any]) -> Stage:
         listed = [test.partition("::")[0] for each in _LIST.findall(fields["run"]) for test in tests(each)]
-        guards = (*expand(fields["guards"]), *listed, *(f"src/wingbeat/{file}" for file in traced.get(name, ())))
+        guards = (*expand(fields["guards"]), *listed)
         run = _LIST.sub(lambda match: shlex.join(tests(match[1])), fields["run"])
         return Stage(name, **fields | {"needs": tuple(map(need, fields["needs"])), "guards": guards, "run": run})
 

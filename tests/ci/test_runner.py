@@ -4,11 +4,10 @@ import os
 import shutil
 import subprocess
 import sys
-import tomllib
-import venv
 from pathlib import Path
 
 import pytest
+from tests.ci.inventory import stages_by_test
 
 ROOT = Path(__file__).parents[2]
 NEEDS = """
@@ -28,8 +27,9 @@ class Project:
         self.root = root
         shutil.copytree(ROOT / "scripts" / "ci", root / "scripts" / "ci")
         shutil.copytree(ROOT / ".ci", root / ".ci", ignore=shutil.ignore_patterns("results", "*.toml"))
+        shutil.copytree(ROOT / "tests" / "support", root / "tests" / "support")
         self.write("tests/conftest.py", (ROOT / "tests" / "conftest.py").read_text())
-        self.write("pytest.ini", "[pytest]\njunit_family = xunit1\n")
+        self.write("pytest.ini", "[pytest]\njunit_family = xunit1\naddopts = --import-mode=importlib\n")
         self.write("Makefile", "setup:\n")
         self.write(".gitignore", "__pycache__\n.ci/results\n")
         (root / ".venv").symlink_to(sys.prefix)
@@ -53,11 +53,11 @@ class Project:
         """The exit code, and each row without its seconds."""
         done = self.run(*arguments)
         rows = done.stdout.rpartition("skipped  note\n")[2].splitlines()[:-1]
-        return done.returncode, [" ".join(f"{row[:26]} {row[35:]}".split()) for row in rows]
+        return done.returncode, [" ".join(f"{row[:26]} {row[42:]}".split()) for row in rows]
 
 
 @pytest.fixture
-def project(tmp_path):
+def project(tmp_path, starts_processes):
     return Project(tmp_path / "a project")
 
 
@@ -168,11 +168,10 @@ def test_an_optional_stage_runs_only_when_it_is_named(project):
 def test_a_stage_runs_and_guards_its_listed_tests(project):
     project.write("tests/test_x y.py", "def test_a(): pass\ndef test_b(): assert False")
     project.write(".ci/tests.toml", "[mode]\nwhy = ['test_x y.py::test_a']\nagain = ['test_x y.py::test_a']")
-    project.write(".ci/traced.toml", "one = ['module.py']")
     project.define(stage("one", "pytest @mode"))
     assert project.table("one") == (0, ["one ok 1 0"])
     project.git("init")
-    for changed in ("tests/test_x y.py", "src/wingbeat/module.py", ".ci/tests.toml"):
+    for changed in ("tests/test_x y.py", ".ci/tests.toml"):
         project.git("add", ".")
         project.git("commit", "-m", "base")
         assert project.run("affected", "HEAD", "--list").stdout == ""
@@ -180,20 +179,54 @@ def test_a_stage_runs_and_guards_its_listed_tests(project):
         assert project.run("affected", "HEAD", "--list").stdout == "one\n"
 
 
-def test_a_trace_names_the_files_in_which_a_stage_goes_beyond_the_gate(project):
-    source = '''"""Text."""\nfrom __future__ import annotations\ndef f(x):\n "Text."\n if x:\n  return 1\n return 2\n'''
-    for name in ("same", "branch", "unused"):
-        project.write(f"src/wingbeat/{name}.py", source)
-    (project.root / ".venv").unlink()
-    venv.create(project.root / ".venv", symlinks=True)
-    run = "cd src/wingbeat; env -i ../../.venv/bin/python -c 'import os, same, branch, unused; {}; os._exit(0)'"
-    calls = "same.f(0); assert branch.f.__doc__; branch.f({})"
-    stages = (
-        stage("gate", run.format(calls.format(0)), guards=["*"], more="gate = true"),
-        stage("slow", run.format(calls.format(1))),
+def test_a_scheduled_stage_is_not_in_full_and_its_part_of_the_gate_is(project):
+    short = stage("short", more="gate = true\npart_of = 'long'")
+    project.define(short, stage("usual"), stage("long", more="scheduled = true"))
+    listed = [project.run(group, "--list").stdout.split() for group in ("full", "slow", "scheduled")]
+    assert listed == [["short", "usual"], ["usual"], ["long"]]
+
+
+def test_cpu_seconds_include_processes_that_lost_their_parent(project):
+    project.write("spin.py", "import os, time\nprint(os.getpid())\nwhile time.process_time() < 0.6: pass")
+    project.define(stage("one", "pid=$(.venv/bin/python spin.py &); while kill -0 $pid; do sleep 0.1; done"))
+    row = project.run("one").stdout.splitlines()[-2].split()
+    recorded = float((project.root / ".ci/results/one/cpu-seconds").read_text())
+    assert recorded >= 0.6 and (row[1], row[3]) == ("ok", f"{recorded:.0f}")
+
+
+def test_make_test_refuses_a_test_that_starts_python_without_the_fixture(project):
+    tests = [f"def test_{name}: subprocess.run([sys.executable, '-V'])" for name in ("a()", "b(starts_processes)")]
+    project.write(
+        "tests/test_x.py", "\n".join(["import subprocess, sys", *tests, "def test_c(): subprocess.run('true')"])
     )
-    project.define(*stages)
-    project.write(".ci/traced.toml", "slow = ['old.py']")
-    assert project.table("full", "--trace") == (0, ["gate ok 0 0", "slow ok 0 0"])
-    assert tomllib.loads((project.root / ".ci/traced.toml").read_text()) == {"slow": ["branch.py"]}
-    assert not list(project.root.glob("src/**/*.pyc"))
+    project.define(*(stage(name, f"pytest tests --stage {name}") for name in ("default", "processes")))
+    assert project.table("full") == (1, ["default FAILED 2 0 exit code 1", "processes ok 1 0"])
+    log = (project.root / ".ci/results/default/log").read_text()
+    assert "1 failed, 1 passed" in log and "use the fixture `starts_processes`" in log
+
+
+def test_a_lone_surrogate_in_a_report_does_not_crash_a_worker(project):
+    project.write("tests/test_x.py", "import logging\ndef test_a(): logging.error('\\udcff'); raise OSError('no')")
+    project.define(stage("one", "pytest tests -n1 --dist loadgroup"))
+    assert "failed in one: tests/test_x.py::test_a: OSError: no\n" in project.run("one").stdout
+
+
+def test_the_inventory_finds_each_way_to_leave_a_test_out(project):
+    tests = "import pytest\ndef test_a(): pass\n@pytest.mark.slow\ndef test_b(): pass\n"
+    tests += "def test_c(starts_processes): pass\n"
+    for name in ("gate", "keyword", "ignored", "optional", "hidden/test_x"):
+        project.write(f"tests/test_{name}.py", tests)
+    project.write("tests/test_hidden/conftest.py", "collect_ignore = ['test_x.py']")
+    project.write("Makefile", "test:\n\ttouch ran\n\t@.venv/bin/pytest --stage default\n")
+    slow = "touch ran; isolated pytest -m slow -k 'not keyword' --ignore=tests/test_{ignored,optional}.py"
+    named = stage("named", "MODE=1 pytest tests/test_{gate,keyword,ignored}.py::test_c")
+    project.define(
+        stage("default", "make -s test"), stage("slow", slow), named, stage("x", "pytest", more="optional = true")
+    )
+    found = stages_by_test(project.root)
+    assert [found[f"tests/test_gate.py::test_{name}"] for name in "abc"] == [{"default"}, {"slow"}, {"named"}]
+    assert {test.removeprefix("tests/test_") for test, stages in found.items() if not stages} == {
+        *("keyword.py::test_b", "ignored.py::test_b", "optional.py::test_b", "optional.py::test_c"),
+        "hidden/test_x.py",
+    }
+    assert not (project.root / "ran").exists()

@@ -9,10 +9,18 @@ import pytest
 import stages_page
 from ci.table import load, matches
 from packaging.requirements import Requirement
+from tests.ci.inventory import stages_by_test
 
 ROOT = Path(__file__).parents[2]
 TABLE = load(ROOT / ".ci" / "stages.toml")
 LISTS = tomllib.loads((ROOT / ".ci" / "tests.toml").read_text())
+
+
+@pytest.mark.timeout(600)
+def test_every_test_runs_in_a_stage(starts_processes):
+    found = stages_by_test(ROOT)
+    assert found["tests/ci/test_table.py::test_every_test_runs_in_a_stage"] == {"processes"}
+    assert [test for test, stages in found.items() if not stages] == [], "select them in .ci/stages.toml"
 
 
 def test_every_guard_matches_a_file():
