@@ -106,6 +106,8 @@ def test_values_are_kept_whole_and_shown_as_they_can_be_written(show, text, pars
         ("slurm_options:\n  #SBATCH -A lab", "line 2 for a comment"),
         ("slurm_options:\n#SBATCH -A lab", "line 2 for a comment"),
         ("slurm_options: |\n#SBATCH -A lab", "line 2 for a comment"),
+        ("slurm_options: |\n  #SBATCH -A lab\n#SBATCH -t 30", "line 3 for a comment"),
+        ("slurm_queues:\n  a: |\n    #!/bin/bash\n\n#SBATCH -t 30\n  b: -p b", "line 5 for a comment"),
         ("slurm_options: #SBATCH -A lab", "line 1 for a comment"),
         ("slurm_options: -t 5\n  #SBATCH -A lab", "line 2 for a comment"),
         ("slurm_options:\n  - #SBATCH -A lab", "line 2 for a comment"),

@@ -86,7 +86,7 @@ def _check_comments(text: str, scalars: list[tuple[str, Any, Any]], warn: Callab
         if earlier := [each for each in scalars if each[1].start_mark.index < at]:
             setting, key, node = max(reversed(earlier), key=lambda each: each[1].start_mark.index)
             below_key = not match[1].strip(" -") and len(match[1]) > key.start_mark.column
-            if setting in (*TEXTS, *TABLES) and (below_key or not node.value.strip()):
+            if setting in (*TEXTS, *TABLES) and (below_key or node.style in ("|", ">") or not node.value.strip()):
                 remedy = "move it to slurm_options" if setting == "slurm_setup" else _remedy(key)
                 raise MisreadLines(f"{problem}; {remedy}, or disable it with ##SBATCH")
         warn(f"{problem}; indent it below `slurm_options: |` or a queue's `NAME: |`, or disable it with ##SBATCH")
