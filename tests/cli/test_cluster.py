@@ -1,5 +1,7 @@
 """The commands for a cluster say what is wrong before they do anything."""
 
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -144,6 +146,12 @@ def test_a_link_that_would_lead_nowhere(cli: Cli, links: str, words: str) -> Non
         result = cli(*command, "--log-links", links)
         assert result.code == 2
         assert words in " ".join(result.err.replace("│", " ").split())
+
+
+def test_the_chart_is_the_same_after_values_were_validated(starts_processes):
+    program = "import helm_chart as h; h.free_settings(); print(end=h.files()['templates/deployment.yaml'])"
+    printed = subprocess.check_output([sys.executable, "-c", program], cwd=DEPLOY.parent / "scripts", text=True)
+    assert printed == (DEPLOY / "helm/wingbeat/templates/deployment.yaml").read_text()
 
 
 def test_the_chart_is_current():

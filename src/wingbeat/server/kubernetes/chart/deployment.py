@@ -76,6 +76,7 @@ _DATABASE_FILE = let("databaseFile", SERVE & value("databaseSecret") & ~_OWN_DAT
 _DRAIN_UNSET = call("eq", call("toRawJson", value("appsDrainSeconds")), "null")
 _DRAIN = let("drain", call("int", choose(_DRAIN_UNSET, choose(DISK, 10, 600), value("appsDrainSeconds"))))
 """600 is Knative's default limit for a request. With a disk, the next pod cannot start before this one has ended."""
+_ENV = let("env", call("toRawJson", value("env")))
 
 
 def _variable(name: str, content: Any, condition: Expr | None = None) -> Any:
@@ -137,8 +138,7 @@ def _name(variable: Any) -> str:
 
 def _environment() -> list[Any]:
     """Server-side apply refuses duplicate names, so a variable of `env` takes the place of a built-in one."""
-    given = let("env", call("toRawJson", value("env")))
-    kept = (When(~call("contains", f'"name":"{_name(each)}"', given), each) for each in _built_in_variables())
+    kept = (When(~call("contains", f'"name":"{_name(each)}"', _ENV), each) for each in _built_in_variables())
     return [*kept, Each(value("env"))]
 
 
