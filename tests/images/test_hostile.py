@@ -149,7 +149,9 @@ def test_files_that_unpack_to_too_much_are_refused_before_they_are_written(tmp_p
     assert not (tmp_path / "zeros").exists()
 
 
-@pytest.mark.parametrize("data", [b"no archive", archive(entry("a", bytes(1 << 16))).getvalue()[:90]])
+@pytest.mark.parametrize(
+    "data", [b"no archive", archive(entry("a", bytes(1 << 16))).getvalue()[:90]], ids=["text", "truncated"]
+)
 def test_a_damaged_archive_is_refused_in_words(tmp_path, data):
     with pytest.raises(BadSpec, match="cannot be unpacked"):
         unpack(io.BytesIO(data), tmp_path)

@@ -36,7 +36,10 @@ time.sleep(600)
 
 
 def modes() -> list[str]:
-    return ["watchdog", "cgroup"] if ControlGroups.find("probe") else ["watchdog"]
+    if not (groups := ControlGroups.find(f"probe-{os.getpid()}")):  # All xdist workers probe at once.
+        return ["watchdog"]
+    groups.parent.rmdir()
+    return ["watchdog", "cgroup"]
 
 
 @pytest.mark.parametrize("mode", modes())
