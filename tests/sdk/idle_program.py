@@ -54,7 +54,10 @@ WAITS = {
 
 def inspect(name, loop):
     deadline = time.monotonic() + 20
-    while (found := own_work({threading.current_thread()})) == BUSY and time.monotonic() < deadline:
+    while (found := own_work({threading.current_thread()})) and time.monotonic() < deadline:
+        # These count as work until their thread has picked up the call.
+        if found != BUSY and name not in ("another loop", "blocking call"):
+            break
         time.sleep(0.01)
     if name.startswith("_"):
         delattr(loop, name)
