@@ -16,6 +16,7 @@ from wingbeat.images import EnvironmentInfo, EnvironmentStore
 from wingbeat.images.limits import size_text
 from wingbeat.server.config.quantities import parse_seconds, parse_size
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.config.slurm import JOB_RECORDS
 
 
 @click.group(cls=CommandGroup, context_settings={"help_option_names": ["-h", "--help"]})
@@ -180,7 +181,7 @@ def _live(settings: Settings) -> list[str]:
     from wingbeat.machine.launch.facts import all_tokens
 
     attempts = settings.data_dir / "attempts"
-    jobs = [record.stem for record in settings.data_dir.glob("slurm/launches/*.json")]
+    jobs = [record.stem for record in settings.data_dir.glob(JOB_RECORDS)]
     return [*jobs, *(all_tokens(attempts) if attempts.is_dir() else ())]
 
 
