@@ -61,6 +61,20 @@ def test_a_failed_installation_names_the_servers_error_and_can_be_repeated(cli, 
     assert b"second" in base64.b64decode(get(api_server, f"{there}/secrets/postgres")["data"]["url"])
 
 
+def test_of_errors_within_one_second_the_last_is_named(cli, api_server, namespace):
+    for name in "cba":  # The API server lists them in the opposite order.
+        event = {
+            "metadata": {"name": name},
+            "involvedObject": {"kind": "Pod", "namespace": namespace, "name": "wingbeat-abc"},
+            "type": "Warning",
+            "reason": "FailedToStart",
+            "message": f"error {name}",
+            "lastTimestamp": "2026-01-01T00:00:00Z",
+        }
+        api_server.request("POST", f"/api/v1/namespaces/{namespace}/events", event)
+    assert install(cli, namespace, "--database", "postgresql://db/w").err.startswith("Error: error a\n")
+
+
 def test_a_release_that_has_run_is_left_alone(cli, namespace, api_server, tmp_path, monkeypatch):
     (tmp_path / "wingbeat-admin").mkdir()
     monkeypatch.chdir(tmp_path)

@@ -184,8 +184,10 @@ def _install_chart(namespace: str, chart: Path, values: dict[str, Any], timeout:
 
 def _warnings(namespace: str) -> list[str]:
     """The server's last error; or else the cluster's warnings, such as for an image that cannot be pulled."""
-    listing = ("get", "events", "-n", namespace, "--field-selector=type=Warning", "--sort-by=.lastTimestamp")
+    listing = ("get", "events", "-n", namespace, "--field-selector=type=Warning")
     events = json.loads(_run("kubectl", *listing, "-o", "json"))["items"]
+    # Timestamps are whole seconds, so the order of the writes decides within one.
+    events.sort(key=lambda each: (each.get("lastTimestamp") or "", each["metadata"]["resourceVersion"].zfill(20)))
     own = [each for each in events if each.get("reason") == REASON]
     return list(dict.fromkeys(each.get("message", "") for each in own[-1:] or events))[-5:]
 
