@@ -41,6 +41,10 @@ class Contract(msgspec.Struct, frozen=True):
     """With a namespace per project: they have those of `gateway_prefix` instead."""
     public_url: str = ""
     """The base of the links that they build; empty to use `endpoint`."""
+    replay: bool = False
+    """Every task gets the replay hooks. Otherwise only those that opt in to strict replay or suspension do."""
+    replay_events: bool = False
+    """`endpoint` is Wingbeat's control plane, which records the differences of a replay as events."""
 
     def alias_pattern(self, project: str, domain: str) -> str:
         """Empty if apps are found by the names of their Services."""

@@ -18,7 +18,8 @@ class Feature(NamedTuple):
     needs: tuple[str, ...]
     """Each is `module:attribute`, optionally with the parameters that we pass by name, as in `module:function(a,b)`.
     Alternatives are separated by `|`. For a function that we replace, `module:function(a,b)!` also rules out any other
-    parameter."""
+    parameter. A prefix lists the kinds of member that fit, as in `async,syncify module:function`: `def`, `async`,
+    `syncify` or `property`. The prefix `attribute` names an attribute of a class's instances."""
     without: str
     """What happens on an SDK that does not fit."""
     required: bool = False
