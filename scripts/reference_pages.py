@@ -207,7 +207,7 @@ def sdk_page() -> Iterator[str]:
     yield SDK
     rows = []
     for name, feature in FEATURES.items():
-        modules = dict.fromkeys(need.partition(":")[0] for need in feature.needs)
+        modules = dict.fromkeys(need.partition(":")[0].split()[-1] for need in feature.needs)
         rows.append((name, feature.without, ", ".join(f"`{module}`" for module in modules)))
     yield table(("Feature", "If the SDK does not fit", "Modules used"), rows)
 

@@ -42,7 +42,8 @@ def test_each_patch_fits_the_locked_sdk(feature):
 def test_patches_that_do_not_fit_warn_and_leave_the_others_working(tmp_path):
     program = """
 import sys, flyte.remote._data as data
-data._upload_single_file = lambda cfg, fp, verify, folder: None
+async def changed(cfg, fp, verify, folder): ...
+data._upload_single_file = changed
 sys.modules["wingbeat.sdk.client.frame_type"] = None
 original = data.upload_dir
 """

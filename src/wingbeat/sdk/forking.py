@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import gc
 import importlib
 import sys
@@ -64,6 +65,7 @@ class Preloaded:
         """Call when the runtime is up and is about to load the task."""
         inner = self.entrypoints.load_and_run_task  # type: ignore[union-attr]
 
+        @functools.wraps(inner)  # The probe must still see a coroutine function.
         def load_and_run_task(*args: Any, **kwargs: Any) -> Any:
             call()
             return inner(*args, **kwargs)

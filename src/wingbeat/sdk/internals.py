@@ -19,7 +19,8 @@ class Feature(NamedTuple):
     """Each is `module:attribute`, optionally with the parameters that we pass by name, as in `module:function(a,b)`.
     Alternatives are separated by `|`. For a function that we replace, `module:function(a,b)!` also rules out any other
     parameter. A prefix lists the kinds of member that fit, as in `async,syncify module:function`: `def`, `async`,
-    `syncify` or `property`. The prefix `attribute` names an attribute of a class's instances."""
+    `syncify`, `property` or `value` (not callable). `attribute` is whatever instances read without a call: a field, an
+    attribute that a method assigns, a property or a value. A plain decorator around a coroutine function is `async`."""
     without: str
     """What happens on an SDK that does not fit."""
     required: bool = False
@@ -30,34 +31,38 @@ class Feature(NamedTuple):
 
 def _loaders(program: str) -> tuple[str, ...]:
     module, names = LOADERS[program]
-    return tuple(f"{module}:{name}" for name in names)
+    return tuple(f"def {module}:{name}" for name in names)
 
 
 _CONTROLLER = "flyte._internal.controllers.remote._core:Controller"
 FEATURES = {
     "storage folder": Feature(
         (
-            "flyte.storage._storage:get_protocol",
-            "flyte.storage._storage:get_random_local_path",
-            "flyte.storage._storage:get(from_path)",
+            "def flyte.storage._storage:get_protocol",
+            "def flyte.storage._storage:get_random_local_path",
+            "async flyte.storage._storage:get(from_path)",
+            "async flyte.storage:get",
             "flyte.storage:is_remote",
             "flyte.storage:get_underlying_filesystem(path)",
-            "flyte.io._file:get_protocol",
-            "flyte.io._dir:get_protocol",
-            "flyte.io:File.download_sync(local_path)",
-            "flyte.models:RawDataPath.get_random_remote_path(file_name)",
-            "flyte._context:Context.raw_data",
-            "flyte.io.extend:DataFrameTransformerEngine.encode(df,df_type,protocol,format)",
+            "def flyte.io._file:get_protocol",
+            "def flyte.io._dir:get_protocol",
+            "def,async flyte.io:File.download_sync(local_path)",
+            "def flyte.models:RawDataPath.get_random_remote_path(file_name)",
+            "attribute flyte.models:RawDataPath.path",
+            "def flyte._context:internal_ctx",
+            "attribute flyte._context:Context.raw_data",
+            "attribute flyte._context:Context.has_raw_data",
+            "async flyte.io.extend:DataFrameTransformerEngine.encode(df,df_type,protocol,format)",
         ),
         "tasks and apps are refused unless the storage is a bucket",
         required=True,
     ),
     "storage in forked processes": Feature(
-        ("flyte.syncify:syncify._bg_loop.thread.is_alive",),
+        ("def flyte.syncify:syncify._bg_loop.thread.is_alive",),
         "`from_local_sync` and `Dir.download_sync` may hang in a process that a task forks",
     ),
     "data frame errors": Feature(
-        ("flyte.io._dataframe.dataframe:get_credentials_error(uri,protocol)",),
+        ("def flyte.io._dataframe.dataframe:get_credentials_error(uri,protocol)",),
         "the error for a missing data frame may not name it",
     ),
     "unpickling errors": Feature(
@@ -65,9 +70,9 @@ FEATURES = {
     ),
     "secret masking": Feature(
         (
-            "flyte._initialize:init_in_cluster.aio",
-            "flyte._internal.runtime.convert:Error(err)",
-            "flyte._internal.runtime.io:upload_error(err)",
+            "def,async flyte._initialize:init_in_cluster.aio",
+            "def flyte._internal.runtime.convert:Error(err)",
+            "async flyte._internal.runtime.io:upload_error(err)",
         ),
         "tasks with secrets are refused",
         required=True,
@@ -75,85 +80,90 @@ FEATURES = {
     "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
     "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),
     "container task errors": Feature(
-        ("flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),
+        ("async flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),
         "a failed container task reports an exit code instead of its error",
     ),
     "PyTorch on one machine": Feature(
-        ("flyteplugins.pytorch.task:LaunchConfig(min_nodes,max_nodes,nproc_per_node,rdzv_backend,local_addr)",),
+        ("def flyteplugins.pytorch.task:LaunchConfig(min_nodes,max_nodes,nproc_per_node,rdzv_backend,local_addr)",),
         "PyTorch tasks fail",
         required=True,
         plugin="flyteplugins-pytorch",
     ),
     "training across nodes": Feature(
         (
-            "flyteplugins.pytorch.task:elastic_launch",
-            *(f"{module}:convert_from_native_to_error" for module in ERROR_CONVERTERS),
+            "def flyteplugins.pytorch.task:elastic_launch",
+            *(f"def {module}:convert_from_native_to_error" for module in ERROR_CONVERTERS),
         ),
         "PyTorch tasks with several nodes fail on Slurm",
         plugin="flyteplugins-pytorch",
     ),
     "apps acting as their caller": Feature(
-        ("flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
+        ("async flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
         "`flyte.init_passthrough()` cannot reach the server",
     ),
     links.FEATURE: Feature(links.NEEDS, "links such as `run.url` in tasks and apps have the server's internal address"),
     "debugger": Feature(
-        ("flyte._debug.vscode:download_vscode()!", "flyte._debug.vscode:DOWNLOAD_DIR"), "`flyte run --debug` fails"
+        ("async flyte._debug.vscode:download_vscode()!", "value flyte._debug.vscode:DOWNLOAD_DIR"),
+        "`flyte run --debug` fails",
     ),
     "forking": Feature(
         (
-            f"{PROGRAMS['a0']}:main.main(args,prog_name)",
-            "flyte.syncify._api:_BackgroundLoop(name)",
-            "flyte.syncify._api:_BackgroundLoop.stop",
+            f"def {PROGRAMS['a0']}:main.main(args,prog_name)",
+            "def flyte.syncify._api:_BackgroundLoop(name)",
+            "def flyte.syncify._api:_BackgroundLoop.stop",
+            "attribute flyte.syncify._api:_BackgroundLoop.thread",
+            "attribute flyte.syncify._api:_BackgroundLoop.loop",
         ),
         "every task starts a new interpreter, as with `--mode spawn`",
     ),
     "start detection": Feature(
-        ("flyte._internal.runtime.entrypoints:load_and_run_task",),
+        ("def,async flyte._internal.runtime.entrypoints:load_and_run_task",),
         "the start of a task is inferred from its threads",
     ),
     "task preloading": Feature(_loaders("a0"), "every task imports its libraries itself"),
     "app preloading": Feature(_loaders("fserve"), "every app replica imports its libraries itself"),
     "plain HTTP without TLS set-up": Feature(
         (
-            "flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
-            "flyte.remote._client.auth._session:_supports_system_certs()!",
-            "flyte.remote._client.auth._session:get_async_session",
+            "async flyte.remote._client.auth._session:_resolve_tls_ca_cert(endpoint,insecure)",
+            "def flyte.remote._client.auth._session:_supports_system_certs()!",
+            "def flyte.remote._client.auth._session:get_async_session",
         ),
         "tasks start more slowly",
     ),
     "service clients on first use": Feature(
-        ("flyte.remote._client.controlplane:ClientSet(session_cfg)!",), "tasks start more slowly"
+        ("def flyte.remote._client.controlplane:ClientSet(session_cfg)!",), "tasks start more slowly"
     ),
     "controller thread on first use": Feature(
         (
-            f"{_CONTROLLER}(client_coro)",
-            f"{_CONTROLLER}._start(self)!",
-            f"{_CONTROLLER}._run_coroutine_in_controller_thread(self,coro)!",
-            f"{_CONTROLLER}.watch_for_errors(self)!",
-            f"{_CONTROLLER}._finalize_parent_action",
-            f"{_CONTROLLER}.stop",
-            "flyte._internal.runtime.entrypoints:load_and_run_task",  # Otherwise that thread signals the start.
+            f"def {_CONTROLLER}(client_coro)",
+            f"attribute {_CONTROLLER}._client_coro",
+            f"def {_CONTROLLER}._start(self)!",
+            f"def {_CONTROLLER}._run_coroutine_in_controller_thread(self,coro)!",
+            f"async {_CONTROLLER}.watch_for_errors(self)!",
+            f"async {_CONTROLLER}._finalize_parent_action",
+            f"async {_CONTROLLER}.stop",
+            "def,async flyte._internal.runtime.entrypoints:load_and_run_task",  # Or that thread signals the start.
         ),
         "tasks start more slowly",
     ),
     "type plugins on first use": Feature(
         (
-            "flyte.types:_load_custom_type_transformers()!",
-            "flyte.types:entry_points",
-            *(f"flyte.types:TypeEngine.{name}" for name in ("_REGISTRY", "lazy_import_lock", "guess_python_type")),
-            "flyte.io.extend:DataFrameTransformerEngine.DECODERS",
+            "def flyte.types:_load_custom_type_transformers()!",
+            "def flyte.types:entry_points",
+            "def flyte.types:TypeEngine.guess_python_type",
+            *(f"value flyte.types:TypeEngine.{name}" for name in ("_REGISTRY", "lazy_import_lock")),
+            "value flyte.io.extend:DataFrameTransformerEngine.DECODERS",
         ),
         "every task imports the libraries of all installed type plugins",
     ),
     "configuration without git": Feature(
-        ("flyte.config._reader:_config_path_from_git_root()!",), "tasks start more slowly"
+        ("def flyte.config._reader:_config_path_from_git_root()!",), "tasks start more slowly"
     ),
     "unpacking without tar": Feature(
-        ("flyte._code_bundle.bundle:_extract_tar(archive,dest)!",), "tasks start more slowly"
+        ("async flyte._code_bundle.bundle:_extract_tar(archive,dest)!",), "tasks start more slowly"
     ),
     "app definition without source lookup": Feature(
-        ("flyte.app._app_environment:inspect.getframeinfo",), "apps start more slowly"
+        ("def flyte.app._app_environment:inspect.getframeinfo",), "apps start more slowly"
     ),
 }
 FEATURES.update((name, Feature(*row)) for name, row in CLIENT_FEATURES.items())

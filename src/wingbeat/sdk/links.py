@@ -9,7 +9,10 @@ from typing import Any
 
 FEATURE = "public links"
 LINKS_VARIABLE = "WINGBEAT_CONSOLE_URL"
-NEEDS = ("flyte.remote._client.controlplane:Console._compute_http_domain(self)!",)
+NEEDS = (
+    "def flyte.remote._client.controlplane:Console._compute_http_domain(self)!",
+    "attribute flyte.remote._client.controlplane:Console._endpoint",
+)
 
 
 def _address(endpoint: str) -> str:

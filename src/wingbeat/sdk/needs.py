@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import functools
 import importlib
 import inspect
@@ -20,11 +21,15 @@ def missing_parameters(function: Any, names: list[str]) -> list[str]:
 
 
 def _kind_of(member: Any) -> str:
-    if hasattr(member, "aio") and hasattr(member, "fn"):
-        return "syncify"
+    if hasattr(member, "aio") and not inspect.isclass(member):
+        return "syncify" if hasattr(member, "fn") else "unknown wrapper"
     if inspect.isdatadescriptor(member) or isinstance(member, functools.cached_property):
         return "property"
-    return "async" if inspect.iscoroutinefunction(member) else "def" if callable(member) else "value"
+    if not callable(member):
+        return "value"
+    # The SDK has decorators that are plain functions, and return the coroutine of the function that they wrap.
+    inner = inspect.unwrap(member, stop=lambda each: inspect.iscoroutinefunction(each) or hasattr(each, "aio"))
+    return "async" if inspect.iscoroutinefunction(inner) else "def"
 
 
 def _split(need: str) -> tuple[str, str, str, str]:
@@ -39,24 +44,32 @@ def _member(module: str, attribute: str) -> Any:
     return functools.reduce(getattr, filter(None, attribute.split(".")), importlib.import_module(module))
 
 
-def _instance_attribute(module: str, attribute: str) -> None:
-    owner, _, name = attribute.rpartition(".")
-    classes = _member(module, owner).__mro__
-    functions = (inspect.unwrap(each) for cls in classes for each in vars(cls).values() if inspect.isfunction(each))
-    if not any(name in each.__code__.co_names for each in functions):
-        raise AttributeError("no method of the class uses it")
+def _assigns(method: Any, name: str) -> bool:
+    code = getattr(inspect.unwrap(method), "__code__", None)
+    if code is None or name not in code.co_names:
+        return False
+    return any(each.opname == "STORE_ATTR" and each.argval == name for each in dis.get_instructions(code))
+
+
+def _is_instance_attribute(module: str, attribute: str) -> bool:
+    """Whether it is a dataclass field, or a method of the class assigns it."""
+    path, _, name = attribute.rpartition(".")
+    owner = _member(module, path)
+    methods = (each for cls in owner.__mro__ for each in vars(cls).values() if inspect.isfunction(each))
+    return name in getattr(owner, "__dataclass_fields__", ()) or any(_assigns(each, name) for each in methods)
 
 
 def resolve(need: str) -> Any:
     """The object that one alternative of a need names; None for an attribute of instances. Raises LookupError."""
     kinds, module, attribute, parameters = _split(need)
     dotted = f"{module}.{attribute}".rstrip(".")
+    accepted = kinds.replace("attribute", "attribute,property,value").split(",")
     try:
-        if kinds == "attribute":
-            return _instance_attribute(module, attribute)
+        if "attribute" in accepted and _is_instance_attribute(module, attribute):
+            return None
         found = _member(module, attribute)
         kind = _kind_of(found)
-        fits = not kinds or kind in kinds.split(",")
+        fits = not kinds or kind in accepted
         missing = missing_parameters(found, parameters.split(",")) if parameters and fits else []
         actual = ",".join(inspect.signature(found).parameters) if need.endswith("!") and fits else parameters
     except Exception as error:
@@ -90,6 +103,12 @@ def replace(need: str, wrap: Callable[[Any], Any]) -> None:
     _, module, attribute, _ = _split(need)
     path, _, name = attribute.rpartition(".")
     owner = _member(module, path)
-    if _kind_of(member := inspect.getattr_static(owner, name)) == "syncify":
-        owner, name = member, "fn"
-    setattr(owner, name, wrap(getattr(owner, name)))
+    declared = inspect.getattr_static(owner, name)
+    if _kind_of(member := getattr(declared, "__func__", declared)) == "syncify":
+        member.fn = wrap(member.fn)
+        if isinstance(getattr(member, "_underlying_obj", None), classmethod):  # The SDK binds this instead of `fn`.
+            member._underlying_obj = classmethod(member.fn)
+    elif isinstance(declared, staticmethod | classmethod):  # `wrap` gets it bound, so it must not be bound again.
+        setattr(owner, name, staticmethod(wrap(getattr(owner, name))))
+    else:
+        setattr(owner, name, wrap(getattr(owner, name)))

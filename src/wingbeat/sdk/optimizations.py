@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import functools
 import importlib
 import inspect
 import os
@@ -46,6 +47,7 @@ def skip_unused_tls() -> bool:
     )
     plain: contextvars.ContextVar[bool] = contextvars.ContextVar("wingbeat_plain_http", default=False)
 
+    @functools.wraps(resolve)
     async def resolve_tls(endpoint: str, **kwargs: Any) -> Any:
         # The first thing each new session does, in the task that goes on to build the two clients.
         plain.set(bool(kwargs.get("insecure")) and str(endpoint).startswith("http://"))

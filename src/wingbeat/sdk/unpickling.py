@@ -20,7 +20,7 @@ from .modules import LOADERS
 from .needs import unmet
 
 _UNPICKLERS = {program: (module, names[1]) for program, (module, names) in LOADERS.items()}
-NEEDS = {program: f"{module}:{name}(code_bundle)" for program, (module, name) in _UNPICKLERS.items()}
+NEEDS = {program: f"def {module}:{name}(code_bundle)" for program, (module, name) in _UNPICKLERS.items()}
 _MODULE = re.compile(r"\b(?:module|from) '([\w.]+)'")
 _MAX_LIBRARIES = 6
 

@@ -18,22 +18,24 @@ KINDS = 1000
 THREAD_RUNNERS = ("run_sync_in_thread", "run_sync_with_loop")
 """The SDK's function that runs a synchronous task. 2.6.0 and older have the second name."""
 NEEDS = (
-    "flyte._bin.runtime:main(org,project,domain,run_name,name,raw_data_path,outputs_path,run_base_dir,version,"
+    "def flyte._bin.runtime:main(org,project,domain,run_name,name,raw_data_path,outputs_path,run_base_dir,version,"
     "image_cache,checkpoint_path,prev_checkpoint,inputs,run_start_time,tgz,pkl,dest,resolver,resolver_args)",
-    "flyte._internal.runtime.rusty:create_controller(endpoint,insecure)",
-    "flyte._internal.runtime.rusty:run_task(task,controller,org,project,domain,run_name,name,raw_data_path,output_path,"
-    "run_base_dir,version,image_cache,checkpoint_path,prev_checkpoint,code_bundle,input_path,run_start_time)",
-    "flyte._internal.runtime.rusty:download_load_pkl(destination,version,pkl)",
-    "flyte._internal.runtime.rusty:download_tgz(destination,version,tgz)",
-    "flyte._internal.runtime.rusty:load_task_from_code_bundle(resolver,resolver_args)",
-    "flyte._internal.runtime.entrypoints:load_and_run_task(action,raw_data_path,output_path,run_base_dir,version,"
-    "controller,resolver,resolver_args,code_bundle,input_path,run_start_time)",
-    "flyte._internal.runtime.convert:convert_from_native_to_error(err)",
-    "flyte._internal.runtime.convert:Error.recoverable",
-    "flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",
-    "flyte._internal.controllers.remote:RemoteController.watch_for_errors",
-    "flyte.models:TaskContext.attempt_number",
-    "|".join(f"flyte._utils.asyncify:{name}" for name in THREAD_RUNNERS),
+    "async flyte._internal.runtime.rusty:create_controller(endpoint,insecure)",
+    "async flyte._internal.runtime.rusty:run_task(task,controller,org,project,domain,run_name,name,raw_data_path,"
+    "output_path,run_base_dir,version,image_cache,checkpoint_path,prev_checkpoint,code_bundle,input_path,"
+    "run_start_time)",
+    "async flyte._internal.runtime.rusty:download_load_pkl(destination,version,pkl)",
+    "async flyte._internal.runtime.rusty:download_tgz(destination,version,tgz)",
+    "def flyte._internal.runtime.rusty:load_task_from_code_bundle(resolver,resolver_args)",
+    "async,syncify flyte._internal.runtime.entrypoints:load_and_run_task(action,raw_data_path,output_path,"
+    "run_base_dir,version,controller,resolver,resolver_args,code_bundle,input_path,run_start_time)",
+    "def flyte._internal.runtime.convert:convert_from_native_to_error(err)",
+    "attribute flyte._internal.runtime.convert:Error.err",
+    "attribute flyte._internal.runtime.convert:Error.recoverable",
+    "async flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",
+    "async flyte._internal.controllers.remote:RemoteController.watch_for_errors",
+    "property flyte.models:TaskContext.attempt_number",
+    "|".join(f"async flyte._utils.asyncify:{name}" for name in THREAD_RUNNERS),
 )
 """The worker's row in the table of internals.py."""
 
