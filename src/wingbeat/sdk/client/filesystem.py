@@ -22,10 +22,16 @@ from .protocol import DIRECTORY, LIST, SCHEME, STAT
 
 _DOWNLOADS = 8
 _ERRORS = {Code.NOT_FOUND: FileNotFoundError, Code.PERMISSION_DENIED: PermissionError}
+try:  # From connectrpc 0.11, the default codec is for another protobuf library.
+    from connectrpc.compat import google_protobuf_binary_codec
+
+    _CODEC = {"codec": google_protobuf_binary_codec()}
+except ImportError:
+    _CODEC = {}
 
 
 async def _call(method: Any, path: str) -> Any:
-    client = ConnectClient(**get_client().session_config.connect_kwargs())
+    client = ConnectClient(**_CODEC | get_client().session_config.connect_kwargs())
     try:
         return await client.execute_unary(request=StringValue(value=path), method=method)
     except ConnectError as error:
