@@ -7,7 +7,9 @@ import threading
 import time
 
 import pytest
-from tests.conformance.test_replay import REPEATED
+
+REPEATED = "notify synchronous unannotated optional unannotated bare_generator raises raises_for_value"
+"""A recovery is another run, and has only the SDK's records of traces."""
 
 
 def ran(folder):
@@ -83,7 +85,7 @@ def test_traces_without_a_value_survive_a_restart_and_a_recovery(start_server, t
     server.stop()
     server.up()
     server.ask("signal", run=run, action=question["id"], value=False)
-    assert REPEATED in str(server.finish(run)["root"]["error"])
+    assert server.finish(run)["root"]["error"]["message"] == "ran again: []"
     (tmp_path / "mended").touch()
     server.flyte("rerun", run, "--recover", "--name", "again")
     assert server.finish("again")["outputs"] == [REPEATED]

@@ -2,8 +2,6 @@
 
 import pytest
 
-REPEATED = "notify synchronous unannotated optional unannotated bare_generator stream raises raises_for_value"
-
 
 @pytest.mark.submits("traces", "main", "--folder", "{folder}")
 def test_traces_and_children_run_once_though_their_parent_is_tried_three_times(outcome):
@@ -25,8 +23,8 @@ def test_a_failing_trace_raises_in_its_task_and_is_recorded_as_failed(outcome):
 
 
 @pytest.mark.submits("valueless", "retried")
-def test_a_retry_runs_the_traces_without_a_value_again(outcome):
-    assert outcome.outputs == [REPEATED]
+def test_a_retry_runs_only_the_traces_again_that_failed(outcome):
+    assert outcome.outputs == ["raises raises_for_value"]
     assert outcome.root["attempts"] == 2
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from wingbeat.images import pythons
-from wingbeat.sdk.suspension import idleness
+from wingbeat.sdk.replay import idleness
 
 PROGRAM = Path(__file__).with_name("idle_program.py")
 IDLE = ("event", "gather", "wait", "as_completed", "shield", "group", "another loop", "blocking call")

@@ -174,7 +174,7 @@ class ControlPlane:
                 ActionsApi(enqueuer, self.watches, self.aborts, self.signals, records, user),
             ),
             (QueueServiceASGIApplication, QueueApi(enqueuer, self.aborts, user)),
-            (StateServiceASGIApplication, StateApi(self.watches)),
+            (StateServiceASGIApplication, StateApi(self.watches, db)),
             (TaskServiceASGIApplication, tasks),
             (TriggerServiceASGIApplication, triggers),
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),

@@ -12,7 +12,7 @@ from flyteidl2.core import tasks_pb2
 from google.protobuf.message import DecodeError
 
 from wingbeat.plugins.attempt.memory import memory_retry
-from wingbeat.plugins.attempt.suspension import suspend_after
+from wingbeat.plugins.attempt.replay import replay_mode
 from wingbeat.resources import TaskAction
 
 
@@ -111,7 +111,7 @@ def validation_problem(action: TaskAction) -> str:
     try:
         parse_template(spec.task_template)
         memory_retry(action)
-        suspend_after(spec.task_template, spec.env_vars)
+        replay_mode(spec.task_template, spec.env_vars)
     except ValueError as error:
         return str(error)
     return ""

@@ -47,4 +47,8 @@ class Editor(_Kind, frozen=True, tag="editor"):
     address: str
 
 
-EventData = Retry | SystemFailure | CacheHit | Usage | Editor
+class ReplayDifference(_Kind, frozen=True, tag="replay-difference"):
+    """A relaunch of the action, or of one in its run, has not done what the earlier launch did."""
+
+
+EventData = Retry | SystemFailure | CacheHit | Usage | Editor | ReplayDifference

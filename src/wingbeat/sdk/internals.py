@@ -10,8 +10,9 @@ from .client.internals import FEATURES as CLIENT_FEATURES
 from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
 from .needs import resolve as resolve
 from .needs import unmet
+from .replay.hooks import NEEDS as REPLAY_NEEDS
+from .replay.hooks import SUSPENSION_NEEDS
 from .reusable.execution import NEEDS
-from .suspension.patches import NEEDS as SUSPENSION_NEEDS
 
 
 class Feature(NamedTuple):
@@ -78,6 +79,7 @@ FEATURES = {
         required=True,
     ),
     "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
+    "replay": Feature(REPLAY_NEEDS, "a task that is relaunched may repeat finished work, and does not say so"),
     "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),
     "container task errors": Feature(
         ("async flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),

@@ -5,45 +5,28 @@ It runs in the task's process, so it knows the values that the task received eve
 
 from __future__ import annotations
 
-import contextlib
 import functools
-import json
-import os
-import re
-from pathlib import Path
 from typing import Any
 
 from . import internals
-from .secret_forms import forms
+from .secret_values import MASK as MASK
+from .secret_values import SOURCES_VARIABLE as SOURCES_VARIABLE
+from .secret_values import masked as masked
+from .secret_values import read_secrets
 
 FEATURE = "secret masking"
-SOURCES_VARIABLE = "_WINGBEAT_SECRET_SOURCES"
-"""A JSON list of the variable names and absolute file paths that hold the task's secrets."""
-MASK = "***"
-_values: set[bytes] = set()
-
-
-def masked(text: str, values: set[bytes]) -> str:
-    """`text` without any of the values' forms."""
-    present = sorted({form for value in values for form in forms(value) if form in text}, key=len, reverse=True)
-    return re.sub("|".join(map(re.escape, present)), MASK, text) if present else text
-
-
-def _read_secrets() -> None:
-    for source in json.loads(os.environ.get(SOURCES_VARIABLE, "[]")):
-        with contextlib.suppress(OSError, KeyError):
-            _values.add(Path(source).read_bytes() if source.startswith("/") else os.fsencode(os.environ[source]))
 
 
 def _mask(error: Any) -> Any:
-    error.message, error.code = masked(error.message, _values), masked(error.code, _values)
+    values = read_secrets()
+    error.message, error.code = masked(error.message, values), masked(error.code, values)
     return error
 
 
 def install() -> str:
     """Returns "" on success, otherwise why this SDK does not fit."""
     # Values are read before user code can remove them: now, and in a fork of the zygote when the SDK initializes.
-    _read_secrets()
+    read_secrets()
     if FEATURE in internals.installed():
         return ""
     if problem := internals.problem(FEATURE):
@@ -55,7 +38,7 @@ def install() -> str:
 
     @functools.wraps(initialize)
     def init_in_cluster(*args: Any, **kwargs: Any) -> Any:
-        _read_secrets()
+        read_secrets()
         return initialize(*args, **kwargs)
 
     def init_error(self: Any, err: Any, *args: Any, **kwargs: Any) -> None:

@@ -54,15 +54,14 @@ def _download_sync(original: _Function) -> _Function:
 
 
 def _get_random_remote_path(original: _Function) -> _Function:
-    """The parent exists, so that libraries can write to the path. A task that seeds `random` draws the same names
-    again when it is relaunched, which must not overwrite data."""
+    """The parent exists, so that libraries can write to the path. The name does not come from `random`, which repeats
+    itself in a task that seeds it."""
 
     def get_random_remote_path(self: Any, file_name: str | None = None) -> Any:
         if not root_of(self.path):
             return original(self, file_name)
-        path = os.path.join(local_path(self.path), f"{random.getrandbits(128):032x}")
-        if os.path.lexists(path):
-            path = os.path.join(local_path(self.path), uuid.uuid4().hex)
+        random.getrandbits(128)  # as the SDK does, so that a seeded task gets the same numbers with any storage
+        path = os.path.join(local_path(self.path), uuid.uuid4().hex)
         path = f"{path}/{file_name}" if file_name else path
         os.makedirs(os.path.dirname(path), exist_ok=True)
         return path

@@ -10,8 +10,8 @@ from importlib import import_module
 from importlib.metadata import entry_points
 
 from . import editor, internals, links, masking, passthrough, storage, unpickling
+from .replay import hooks as replay
 from .roots import STORAGE_VARIABLE
-from .suspension import patches as suspension
 
 REFUSED = 78
 """The exit code of a refusal. Its message starts with `REFUSAL`."""
@@ -27,6 +27,8 @@ def _patch(*, main: bool) -> dict[str, str]:
             internals.installed().add(optional.FEATURE)
             optional.install()
     problems = {feature.FEATURE: feature.install() for feature in (storage, masking)}
+    if main:
+        replay.install()
     return {feature: problem for feature, problem in problems.items() if problem}
 
 
@@ -45,7 +47,6 @@ def require(*, main: bool = True) -> None:
     """Install, and exit if this launch needs a patch that does not fit."""
     if main:
         editor.install()
-        suspension.install()
         if "--pkl" in sys.argv:
             unpickling.install(sys.argv[0].rpartition("/")[2])
     risks = {
@@ -63,3 +64,4 @@ def require(*, main: bool = True) -> None:
                 flush=True,
             )
             sys.exit(REFUSED)
+    replay.enable()

@@ -100,5 +100,5 @@ async def asks(folder: str) -> str:
     condition = await flyte.new_condition.aio("go", data_type=bool)
     assert await condition.wait.aio() is False
     if not pathlib.Path(folder, "mended").exists():
-        raise ConnectionError(result)
+        raise ConnectionError(f"ran again: [{result}]")
     return result

@@ -22,15 +22,16 @@ from flyteidl2.workflow.queue_service_pb2 import (
     EnqueueActionResponse,
 )
 from flyteidl2.workflow.state_service_connect import StateService
-from flyteidl2.workflow.state_service_pb2 import ControlMessage, WatchResponse
+from flyteidl2.workflow.state_service_pb2 import ControlMessage, PutResponse, WatchResponse
 
 from wingbeat.auth import caller_name
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.control.workflow.differences import record_difference, report_in
 from wingbeat.control.workflow.endings import CANCELLED, Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
 from wingbeat.control.workflow.watches import Watches
-from wingbeat.database import Records
+from wingbeat.database import Database, Records
 from wingbeat.execution.fields import carry_over
 
 
@@ -116,10 +117,17 @@ class QueueApi(QueueService):  # type: ignore[misc]
 
 
 class StateApi(StateService):  # type: ignore[misc]
-    """Only the watch: no client that runs today writes states."""
+    """The watch. No SDK writes states; the only one that is accepted is the report of a task's replay hooks."""
 
-    def __init__(self, watches: Watches) -> None:
+    def __init__(self, watches: Watches, db: Database | None = None) -> None:
         self._watches = watches
+        self._db = db
+
+    async def put(self, request: Any, ctx: Any) -> Any:
+        if self._db is None or (report := report_in(request.state)) is None:
+            return await super().put(request, ctx)
+        await record_difference(self._db, wire.action_id(request.action_id), report)
+        return PutResponse(action_id=request.action_id)
 
     async def watch(self, request: Any, ctx: Any) -> AsyncIterator[Any]:
         if request.WhichOneof("filter") is None:

@@ -36,7 +36,7 @@ from wingbeat.control.workflow.taskactions import root_action, run_annotations
 from wingbeat.control.workflow.warnings import unknown_queue
 from wingbeat.database import Database, RecordNotFound, Records, pending
 from wingbeat.execution.fields import review
-from wingbeat.plugins.attempt.suspension import suspend_after
+from wingbeat.plugins.attempt.replay import replay_mode
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionEvent,
@@ -173,7 +173,7 @@ class Submission:
             cache_key=root_cache_key(template, seen),
         )
         try:
-            suspend_after(action.spec.task_template, action.spec.env_vars)
+            replay_mode(action.spec.task_template, action.spec.env_vars)
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
         normalize_key(action, template, seen)

@@ -8,7 +8,7 @@ from typing import Any
 
 PER_ATTEMPT = frozenset(
     {"ACTION_NAME", "RUN_NAME", "FLYTE_ATTEMPT_NUMBER", "FLYTE_INTERNAL_EXECUTION_ID", "_U_RUN_BASE", "TMPDIR"}
-    | {"WINGBEAT_TOKEN"}
+    | {"WINGBEAT_TOKEN", "_WINGBEAT_LAUNCH"}
 )
 """These differ between the attempts that share a warm zygote."""
 

@@ -12,10 +12,11 @@ from flyteidl2.core.tasks_pb2 import Resources
 from wingbeat.execution import Contract, TaskExecutionContext, render, task_environment
 from wingbeat.execution.variables import argument_variables
 from wingbeat.plugins.attempt.pods import pod_of
-from wingbeat.plugins.attempt.suspension import suspension_variables
+from wingbeat.plugins.attempt.replay import replay_variables
 from wingbeat.plugins.common.defaults import task_defaults
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.plugins.protocol import PermanentPluginError
+from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
 
 _TASK_ID = {
     f"FLYTE_INTERNAL_{prefix}{field.upper()}": field
@@ -24,7 +25,9 @@ _TASK_ID = {
 }
 ACTION_VARIABLES = ("ACTION_NAME", "RUN_NAME", "FLYTE_ATTEMPT_NUMBER", "FLYTE_INTERNAL_EXECUTION_ID", "_U_RUN_BASE")
 """What is of one action, not of the process."""
-NOT_SHARED = frozenset({*ACTION_VARIABLES, *(name for name, field in _TASK_ID.items() if field in ("name", "version"))})
+NOT_SHARED = frozenset(
+    {*ACTION_VARIABLES, LAUNCH_VARIABLE, *(name for name, field in _TASK_ID.items() if field in ("name", "version"))}
+)
 """The variables that a reusable worker must not inherit from the attempt that starts it."""
 
 
@@ -72,7 +75,7 @@ def describe(
     own = {pair.key: pair.value for pair in container.env}
     variables = environment(task_variables={**(image_variables or {}), **own}, run_variables=context.environment)
     task = {name: getattr(template.id, field) for name, field in _TASK_ID.items()} if template.HasField("id") else {}
-    task |= suspension_variables(context)
+    task |= replay_variables(context, contract)
     return Attempt(
         image=container.image,
         command=tuple(render(container.command, placeholders)),

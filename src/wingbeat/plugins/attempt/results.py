@@ -9,7 +9,7 @@ from pathlib import Path
 
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins.attempt.outcome import Exit, Outcome, decide, read_error_document
-from wingbeat.plugins.attempt.suspension import read_status, status_uri, suspension_variables
+from wingbeat.plugins.attempt.suspension import may_suspend, read_status, status_uri
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
 from wingbeat.storage import Storage
@@ -42,7 +42,7 @@ async def conclude(
     stored = await storage.existing(paths.error, paths.outputs, paths.report)
     outputs = paths.outputs in stored
     reported = await _read_error(storage, paths.error) if paths.error in stored else None
-    may_have_suspended = not (outputs or reported or exit.out_of_memory) and suspension_variables(context)
+    may_have_suspended = not (outputs or reported or exit.out_of_memory) and may_suspend(context)
     if may_have_suspended and (waits := (await read_status(storage, paths.prefix)).waits):
         return Transition(phase=PluginPhase.RUNNING, waits=waits, logs_available=True)
     outcome = decide(exit, outputs=outputs, reported=reported)
@@ -84,7 +84,7 @@ async def clear(storage: Storage, context: TaskExecutionContext) -> None:
     """Remove the result of an interrupted launch, which would otherwise count as that of the next one."""
     for uri in (context.paths.error, context.paths.outputs, context.paths.report):
         await storage.delete_prefix(uri)
-    if suspension_variables(context):
+    if may_suspend(context):
         await storage.delete_prefix(status_uri(context.paths.prefix))
     if context.paths.raw_data.startswith("/"):
         await asyncio.to_thread(set_raw_data_writable, Path(context.paths.raw_data), True)

@@ -14,7 +14,7 @@ from wingbeat.execution.debugging import debug_variable
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.common.quantities import parse_seconds
 from wingbeat.plugins.protocol import Waits
-from wingbeat.sdk.suspension.contract import AFTER_VARIABLE, REPLAY_VARIABLE, STATUS_FILE
+from wingbeat.sdk.replay.contract import STATUS_FILE
 from wingbeat.storage import ObjectMissing, Storage
 
 OPT_IN = "WINGBEAT_SUSPEND_AFTER"
@@ -63,12 +63,9 @@ def unsupported(template: TaskTemplate, run_variables: Mapping[str, str]) -> str
     return "its run is a debug session" if debug_variable(variables) else ""
 
 
-def suspension_variables(context: TaskExecutionContext) -> dict[str, str]:
-    """Those that turn on `sdk/suspension` in the launch; empty for a launch that cannot suspend itself."""
+def may_suspend(context: TaskExecutionContext) -> bool:
     after = suspend_after(context.action.spec.task_template, context.environment)
-    if after is None or unsupported(context.template, context.environment):
-        return {}
-    return {AFTER_VARIABLE: repr(after)} | ({REPLAY_VARIABLE: "1"} if context.replay else {})
+    return after is not None and not unsupported(context.template, context.environment)
 
 
 def status_uri(prefix: str) -> str:

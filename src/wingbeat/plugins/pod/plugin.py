@@ -10,7 +10,7 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, ObjectCache
 from wingbeat.kubernetes.client import MERGE
-from wingbeat.plugins.attempt.suspension import suspension_variables
+from wingbeat.plugins.attempt.suspension import may_suspend
 from wingbeat.plugins.common.references import substitute
 from wingbeat.plugins.container.requests import data_config, input_renderer
 from wingbeat.plugins.pod.build import FINALIZER, LABEL_RELAUNCHED, build_pod
@@ -29,7 +29,7 @@ from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
-from wingbeat.sdk.suspension import patches as suspension
+from wingbeat.sdk.replay import hooks
 from wingbeat.storage import Storage
 
 ABORT_GRACE = 30
@@ -195,9 +195,9 @@ class PodPlugin(KubernetesPlugin[Pod]):
         )
         self._pods.kueue.submit(body, context.queue)
         protect_editor(body, context, self._editor_key)
-        if suspension_variables(context):
+        if may_suspend(context):
             primary = body["metadata"]["annotations"][PRIMARY]
-            run_patched(next(each for each in body["spec"]["containers"] if each["name"] == primary), "a0", suspension)
+            run_patched(next(each for each in body["spec"]["containers"] if each["name"] == primary), "a0", hooks)
             body["metadata"]["labels"][LABEL_RELAUNCHED] = "true"  # so that `handback` deletes it
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])

@@ -110,7 +110,7 @@ class ReusablePlugin:
 
         def request() -> dict[str, Any]:
             return {
-                **run_request(context, token, self._specs.arguments(context)),
+                **run_request(context, token, self._specs.arguments(context), self._settings.contract),
                 "log": self._settings.log_path(context.id, context.attempt),
                 "log_limit": self._settings.log_limit,
             }

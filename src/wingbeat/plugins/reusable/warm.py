@@ -14,11 +14,13 @@ from typing import Any, Generic, TypeVar
 import structlog
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.execution import TaskExecutionContext
+from wingbeat.execution import Contract, TaskExecutionContext
+from wingbeat.plugins.attempt.replay import replay_variables
 from wingbeat.plugins.protocol import TAKEN_ALONG
 from wingbeat.plugins.reusable.connection import Connection, Run
 from wingbeat.plugins.reusable.pool import Policy, Pool, Replica, environment_of
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind
+from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
 
 RECONCILE_SECONDS = 1.0
 """Between two checks for idle workers."""
@@ -31,7 +33,9 @@ log = structlog.get_logger("wingbeat.reusable")
 E = TypeVar("E")
 
 
-def run_request(context: TaskExecutionContext, token: str, arguments: Collection[str]) -> dict[str, Any]:
+def run_request(
+    context: TaskExecutionContext, token: str, arguments: Collection[str], contract: Contract | None = None
+) -> dict[str, Any]:
     """What a warm process is told of an action; `arguments` is the task's own command line."""
     id = context.id
     base = context.action.spec.run_output_base
@@ -50,6 +54,7 @@ def run_request(context: TaskExecutionContext, token: str, arguments: Collection
             "_U_RUN_BASE": base,
         },
         "attempt": context.attempt,
+        "replay": replay_variables(context, contract or Contract("")).get(LAUNCH_VARIABLE, ""),
     }
 
 

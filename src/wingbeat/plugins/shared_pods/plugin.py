@@ -105,7 +105,7 @@ class SharedPodPlugin(PodPlugin):
 
         def request() -> dict[str, Any]:
             return {
-                **run_request(context, token, command_line(context, self._namespace)),
+                **run_request(context, token, command_line(context, self._namespace), self.cluster.contract),
                 "number": log_number(context.id, context.attempt),
                 "log": f"{context.id.run}/{context.id.action}/{context.attempt}",
                 "log_limit": 0,

@@ -2,7 +2,7 @@
 
 Wingbeat connects through a Unix socket, or a port in a pod, and sends one JSON object per line:
 
-    -> run     token, argv (as of `a0`), base, identity, attempt, log, log_limit; number: of the log, if it has one
+    -> run     token, argv (as of `a0`), base, identity, attempt, log, log_limit, replay; number: of the log, if any
     -> cancel  token
     -> forget  tokens
     -> end     if it runs nothing
@@ -34,6 +34,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ..needs import unmet
+from ..replay.hooks import enable as enable_replay
 from .execution import NEEDS, TaskRunner, follow_attempts, follow_threads, repeat_names
 from .output import Output, Run, Stream, current
 
@@ -200,6 +201,7 @@ class Worker(TaskRunner):
             os.environ.update(request["env"])
         code, wrote = 1, ""
         try:
+            enable_replay(request.get("replay", ""))
             wrote = await self.execute(request)
             code = 0
         except asyncio.CancelledError:

@@ -10,7 +10,7 @@ import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
-from wingbeat.resources.event_data import Retry, SystemFailure
+from wingbeat.resources.event_data import ReplayDifference, Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.console.words import (
     cache_words,
@@ -85,7 +85,7 @@ def build_story(
         name=record.name,
         phase=phase.name,
         summary=f"{state}, {'took' if record.ended_at else 'for'} {span}",
-        why="; ".join(filter(None, (_why(action, counts, now), *_notes(action)))),
+        why="; ".join(filter(None, (_why(action, counts, now), *_notes(action), _difference(action)))),
         cache=cache_words(record.cache_status),
         lines=tuple(_lines(record, _with_wait_reason(action))),
         children=tuple(_children(counts, children, now)) if counts else (),
@@ -168,6 +168,11 @@ def _notes(action: History) -> list[str]:
     return [*notes, f"not suspended: {blocker}"] if blocker else notes
 
 
+def _difference(action: History) -> str:
+    events = (event for attempt in action.attempts for event in attempt.reasons)
+    return next((event.message for event in events if isinstance(event.data, ReplayDifference)), "")
+
+
 def _wait_reason(action: History, now: dt.datetime) -> str:
     """The wait reason or the last event of a waiting or suspended action. A backoff shows the time that remains."""
     record = action.record
@@ -195,6 +200,8 @@ def _open_warning(action: History) -> str:
         return ""
     attempt, event = action.attempts[-1], action.attempts[-1].reasons[-1]
     began = next((step.start for step in attempt.transitions if step.phase == action.record.phase), None)
+    if isinstance(event.data, ReplayDifference):
+        return ""
     return event.message if event.warning and began and event.occurred_at > began else ""
 
 

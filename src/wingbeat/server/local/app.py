@@ -164,6 +164,8 @@ class Server(Assembly):
             endpoint=self.endpoint,
             apps_address=f"http://127.0.0.1:{self._ingress.internal_port}",
             public_url=settings.links_url,
+            replay=True,
+            replay_events=True,
         )
         if self.slurm:
             await self._stack.enter_async_context(self.slurm.routing_apps(self._ingress, self._contract))

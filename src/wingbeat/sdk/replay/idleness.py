@@ -68,6 +68,8 @@ def _threads(exempt: Container[object]) -> Iterator[str]:
         thread = threads.get(ident)
         if thread in exempt or _is(frame, "concurrent.futures.thread", "_worker"):
             continue
+        if type(thread).__module__ == "tqdm._monitor":  # It only redraws bars, and outlives them.
+            continue
         caller = frame.f_back
         if caller and _is(frame, "selectors", "select") and _is(caller, "asyncio.base_events", "_run_once"):
             yield from _loop(caller.f_locals["self"], exempt)
@@ -76,6 +78,8 @@ def _threads(exempt: Container[object]) -> Iterator[str]:
                 yield f"it has a timeout{_place(_stack(frame))}"
             elif not _is_in_progress(caller.f_locals["self"]):
                 yield BUSY
+        elif _is(frame, "asyncio.runners", "run") or frame.f_globals.get("__name__") == "uvloop":
+            yield "it runs an event loop that cannot be inspected, such as uvloop"
         elif thread is threading.main_thread() or (thread and thread.name.startswith(("sync-executor", "asyncio_"))):
             yield BUSY
         else:

@@ -1,0 +1,148 @@
+"""Gives each asyncio task of a parent a name and a hash that are the same in every launch.
+
+The name tells whose a call or timer is. The hash orders sets of tasks, such as those that `asyncio.wait` returns,
+which otherwise depend on memory addresses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import functools
+import hashlib
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from ..needs import replace
+
+_current: contextvars.ContextVar[Branch | None] = contextvars.ContextVar("wingbeat_branch", default=None)
+
+
+class Branch:
+    """One asyncio task of the parent, with the threads and SDK calls that it starts.
+
+    Its path depends only on its parent's path, its coroutine function, and how many of those that parent has started.
+    """
+
+    __slots__ = ("_counts", "active_at", "called", "launch", "loop", "path", "task")
+
+    def __init__(self, launch: Any, path: str, loop: asyncio.AbstractEventLoop, active_at: float) -> None:
+        self.launch, self.path, self.loop = launch, path, loop
+        self.task = 0
+        """The `id` of its asyncio task. A reference would keep the task's result alive."""
+        self.active_at = active_at
+        """When it last received a result."""
+        self.called = False
+        self._counts: dict[str, int] = {}
+
+    def count(self, key: str) -> int:
+        """How often it was called with `key` before."""
+        count = self._counts.get(key, 0)
+        self._counts[key] = count + 1
+        return count
+
+    def is_running(self) -> bool:
+        """Whether the caller is its asyncio task."""
+        return asyncio._get_running_loop() is self.loop and id(asyncio.current_task()) == self.task
+
+    def is_blocked(self) -> bool:
+        """Whether its asyncio task is in a blocking call, such as a synchronous trace. For any thread."""
+        return id(asyncio.current_task(self.loop)) == self.task and is_blocked(self.loop)
+
+
+def is_blocked(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether the loop has stopped, or its thread waits for another."""
+    frame = sys._current_frames().get(getattr(loop, "_thread_id", 0))
+    return not loop.is_running() or (frame is not None and frame.f_globals.get("__name__") == "threading")
+
+
+def start(launch: Any) -> None:
+    """Make the running asyncio task the root branch."""
+    root = Branch(launch, "", asyncio.get_running_loop(), time.monotonic())
+    root.task = id(asyncio.current_task())
+    _current.set(root)
+
+
+def current() -> Branch | None:
+    """None outside the parent's own code. That excludes the body of a trace, which a replay skips."""
+    branch = _current.get()
+    if branch is None or branch.launch.pid != os.getpid():
+        return None
+    return None if sys.modules["flyte._context"].internal_ctx().is_in_trace() else branch
+
+
+def current_launch() -> Any:
+    """Also in the body of a trace; None in the SDK's work on a call."""
+    branch = _current.get()
+    return branch.launch if branch is not None and branch.launch.pid == os.getpid() else None
+
+
+@contextlib.contextmanager
+def hidden() -> Iterator[None]:
+    """For the SDK's work on a call, whose tasks and timers differ between launches."""
+    token = _current.set(None)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # A coroutine that is collected is closed in another context.
+            _current.reset(token)
+
+
+class Task(asyncio.Task):  # type: ignore[type-arg]
+    """A task whose hash is given."""
+
+    def __init__(self, coroutine: Any, number: int, **options: Any) -> None:
+        self._number = number
+        super().__init__(coroutine, **options)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
+@functools.lru_cache(maxsize=256)
+def _family(path: str, function: str) -> int:
+    return int.from_bytes(hashlib.blake2s(f"{path} {function}".encode(), digest_size=6).digest(), "big")
+
+
+def _create_task(original: Callable[..., Any]) -> Callable[..., Any]:
+    def create_task(loop: Any, coro: Any, **options: Any) -> Any:
+        parent, context = current(), options.get("context")
+        # Without a running loop, this is `asyncio.run` in a synchronous task.
+        if parent is None or (asyncio._get_running_loop() and (context is not None or not parent.is_running())):
+            return original(loop, coro, **options)
+        function = getattr(coro, "__qualname__", "")
+        family, number = _family(parent.path, function), parent.count(function)
+        branch = Branch(parent.launch, f"{family:x}#{number}", loop, parent.active_at)
+        if context is not None:
+            context.run(_current.set, branch)
+        token = _current.set(branch)
+        try:
+            if loop._task_factory is None and not loop.is_closed():
+                task = Task(coro, family + number, loop=loop, **options)
+            else:
+                task = original(loop, coro, **options)
+        finally:
+            _current.reset(token)
+        branch.task = id(task)
+        return task
+
+    return functools.update_wrapper(create_task, original)
+
+
+def _as_completed(original: Callable[..., Any]) -> Callable[..., Any]:
+    def as_completed(fs: Any, **options: Any) -> Any:
+        """The original starts the coroutines in the order of their addresses."""
+        if current() and asyncio._get_running_loop() and not (asyncio.isfuture(fs) or asyncio.iscoroutine(fs)):
+            fs = [asyncio.ensure_future(each) for each in dict.fromkeys(fs)]
+        return original(fs, **options)
+
+    return functools.update_wrapper(as_completed, original)
+
+
+def install() -> None:
+    replace("asyncio:BaseEventLoop.create_task", _create_task)
+    replace("asyncio:as_completed", _as_completed)

@@ -1,0 +1,211 @@
+"""Compares the inputs of two calls by what they mean, and describes where they differ.
+
+Three things differ between launches without meaning anything: the paths at which the task stores data, its working
+folder, and the stack frames in a traceback.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import itertools
+import pickle
+import re
+from collections.abc import Callable, Iterator
+from importlib import import_module
+from typing import Any, NamedTuple
+
+from ..secret_values import MASK
+from .journal import PARALLEL_READS, files_in, is_local, read
+
+SHOWN = 120
+"""Characters of a value in a message."""
+_FRAMES = re.compile(r'Traceback \(most recent call last\):\n|^[ |]*File ".*", line \d+.*\n(?:[ |]*    .*\n)*', re.M)
+
+
+class Pickled(NamedTuple):
+    """A value that the SDK has pickled: in the inputs, or in a stored file."""
+
+    data: bytes = b""
+    uri: str = ""
+
+
+class Summary(str):
+    """Stands for a value that cannot be shown."""
+
+    def __repr__(self) -> str:
+        return str(self)
+
+
+def decode(serialized: bytes) -> dict[str, Any]:
+    """Serialized `Inputs` as plain Python values, by name."""
+    inputs = import_module("flyteidl2.task.common_pb2").Inputs.FromString(serialized)
+    return {each.name: _plain(each.value) for each in inputs.literals}
+
+
+def _plain(literal: Any) -> Any:
+    if literal.HasField("collection"):
+        return [_plain(each) for each in literal.collection.literals]
+    if literal.HasField("map"):
+        return {key: _plain(each) for key, each in literal.map.literals.items()}
+    kind = literal.scalar.WhichOneof("value")
+    value = getattr(literal.scalar, kind) if kind else literal
+    if kind == "primitive" and (field := value.WhichOneof("value")):
+        value = getattr(value, field)
+        return value.ToJsonString() if field in ("datetime", "duration") else value
+    if kind == "union":
+        return _plain(value.value)
+    if kind == "blob" and value.metadata.type.format == "PythonPickle":
+        return Pickled(uri=value.uri)
+    if kind in ("blob", "structured_dataset"):
+        return value.uri
+    if kind == "binary" and value.tag == "msgpack":
+        return import_module("msgpack").unpackb(value.value, strict_map_key=False, use_list=False)
+    if kind == "binary":
+        return Pickled(value.value) if value.value[:1] == b"\x80" and not value.tag else value.value
+    return None if kind == "none_type" else import_module("google.protobuf.json_format").MessageToDict(value)
+
+
+def _leaves(value: Any) -> Iterator[Any]:
+    if isinstance(value, dict):
+        value = [*value, *value.values()]
+    if isinstance(value, (list, tuple)) and not isinstance(value, Pickled):
+        for each in value:
+            yield from _leaves(each)
+    else:
+        yield value
+
+
+class Comparison:
+    """Turns inputs into views, which are equal if the inputs mean the same. Stored data is read once, and only here."""
+
+    def __init__(self, raw_data: str) -> None:
+        """`raw_data` has the folders of the action's attempts."""
+        self._stored = re.compile(re.escape(raw_data) + r"/\d+/[0-9a-f]{32}")
+        self._digests: dict[str, str] = {}
+
+    def stored_paths(self, data: str | bytes) -> list[str]:
+        """Those in `data` that a launch of this action has drawn."""
+        return self._stored.findall(data.decode(errors="replace") if isinstance(data, bytes) else data)
+
+    def may_differ(self, inputs: dict[str, Any]) -> bool:
+        """Whether they have stored data or pickles, whose bytes differ between launches."""
+        texts = (each for each in _leaves(inputs) if isinstance(each, (str, Pickled)))
+        return any(isinstance(each, Pickled) or self._stored.search(each) for each in texts)
+
+    async def view(self, inputs: dict[str, Any], cwd: str, *, unpickle: bool = False) -> dict[str, Any]:
+        """`cwd` is the working folder to disregard. `unpickle` also disregards how a value was pickled."""
+        pickles: dict[Pickled, bytes] = {}
+        for leaf in _leaves(inputs):
+            if isinstance(leaf, Pickled):
+                if unpickle and (leaf.data or self._stored.match(leaf.uri)):
+                    pickles[leaf] = leaf.data or await read(leaf.uri)
+                leaf = pickles.get(leaf) or leaf.data or leaf.uri
+            for path in self.stored_paths(leaf) if isinstance(leaf, (str, bytes)) else ():
+                if path not in self._digests:
+                    self._digests[path] = await _content_digest(path)
+
+        def text(value: str) -> str:
+            value = self._stored.sub(lambda path: f"<stored data {self._digests.get(path[0], path[0])}>", value)
+            value = _FRAMES.sub("", value) if "Traceback" in value or ", line " in value else value
+            return value.replace(cwd, ".") if len(cwd) > 1 else value
+
+        def normal(value: Any) -> Any:
+            if isinstance(value, Pickled):
+                data = value.data or text(value.uri).encode()
+                digest = _value_digest(pickles[value], text) if value in pickles else _digest(data)
+                return Summary(f"<pickled value {digest}>")
+            if isinstance(value, dict):
+                return dict(sorted(((normal(key), normal(each)) for key, each in value.items()), key=repr))
+            if isinstance(value, (list, tuple)):
+                return tuple(map(normal, value))
+            return text(value) if isinstance(value, str) else value
+
+        return {name: normal(value) for name, value in inputs.items()}
+
+
+def _digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:16]
+
+
+def view_digest(view: dict[str, Any]) -> str:
+    return _digest(repr(view).encode())
+
+
+def _file_digest(path: str) -> bytes:
+    digest = hashlib.sha256()
+    with open(path, "rb", buffering=0) as file:
+        while chunk := file.read(2**20):
+            digest.update(chunk)
+    return digest.digest()
+
+
+async def _object_digest(uri: str) -> bytes:
+    if is_local(uri):
+        return await asyncio.to_thread(_file_digest, uri.removeprefix("file://"))
+    digest = hashlib.sha256()
+    async for chunk in import_module("flyte.storage").get_stream(uri):
+        digest.update(chunk)
+    return digest.digest()
+
+
+async def _content_digest(uri: str) -> str:
+    """Of the names and bytes of the files at or below `uri`."""
+    names, digests = await files_in(uri), []
+    for start in range(0, len(names), step := PARALLEL_READS // 4):
+        digests += await asyncio.gather(*(_object_digest(uri + name) for name in names[start : start + step]))
+    return _digest(repr(list(zip(names, digests, strict=True))).encode())
+
+
+def _value_digest(data: bytes, text: Callable[[str], str]) -> str:
+    """A pickle's bytes also depend on which equal objects are shared, and on the order of sets."""
+
+    def dump(value: Any) -> str:
+        class Pickler(import_module("cloudpickle").Pickler):  # type: ignore[misc]
+            def persistent_id(self, value: Any) -> Any:
+                if type(value) in (set, frozenset):
+                    return ",".join(sorted(map(dump, value))).encode()
+                return text(value).encode(errors="replace") if type(value) is str else None
+
+        pickler = Pickler(file := io.BytesIO())
+        pickler.fast = True
+        pickler.dump(value)
+        return _digest(file.getvalue())
+
+    try:
+        return dump(pickle.loads(data))
+    except Exception:  # such as for a value that contains itself
+        return _digest(data)
+
+
+def describe(old: dict[str, Any], new: dict[str, Any], mask: Callable[[str], str]) -> str:
+    """The first input that differs between two views, with both values."""
+    name = next((name for name in new if repr(old.get(name)) != repr(new[name])), None)
+    if name is None:
+        return "its inputs are the same, but not its options"
+    before: Any = old.get(name)
+    now = new[name]
+    while (key := _differing_key(before, now)) is not None:
+        name, before, now = f"{name}[{key[0]!r}]", before[key[0]], now[key[0]]
+    was, shown = (mask(repr(list(each) if type(each) is tuple else each)) for each in (before, now))
+    if MASK in shown and MASK not in was:
+        was = MASK  # It may be a secret that has since been rotated.
+    same = sum(1 for _ in itertools.takewhile(bool, map(str.__eq__, was, shown)))
+    start = max(same - SHOWN // 2, 0) if max(len(was), len(shown)) > SHOWN else 0
+    return f"`{mask(name)}` was {_excerpt(was, start)}, and is now {_excerpt(shown, start)}"
+
+
+def _excerpt(text: str, start: int) -> str:
+    return "..." * bool(start) + text[start : start + SHOWN] + "..." * (len(text) > start + SHOWN)
+
+
+def _differing_key(old: Any, new: Any) -> tuple[Any] | None:
+    """Of two containers with the same keys, unless they are short enough to be shown whole."""
+    if isinstance(old, dict) and isinstance(new, dict) and old.keys() == new.keys():
+        keys = list(new)
+    elif type(old) is type(new) is tuple and len(old) == len(new) and len(repr(new)) > SHOWN:
+        keys = list(range(len(new)))
+    else:
+        return None
+    return next(((key,) for key in keys if repr(old[key]) != repr(new[key])), None)

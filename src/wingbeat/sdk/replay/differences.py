@@ -1,0 +1,99 @@
+"""Reports where a relaunch differs from the earlier launches: in the log, as an event, or by failing the task."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import contextvars
+import json
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any
+
+from ..secret_values import masked, read_secrets
+from .contract import DIFFERENCE_KEY
+from .journal import in_background, say
+
+ADVICE = "Move clocks, random numbers and other outside state into a @flyte.trace function or a child, and sort sets"
+MAX_WARNINGS = 3
+SEND_DELAYS = (0, 1, 2, 4, 8, 15, 30, 60, 120)
+"""Seconds before each try to send an event."""
+LAST_WAIT = 20.0
+"""How long a task that has finished waits for the server to take its events."""
+
+
+def action_id(action: Any, name: str = "") -> Any:
+    """The identifier of the SDK's `ActionID`, or of another action of its run."""
+    ids = import_module("flyteidl2.common.identifier_pb2")
+    run = ids.RunIdentifier(org=action.org, project=action.project, domain=action.domain, name=action.run_name)
+    return ids.ActionIdentifier(run=run, name=name or action.name)
+
+
+class Differences:
+    """Of one launch. Only the first mismatch is reported, because later ones follow from it. No text has a secret."""
+
+    def __init__(self, task: str, action: Any, controller: Any, *, attempt: int, events: bool) -> None:
+        self._task, self._action, self._controller = task, action, controller
+        self._attempt, self._events = attempt, events
+        self.strict = False
+        self.advice = ADVICE
+        self.found = False
+        self.error = ""
+        """The message with which the task fails."""
+        self.on_error: Callable[[], None] = lambda: None
+        self._secrets = read_secrets()
+        self._context = contextvars.copy_context()  # A reusable worker finds the action's log by it.
+        self._warnings: set[str] = set()
+        self._sending: list[concurrent.futures.Future[None]] = []
+
+    @property
+    def sending(self) -> bool:
+        return not all(each.done() for each in self._sending)
+
+    def mask(self, text: str) -> str:
+        return masked(text, self._secrets)
+
+    def has_secret(self, data: bytes) -> bool:
+        return bool(self._secrets) and self.mask(text := data.decode(errors="replace")) != text
+
+    def mismatch(self, what: str, advice: str = "") -> None:
+        if self.found:
+            return None
+        self.found = True
+        if not self.strict:
+            return self._report(what, f" The task goes on, and may repeat work. {advice or self.advice}")
+        self.error = self._message(what, f" Nothing was started twice. {advice or self.advice}")
+        return self.on_error()
+
+    def warn(self, what: str) -> None:
+        """For what may change the result, but need not. It never fails the task."""
+        if not (self.found or what in self._warnings) and len(self._warnings) < MAX_WARNINGS:
+            self._warnings.add(what)
+            self._report(what, "")
+
+    async def flush(self) -> None:
+        if self.sending:
+            await asyncio.wait([asyncio.wrap_future(each) for each in self._sending], timeout=LAST_WAIT)
+
+    def _message(self, what: str, advice: str) -> str:
+        return self.mask(f"{self._task} differs from its earlier launch: {what}.{advice}")
+
+    def _report(self, what: str, advice: str) -> None:
+        self._context.copy().run(say, message := self._message(what, advice))
+        if self._events:
+            state = json.dumps({DIFFERENCE_KEY: {"attempt": self._attempt, "message": message}})
+            self._sending.append(in_background(self._send(state)))
+
+    async def _send(self, state: str) -> None:
+        request = import_module("flyteidl2.workflow.state_service_pb2").PutRequest
+        controller = self._controller
+
+        async def put() -> None:
+            await controller._state_service.put(request(action_id=action_id(self._action), state=state))
+
+        for delay in SEND_DELAYS:
+            await asyncio.sleep(delay)
+            with contextlib.suppress(Exception):  # The server may be restarting.
+                return await controller._run_coroutine_in_controller_thread(put())  # type: ignore[no-any-return]
+        return None

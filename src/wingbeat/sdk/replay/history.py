@@ -1,0 +1,154 @@
+"""What the earlier launches of an action did, from its journal and from the server's list of its children. No I/O.
+
+The journal is a list of JSON objects, whose kinds are a stored format:
+
+    launch    a launch begins: its attempt, its folders, and how many entries it has read
+    call      the task made a call; the other fields are those of `Record`
+    end       the task received a call's result, or a timer fired
+    timer     a timer was pending while a call was open
+    note      a value that a relaunch needs, by name: a trace's result, a run, a task's version, a stored path
+    drop      calls and ends that a relaunch did not repeat, and that later ones do not expect
+    replayed  a relaunch has finished its replay
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from typing import Any
+
+Entry = dict[str, Any]
+Event = tuple[str, str]
+"""CALL or END, and the name of a call or timer."""
+CALL, END = "call", "end"
+TIMER_PREFIX, QUESTION_PREFIX = "timer/", "new/"
+
+
+@dataclasses.dataclass(eq=False)
+class Record:
+    """A call of an earlier launch. Its name is unique in the action; a child or trace has that of its action."""
+
+    name: str
+    label: str
+    """For messages, such as `task env.train`."""
+    target: str = ""
+    """What else tells two calls apart: the group, and the module of a trace."""
+    digest: str = ""
+    """Of its serialized inputs. Empty if only the server knows the call."""
+    branch: str = ""
+    index: int = 0
+    """Among the calls of its branch that have its label and target."""
+    first: bool = False
+    """It was the first call of an asyncio task."""
+    seconds: float = 0.0
+    """How long its branch had worked before it."""
+    inputs: str = ""
+    """The URI of the inputs of a run."""
+    # Not in the journal's entry:
+    number: int = 0
+    cwd: str = ""
+    rank: float | None = None
+    """The place of its end among the recorded events."""
+
+    @property
+    def title(self) -> str:
+        return f"call {self.number} to {self.label}" if self.number else f"the call to {self.label}"
+
+
+class History:
+    """Matches the calls of a relaunch with those of earlier launches. Each record is taken at most once.
+
+    Not thread-safe.
+    """
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        self.records: dict[str, Record] = {}
+        self.timers: dict[str, Entry] = {}
+        self.notes: dict[str, Entry] = {}
+        """These and the timers also have the `attempt` and the `raw_data` of the launch that wrote them."""
+        self.events: dict[Event, None] = {}
+        """What a replay must repeat, in order."""
+        self.attempt = 0
+        """The attempt that the events stand for."""
+        self.children: dict[str, float | None] = {}
+        """Those that the server has and that were not aborted, with the time of their end."""
+        self._read(entries)
+        self.untaken = dict(self.records)
+        self._equal: dict[tuple[str, str, str], deque[Record]] = defaultdict(deque)
+        self._by_branch: dict[str, deque[Record]] = defaultdict(deque)
+        self._by_position: dict[tuple[str, str, str, int], Record] = {}
+        self._index()
+
+    def _read(self, entries: Iterable[Entry]) -> None:
+        launch: Entry = {}
+        for entry in entries:
+            fields = dict(entry)
+            kind = fields.pop("kind")
+            if kind == "launch":
+                launch, self.attempt = fields, self.attempt or fields["attempt"]
+            elif kind == "replayed":
+                self.attempt = launch.get("attempt", 0)
+            elif kind == "drop":
+                for event, name in fields["events"]:
+                    self.events.pop((event, name), None)
+                    self.timers.pop(name, None)
+            elif kind in ("timer", "note"):
+                origin = {key: launch.get(key) for key in ("attempt", "raw_data")}
+                (self.timers if kind == "timer" else self.notes)[fields["name"]] = fields | origin
+            elif kind in (CALL, END):
+                self.events[kind, fields["name"]] = None
+                if kind == CALL:
+                    self.records[fields["name"]] = Record(**fields, cwd=launch.get("cwd", ""))
+
+    def _index(self) -> None:
+        number = 0
+        for place, (kind, name) in enumerate(self.events):
+            if (record := self.records.get(name)) is None:
+                continue
+            if kind == END:
+                record.rank = place
+                continue
+            record.number = number = number + 1
+            self._by_branch[record.branch].append(record)
+            self._by_position[record.label, record.target, record.branch, record.index] = record
+        for record in sorted(self.records.values(), key=lambda each: not each.number):
+            self._equal[record.label, record.target, record.digest].append(record)
+
+    def add_child(self, name: str, label: str, *, aborted: bool, ended: float | None) -> None:
+        """From the server. The journal lacks the children of earlier releases, and its last entries after a crash."""
+        if not aborted:
+            self.children[name] = ended
+        key = QUESTION_PREFIX + name if label.startswith("condition ") else name
+        if key not in self.records:
+            self.records[key] = self.untaken[key] = Record(key, label)
+
+    def at(self, call: Record) -> Record | None:
+        """The untaken call that had the same position."""
+        record = self._by_position.get((call.label, call.target, call.branch, call.index))
+        return record if record is not None and record.name in self.untaken else None
+
+    def equal(self, call: Record) -> Record | None:
+        """An untaken call with the same serialized inputs. Among equal calls, each branch gets its own."""
+        if (record := self.at(call)) is not None and record.digest == call.digest:
+            return record
+        return self._first_untaken(self._equal.get((call.label, call.target, call.digest)))
+
+    def next_of(self, branch: str) -> Record | None:
+        """The first call that the branch has yet to repeat."""
+        return self._first_untaken(self._by_branch.get(branch))
+
+    def _first_untaken(self, records: deque[Record] | None) -> Record | None:
+        while records and records[0].name not in self.untaken:
+            records.popleft()
+        return records[0] if records else None
+
+
+def from_release_0_3(stored: dict[str, Any]) -> list[Entry]:
+    """The entries for the `replay.json` of a task that was suspended by 0.3. Its calls match by their names."""
+    labels = stored.get("labels", {})
+    entries: list[Entry] = [
+        {"kind": kind, "name": name} | ({"label": labels[name]} if kind == CALL else {})
+        for kind, name in stored.get("events", ())
+    ]
+    return entries + [{"kind": "note", "name": name, "run": run} for name, run in stored.get("responses", {}).items()]

@@ -1,0 +1,404 @@
+"""Connects the SDK's tasks, traces, conditions and durable sleeps to the `Launch` of the task that calls them.
+
+The hooks do nothing outside a launch for which the server has enabled them. Pods get this file through `bundle.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import dataclasses
+import functools
+import json
+import os
+import sys
+import time
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any
+
+from ..needs import replace, resolve, unmet
+from ..secret_values import read_secrets
+from .branches import current, current_launch, hidden, start
+from .branches import install as install_branches
+from .comparison import decode
+from .contract import LAUNCH_VARIABLE
+from .differences import action_id
+from .history import QUESTION_PREFIX
+from .idleness import adopt_orphans
+from .journal import say
+from .launch import CALL_IN_PROGRESS, Launch, Options, digest_of
+from .matching import question_of
+from .monitor import Monitor
+from .paths import NEED as PATHS_NEED
+from .paths import Paths
+from .paths import install as install_paths
+from .runs import create_run, fetch_task, wait_for_run
+from .suspension import Waiting
+from .timers import install as install_timers
+from .traces import Traces, is_generator
+
+REPLAY_ERROR = "ReplayMismatch"
+TRACE_SYNC_SECONDS = 60.0
+"""How long a replay waits for the server to send a recorded trace."""
+CHECKPOINT_ADVICE = "That is expected if it skips calls because it has resumed from its checkpoint"
+_CORE = "flyte._internal.controllers.remote._core:Controller"
+_REMOTE = "flyte._internal.controllers.remote._controller:"
+_CHECKPOINT = "property flyte.models:TaskContext.checkpoint"
+_options: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_options", default="")
+
+
+# -- the task ----------------------------------------------------------------------------------------------------------
+
+
+async def run_task(original: Any, tctx: Any, controller: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
+    shared = bool(_options.get())
+    text = _options.get() or os.environ.pop(LAUNCH_VARIABLE, "")  # The task's subprocesses do not inherit it.
+    _options.set("")
+    if text and controller is not None and not isinstance(controller, resolve(_CORE)):
+        say("a relaunch of this task may repeat work, because it does not use the SDK's Python controller")
+    if not text or not isinstance(controller, resolve(_CORE)):
+        return await original(tctx, controller, task, *args, **kwargs)
+    given = {name: value for name, value in json.loads(text).items() if name in Options._fields}
+    launch = Launch(Options(**given, shared=shared), tctx, controller, task)
+    await launch.load()
+    launch.traces, launch.paths, launch.waiting = Traces(launch), Paths(launch), Waiting(launch)
+    if launch.options.suspend_after is not None:
+        _prepare_suspension(launch)
+    monitor = Monitor(launch, launch.waiting)
+    launch.attention = monitor.wake
+    if launch.sequencer.replaying:
+        monitor.wake()
+    try:
+        with hidden():
+            start(launch)
+            result = await _run_until_mismatch(launch, original(tctx, controller, task, *args, **kwargs))
+    finally:
+        monitor.stop()
+        launch.close()
+    await launch.differences.flush()
+    return result
+
+
+async def _run_until_mismatch(launch: Launch, body: Any) -> Any:
+    """Returns the task's outputs and error."""
+    differences, loop, root = launch.differences, asyncio.get_running_loop(), [asyncio.current_task()]
+
+    def interrupt() -> None:
+        launch.sequencer.abort()
+        loop.call_soon_threadsafe(lambda: [task.cancel() for task in root if task])
+
+    differences.on_error = interrupt
+    try:
+        outputs, error = await body
+    except asyncio.CancelledError:
+        if not differences.error:
+            raise
+        outputs, error = {}, None
+    finally:
+        root.clear()
+    if error is None:
+        launch.check_complete()
+    elif launch.calls:
+        await launch.journal.commit()  # for the retry
+    if differences.error:
+        say(differences.error)
+        # A retry would start the second copies.
+        return {}, import_module("flyte.errors").NonRecoverableError(differences.error, code=REPLAY_ERROR)
+    return outputs, error
+
+
+def _checkpoint(original: property) -> property:
+    def checkpoint(context: Any) -> Any:
+        if branch := current():
+            launch = branch.launch
+            launch.unrepeatable = "it uses a checkpoint, from which a replay would continue"
+            if getattr(context.checkpoint_paths, "prev_checkpoint_path", "") not in (None, "", '""'):
+                launch.differences.strict, launch.differences.advice = False, CHECKPOINT_ADVICE
+                launch.sequencer.stop_replay()
+        return original.__get__(context)
+
+    return property(checkpoint, doc=original.__doc__)
+
+
+async def read_dict(original: Any, transformer: Any, lv: Any, *args: Any, **kwargs: Any) -> Any:
+    """Protobuf orders a map differently in each interpreter, and a replay must see the same order."""
+    value = await original(transformer, lv, *args, **kwargs)
+    if lv.HasField("map") and type(value) is dict:
+        return {key: value[key] for key in sorted(value)}
+    return _sorted(value) if lv.scalar.HasField("generic") and not lv.metadata else value
+
+
+def _sorted(value: Any) -> Any:
+    if type(value) is dict:
+        return {key: _sorted(value[key]) for key in sorted(value, key=str)}
+    return [_sorted(each) for each in value] if type(value) is list else value
+
+
+# -- children and traces -----------------------------------------------------------------------------------------------
+
+
+async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any) -> Any:
+    if (branch := current()) is None:
+        return await original(controller, *args, **kwargs)
+    task = args[1] if isinstance(args[0], int) else args[0]  # Older SDKs pass a sequence number first.
+    async with branch.launch.enter(branch, f"task {task.name}"):
+        return await original(controller, *args, **kwargs)
+
+
+async def upload_inputs(original: Any, serialized_inputs: bytes, inputs_uri: str, max_bytes: int) -> Any:
+    """Here the SDK has named the child or trace, and nothing has happened yet."""
+    call = CALL_IN_PROGRESS.get()
+    if call is None or call.name or len(serialized_inputs) > max_bytes:
+        return await original(serialized_inputs, inputs_uri, max_bytes)
+
+    async def inputs() -> dict[str, Any]:
+        return decode(serialized_inputs)
+
+    launch, (base, name, file) = call.launch, inputs_uri.rsplit("/", 2)
+    await launch.paths.passing(serialized_inputs)
+    await launch.identify(call, name, digest_of(serialized_inputs), inputs)
+    if launch.has_started(call):  # Its inputs stay what it has read.
+        return None
+    return await original(serialized_inputs, f"{base}/{call.name}/{file}", max_bytes)
+
+
+async def submit(original: Any, controller: Any, action: Any) -> Any:
+    if (call := CALL_IN_PROGRESS.get()) is None or action.type != "task" or not call.name:
+        return await original(controller, action)
+    action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
+    action.action_id.name = call.name
+    try:
+        await call.launch.journal.commit()
+        return await original(controller, action)
+    except asyncio.CancelledError:
+        call.set_busy(True)
+        if call.earlier:  # The SDK aborts only the children that this process has started.
+            action.mark_started()
+        await call.launch.journal.commit()  # with what has led to the cancellation
+        raise
+
+
+async def begin_trace(original: Any, controller: Any, interface: Any, function: Any, /, *a: Any, **k: Any) -> Any:
+    if (branch := current()) is None:
+        return await original(controller, interface, function, *a, **k)
+    target = f"{function.__module__}.{function.__qualname__}"
+    call = branch.launch.enter(branch, f"trace {function.__name__}", target)
+    # The task may act on a generator's first items before it ends.
+    call.may_hold, call.typed = not is_generator(function), interface.has_outputs()
+    try:
+        with call.active():
+            info, found = await original(controller, interface, function, *a, **k)
+            return info, await branch.launch.traces.begin(call, function, info, found)
+    except BaseException:
+        branch.launch.cancel(call)
+        raise
+
+
+async def find_trace(original: Any, controller: Any, action_id: Any, *args: Any, **kwargs: Any) -> Any:
+    if (call := CALL_IN_PROGRESS.get()) is None or not call.name:
+        return await original(controller, action_id, *args, **kwargs)
+    launch, action_id.name = call.launch, call.name
+    call.outcome = await launch.traces.recorded(call, call.typed)
+    # The SDK would run a trace again if its watch has not delivered the record within 5 seconds.
+    deadline = time.monotonic() + TRACE_SYNC_SECONDS * (call.name in launch.history.children)
+    while call.outcome is None:
+        found = await original(controller, action_id, *args, **kwargs)
+        if found is not None or time.monotonic() >= deadline:
+            return found
+        await asyncio.sleep(0.1)
+    return None
+
+
+async def end_trace(original: Any, controller: Any, info: Any) -> Any:
+    if (launch := current_launch()) is not None and launch.traces.was_skipped(info):
+        return None
+    if launch is None or (call := launch.traces.running.get(info.action.name)) is None:
+        return await original(controller, info)
+    try:
+        with hidden():
+            return await launch.traces.end(call, info, lambda: original(controller, info))
+    finally:
+        launch.cancel(call)
+        del launch.traces.running[call.name]
+
+
+# -- conditions and sleeps ---------------------------------------------------------------------------------------------
+
+
+async def create_condition(original: Any, controller: Any, action: Any) -> Any:
+    """A condition with other content gets another name, so an answer counts only for the question that was asked."""
+    if action.type != "condition" or (launch := current_launch()) is None:
+        return await original(controller, action)
+    question, name = question_of(action.condition), QUESTION_PREFIX + action.name
+
+    async def inputs() -> dict[str, Any]:
+        return question
+
+    if (branch := current()) is None:  # in a trace that was interrupted
+        while (earlier := launch.history.records.get(name)) and not await launch.matcher.means_the_same(
+            earlier, question
+        ):
+            name = QUESTION_PREFIX + digest_of(name.encode())
+        action.action_id.name = name.removeprefix(QUESTION_PREFIX)
+        return await original(controller, action)
+    async with launch.enter(branch, f"condition {action.condition.name!r}") as call:
+        await launch.identify(call, name, digest_of(json.dumps(question, sort_keys=True).encode()), inputs)
+        call.set_busy(True)
+        action.action_id.name = call.name.removeprefix(QUESTION_PREFIX)
+        await launch.journal.commit()
+        if not call.earlier and (earlier := launch.history.at(call.record) or launch.history.untaken.get(name)):
+            await _withdraw(launch, action, earlier.name.removeprefix(QUESTION_PREFIX))
+        return await original(controller, action)
+
+
+async def _withdraw(launch: Launch, condition: Any, name: str) -> None:
+    """Abort the question that `condition` replaces, so that nobody answers it in vain."""
+    if launch.history.children.get(name, 0) is None:
+        old = dataclasses.replace(condition, action_id=action_id(launch.context.action, name), started=True)
+        await launch.controller.cancel_action(old)
+
+
+async def wait_for_condition(original: Any, controller: Any, action: Any) -> Any:
+    if action.type != "condition" or (branch := current()) is None:
+        return await original(controller, action)
+    async with branch.launch.enter(branch, f"wait() of condition {action.condition.name!r}") as call:
+        await branch.launch.identify(call, action.name, action.name)
+        await branch.launch.journal.commit()
+        return await original(controller, action)
+
+
+async def sleep(original: Any, seconds: float) -> None:
+    if (branch := current()) is None:
+        await original(seconds)
+        return
+    launch, began = branch.launch, await import_module("flyte.durable._time").sleep_start()
+    # Its start time is recorded, and tells concurrent sleeps apart.
+    name, until = launch.numbered(f"sleep/{began:.3f}"), began + seconds
+    async with launch.enter(branch, "flyte.durable.sleep") as call:
+        call.ended = until
+        await launch.identify(call, name, name, ended=until if until <= time.time() else None)
+        if (left := until - time.time()) > 0:
+            over = asyncio.Event()
+            timer = asyncio.get_running_loop().call_later(left, over.set)
+            with launch.waiting.on("until", until, timer), contextlib.ExitStack() as stack:
+                stack.callback(timer.cancel)
+                await over.wait()
+
+
+# -- installation ------------------------------------------------------------------------------------------------------
+
+_REQUESTS = ("submit_and_wait_for_action", "start_action", "wait_for_action", "get_action", "cancel_action")
+_HOOKS: dict[str, Callable[..., Any]] = {
+    "async flyte._internal.runtime.taskrunner:run_task(tctx,controller,task)": run_task,
+    "async flyte.types._type_engine:DictTransformer.to_python_value(lv)": read_dict,
+    f"async {_REMOTE}RemoteController._submit": call_task,
+    f"async {_REMOTE}RemoteController._submit_task_ref": call_task,
+    f"async {_REMOTE}upload_inputs_with_retry(serialized_inputs,inputs_uri,max_bytes)!": upload_inputs,
+    f"async {_CORE}.submit_and_wait_for_action(action)": submit,
+    f"async {_REMOTE}RemoteController.get_action_outputs(_interface,_func)": begin_trace,
+    f"async {_CORE}.get_action(action_id)": find_trace,
+    f"async {_REMOTE}RemoteController.record_trace(info)": end_trace,
+    f"async {_CORE}.start_action(action)": create_condition,
+    f"async {_CORE}.wait_for_action(action)": wait_for_condition,
+    "syncify flyte.durable._time:durable_sleep(seconds)!": sleep,
+    "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run": create_run,
+    "async,syncify flyte.remote._action:Action.wait(self,quiet,wait_for)!": wait_for_run,
+    "syncify flyte.remote._task:LazyEntity.fetch": fetch_task,
+}
+NEEDS = (
+    *_HOOKS,
+    _CHECKPOINT,
+    f"async {_CORE}.cancel_action(action)",
+    f"def {_CORE}._run_coroutine_in_controller_thread",
+    f"attribute {_CORE}._state_service",
+    "def flyte._internal.controllers.remote._action:Action.mark_started",
+    "attribute flyte.remote._task:LazyEntity._getter",
+    "async flyte.durable._time:sleep_start",
+    "syncify flyte.remote._action:ActionDetails.get_details",
+    "def flyte._context:Context.is_in_trace",
+    "def flyte._initialize:get_client",
+    "flyte.errors:NonRecoverableError(code)",
+    "flyte.syncify:syncify._bg_loop.loop",
+)
+SUSPENSION_NEEDS = (
+    *NEEDS,
+    f"async {_CORE}._bg_wait_for_action(action)",
+    *(f"attribute {_CORE}.{name}" for name in ("_shared_queue", "_thread", "_loop")),
+)
+
+
+def _hook(need: str, hook: Callable[..., Any]) -> None:
+    """Replace a coroutine function by `hook`, which gets the original as its first argument."""
+
+    def wrap(original: Any) -> Any:
+        async def patched(*args: Any, **kwargs: Any) -> Any:
+            return await hook(original, *args, **kwargs)
+
+        return functools.update_wrapper(patched, original)
+
+    replace(need, wrap)
+
+
+def _prepare_suspension(launch: Launch) -> None:
+    """Such a task has its process to itself."""
+    if problem := unmet(SUSPENSION_NEEDS[len(NEEDS) :]):
+        launch.options = launch.options._replace(suspend_after=None)
+        return say(f"not suspended: this version of flyte is not supported: {problem}")
+
+    async def request(original: Any, /, *args: Any, **kwargs: Any) -> Any:
+        with launch.waiting.requesting():
+            return await original(*args, **kwargs)
+
+    async def wait_for_action(original: Any, controller: Any, action: Any) -> Any:
+        """On the controller's thread, once the submission is in its queue."""
+        if action.type == "trace":
+            return await original(controller, action)
+        with launch.waiting.on("conditions" if action.type == "condition" else "children", action.name):
+            return await original(controller, action)
+
+    for name in _REQUESTS:
+        _hook(f"{_CORE}.{name}", request)
+    _hook(f"{_CORE}._bg_wait_for_action", wait_for_action)
+    return adopt_orphans()
+
+
+def _state() -> dict[str, Any]:
+    """Kept on the SDK, because this package can be imported under several names."""
+    state: dict[str, Any] = vars(import_module("flyte")).setdefault("_wingbeat_replay", {})
+    return state
+
+
+def install() -> str:
+    """Patch the SDK, once. Returns "" on success, otherwise why it does not fit."""
+    if not (state := _state()):
+        if not unmet((PATHS_NEED,)):
+            install_paths()
+        state.update(problem=unmet(NEEDS), options=_options, asyncio=[install_branches, install_timers])
+        if not state["problem"]:
+            for need, hook in _HOOKS.items():
+                _hook(need, hook)
+            replace(_CHECKPOINT, _checkpoint)
+    return str(state["problem"])
+
+
+def enable(options: str = "") -> None:
+    """Before the task's code is imported. A reusable worker gives the `options` of each action, in its context."""
+    if not (options or LAUNCH_VARIABLE in os.environ):
+        return
+    if problem := install():
+        os.environ.pop(LAUNCH_VARIABLE, None)
+        sdk = f"flyte {getattr(import_module('flyte'), '__version__', '')}"
+        say(f"a relaunch of this task may repeat work, and it is not suspended: {sdk} does not fit: {problem}")
+        return
+    read_secrets()
+    _state()["options"].set(options)
+    for patch in _state().pop("asyncio", ()):
+        patch()
+
+
+if __name__ == "__main__":
+    enable()
+    del sys.argv[0]
+    import_module("flyte._bin.runtime").main()

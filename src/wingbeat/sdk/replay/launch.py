@@ -1,0 +1,362 @@
+"""One launch of a task: it journals the task's calls, and matches them with those of the earlier launches."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import hashlib
+import json
+import os
+import time
+import weakref
+from collections import Counter
+from collections.abc import Callable, Iterator
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .branches import Branch, hidden
+from .differences import Differences, action_id
+from .history import CALL, END, QUESTION_PREFIX, Entry, History, Record, from_release_0_3
+from .journal import Journal, read, say
+from .matching import Inputs, Matcher, client
+from .sequencer import Sequencer, Wait
+from .timers import Timers
+
+if TYPE_CHECKING:
+    from .paths import Paths
+    from .suspension import Waiting
+    from .traces import Traces
+
+PAGE = 200
+LIST_DELAYS = (0.5, 2, 5)
+"""Seconds before each further try to list the children."""
+_JOURNALED = ("name", "label", "target", "digest", "branch", "index", "first", "seconds", "inputs")
+
+
+class Options(NamedTuple):
+    """What the server says about a launch."""
+
+    uid: str
+    """Of the action. One that was cancelled starts again under the same name, with another."""
+    attempt: int
+    generation: int
+    strict: bool = False
+    events: bool = False
+    """The server records differences."""
+    suspend_after: float | None = None
+    resumed: bool = False
+    """An earlier launch of this attempt was suspended."""
+    shared: bool = False
+    """Other actions run in this process."""
+
+
+def digest_of(data: bytes) -> str:
+    return hashlib.blake2s(data, digest_size=12).hexdigest()
+
+
+class Call:
+    """A call that the task is making. As a context manager, it withholds the result or error until its turn."""
+
+    def __init__(self, launch: Launch, branch: Branch, record: Record) -> None:
+        self.launch, self.branch, self.record = launch, branch, record
+        self.own = branch.is_running()
+        """The branch's asyncio task waits for it, so it follows that task's earlier calls."""
+        self.earlier: Record | None = None
+        """The call of an earlier launch that it repeats."""
+        self.wait: Wait | None = None
+        self.busy = False
+        self.may_hold = True
+        self.ended: float | None = None
+        """The time of its end, if that is not when its result arrives."""
+        self.typed = False
+        self.outcome: Any = None
+        """Of a trace: whether the SDK stores its result, and what an earlier launch has recorded."""
+        self._stack = contextlib.ExitStack()
+
+    @contextlib.contextmanager
+    def active(self) -> Iterator[None]:
+        """For the SDK's work on the call."""
+        token = CALL_IN_PROGRESS.set(self)
+        try:
+            with hidden():
+                yield
+        finally:
+            with contextlib.suppress(ValueError):  # as in `hidden`
+                CALL_IN_PROGRESS.reset(token)
+
+    async def __aenter__(self) -> Call:
+        self._stack.enter_context(self.active())
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._stack.close()
+        if kind is None or issubclass(kind, Exception):
+            await self.launch.finish(self)
+        else:
+            self.launch.cancel(self)
+
+    @property
+    def name(self) -> str:
+        """Empty before `Launch.identify`."""
+        return self.record.name
+
+    def set_busy(self, busy: bool) -> None:
+        if busy != self.busy:
+            self.busy = busy
+            self.launch.sequencer.work(1 if busy else -1)
+
+
+CALL_IN_PROGRESS: contextvars.ContextVar[Call | None] = contextvars.ContextVar("wingbeat_call", default=None)
+
+
+class Launch:
+    """Every call gets a name: that of the earlier call that it repeats, or else one that no earlier call has.
+
+    A call is in the journal before the server learns of it. While the task replays, a new call does not start.
+    """
+
+    traces: Traces
+    paths: Paths
+    waiting: Waiting
+
+    def __init__(self, options: Options, context: Any, controller: Any, task: Any) -> None:
+        """`context` is the SDK's `TaskContext`. Call `load` next."""
+        self.options, self.context, self.controller = options, context, controller
+        self.pid, self.cwd = os.getpid(), Path()
+        with contextlib.suppress(OSError):  # Another action of the worker may have removed it.
+            self.cwd = Path.cwd()
+        self.package = str(getattr(getattr(task, "func", None), "__module__", "")).partition(".")[0]
+        self.prefix: str = context.output_path.rstrip("/")
+        self.raw_data: str = context.raw_data_path.path.rstrip("/").rpartition("/")[0]
+        self.journal = Journal(f"{self.prefix.rpartition('/')[0]}/journal-{options.uid}", options.generation)
+        self.differences = Differences(
+            task.name, context.action, controller, attempt=options.attempt, events=options.events
+        )
+        self.attention: Callable[[], None] = lambda: None
+        """Wakes the monitor."""
+        self.unrepeatable = ""
+        """Why a replay would not be exact."""
+        self.calls = 0
+        self.last_call = time.monotonic()
+        self.suspicions: dict[str, tuple[str, bool]] = {}
+        """For a recorded call that its branch seems to have passed: the mismatch, and whether that is certain."""
+        self.listed = False
+        """`history.children` is complete."""
+        self.tasks: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
+        """What each `Task.get` has resolved to."""
+        self.builds: set[str] = set()
+        """Runs that build an image. A replay finds the image, and does not start them."""
+        self._counts: Counter[str] = Counter()
+
+    async def load(self) -> None:
+        """Raises the SDK's RuntimeSystemError, after which the server relaunches the task."""
+        options, old = self.options, []
+        try:
+            entries = await self.journal.load() if options.generation else []
+            if options.resumed and not entries:
+                old = from_release_0_3(json.loads(await read(f"{self.prefix}/replay.json")))
+        except Exception as error:
+            message = f"the calls of the task's earlier launch cannot be read from {self.journal.folder}: {error}"
+            raise import_module("flyte.errors").RuntimeSystemError("ReplayUnavailable", message) from error
+        cwd = str(self.cwd)
+        header: Entry = {"attempt": options.attempt, "read": len(entries), "cwd": cwd, "raw_data": self.raw_data}
+        for entry in (own := [{"kind": "launch", **header}, *old]):
+            self.journal.append(**entry)
+        self.history = history = History([*entries, *own] if options.generation else ())
+        self.sequencer = Sequencer(history.events, self.journal, lambda: self.attention())
+        self.matcher = Matcher(history, self.sequencer.lock, self.context, self.raw_data, cwd)
+        self.timers = Timers(history, self.sequencer, self.journal, options.attempt, self.differences.warn)
+        self.differences.strict = options.strict and history.attempt == options.attempt
+        if options.generation:
+            await self._list_children()
+        if history.events:
+            say("resuming: code outside tasks and traces runs again")
+
+    async def _list_children(self) -> None:
+        service, lists = (import_module(f"flyteidl2.{name}_pb2") for name in ("workflow.run_service", "common.list"))
+        phases = import_module("flyteidl2.common.phase_pb2")
+        parent = lists.Filter(function=lists.Filter.EQUAL, field="parent_name", values=[self.context.action.name])
+        page = lists.ListRequest(limit=PAGE, filters=[parent])
+        request = service.ListActionsRequest(run_id=action_id(self.context.action).run, request=page)
+        delays = iter(LIST_DELAYS)
+        while not self.listed:
+            try:
+                response = await client().run_service.list_actions(request)
+            except Exception as error:
+                if (delay := next(delays, None)) is None:
+                    return say(f"results that arrived before this relaunch may come in another order: {error}")
+                await asyncio.sleep(delay)
+                continue
+            for child in response.actions:
+                status, aborted = child.status, child.status.phase == phases.ACTION_PHASE_ABORTED
+                ended = status.end_time.ToNanoseconds() / 1e9 if status.HasField("end_time") else None
+                self.history.add_child(child.id.name, _label(child.metadata), aborted=aborted, ended=ended)
+            request.request.token, self.listed = response.token, not response.token
+        return None
+
+    def numbered(self, key: str) -> str:
+        """A name for a call that the SDK does not name."""
+        with self.sequencer.lock:
+            self._counts[key] += 1
+            return f"{key}#{self._counts[key]}"
+
+    def enter(self, branch: Branch, label: str, target: str = "") -> Call:
+        """Before the call's first `await`, so that its position does not depend on how long its inputs take."""
+        self._check_failed()
+        group = import_module("flyte._context").internal_ctx().data.task_context.group_data
+        target = f"{target}/{group.name}" if group else target
+        self.last_call = now = time.monotonic()
+        index, seconds = branch.count(f"{label}/{target}"), round(now - branch.active_at, 1)
+        call = Call(self, branch, Record("", label, target, branch=branch.path, index=index, seconds=seconds))
+        call.record.first, branch.called = call.own and not branch.called, True
+        call.set_busy(True)
+        return call
+
+    async def identify(
+        self,
+        call: Call,
+        name: str,
+        digest: str,
+        inputs: Inputs | None = None,
+        ended: float | None = None,
+    ) -> None:
+        """Name the call, and return when it may start. `name` is the SDK's, and `ended` the time of a known end."""
+        record, history, sequencer = call.record, self.history, self.sequencer
+        record.name, record.digest = name, digest
+        earlier = call.earlier = await self.matcher.take(record, inputs) if history.untaken else None
+        if earlier is None and history.untaken:
+            await self._suspect(call, inputs)
+        record.name = earlier.name if earlier else self.unused(name)
+        with sequencer.lock:
+            self.calls += 1
+            expected = sequencer.repeat(record.name)
+            if earlier is not None and expected:
+                self._check_order(call, earlier)
+            if not name.startswith(QUESTION_PREFIX):
+                call.wait = Wait(record.name, call.branch, asyncio.get_running_loop())
+                sequencer.begin(call.wait, self._rank(call, ended))
+            call.set_busy(False)
+        if call.may_hold and not (expected and self.has_started(call)):
+            # If the task had cancelled the call, it is about to do so again.
+            await sequencer.hold(None if history.next_of(record.branch) and not expected else call.branch)
+        self._check_failed()
+        if not expected:
+            with sequencer.lock:
+                self.timers.on_call()
+                self.journal.append(CALL, **{key: value for key in _JOURNALED if (value := getattr(record, key))})
+            self.journal.commit_soon(0)
+
+    def has_started(self, call: Call) -> bool:
+        """Whether the call has ended in an earlier launch, or needs no second start."""
+        earlier, name = call.earlier, call.name.removeprefix(QUESTION_PREFIX)
+        if earlier is None:
+            return False
+        return earlier.rank is not None or name in self.history.children or name in self.history.notes or "#" in name
+
+    async def finish(self, call: Call) -> None:
+        """Returns when the task may have the call's result or error."""
+        call.set_busy(False)
+        if call.wait is not None:
+            self._check_failed()
+            await self.sequencer.receive(call.wait, call.ended)
+            self._check_failed()
+
+    def cancel(self, call: Call) -> None:
+        if call.wait is not None and self.sequencer.cancel(call.wait) and call.earlier:
+            self.differences.warn(f"it cancelled {call.earlier.title}, whose result it had received")
+        call.set_busy(False)
+
+    def redo(self, call: Call) -> None:
+        """The call runs again, although it had ended. What the task did after that may not happen again."""
+        with self.sequencer.lock:
+            self.sequencer.redone.add(call.name)
+            self.sequencer.work(0)
+
+    def unused(self, name: str) -> str:
+        while name in self.history.records:
+            prefix = QUESTION_PREFIX * name.startswith(QUESTION_PREFIX)
+            name = f"{name}+" if "#" in name else prefix + digest_of(name.encode())
+        return name
+
+    def went_on_after(self, record: Record) -> bool:
+        """Whether the earlier launch made a call after this one had ended."""
+        later = list(self.history.events)[int(record.rank) :] if record.rank is not None else []
+        return any(kind == CALL for kind, _ in later)
+
+    def omission(self) -> str:
+        """The first thing that the replay has not repeated; empty if there is none."""
+        history = self.history
+        for name, (text, _) in self.suspicions.items():
+            if name in history.untaken:
+                return text
+        if names := [name for kind, name in history.events if kind == CALL and name in history.untaken]:
+            return f"it did not repeat {history.records[names[0]].title}"
+        ends = [name for kind, name in self.sequencer.missing if kind == END and name in history.records]
+        return f"it did not wait for {history.records[ends[0]].title}" if ends else ""
+
+    def check_complete(self) -> None:
+        """When the task has returned."""
+        if what := self.omission():
+            self.differences.mismatch(what)
+        self.timers.finish()
+        for record in self.history.untaken.values():
+            if not record.digest and record.label.startswith("task "):
+                self.differences.warn(f"it did not repeat {record.title}")
+
+    def close(self) -> None:
+        """In a reusable worker, asyncio tasks can outlive the action. They go on without the hooks."""
+        self.pid = 0
+        self.journal.closed = True
+        self.sequencer.stop_replay()
+        self.sequencer.thaw()
+
+    def _check_failed(self) -> None:
+        if self.differences.error:
+            raise asyncio.CancelledError  # Unlike an exception, the task does not catch it.
+
+    def _rank(self, call: Call, ended: float | None) -> float | None:
+        if call.record.label.startswith("trace "):  # It may run again, and must not delay other results then.
+            note = self.history.notes.get(call.name, {})
+            if not note.get("pickle") or (note.get("failed") and note["attempt"] != self.options.attempt):
+                return None
+            ended = note["at"]
+        rank = call.earlier.rank if call.earlier else None
+        return rank if rank is not None else ended or self.history.children.get(call.name)
+
+    async def _suspect(self, call: Call, inputs: Inputs | None) -> None:
+        """For a new call. It is no mismatch if it has only overtaken the replay of another branch."""
+        record, history = call.record, self.history
+        earlier = history.at(record) or history.untaken.get(record.name)
+        if self.differences.found or (earlier is not None and earlier.name in self.suspicions):
+            return
+        if earlier is not None:
+            text = f"{earlier.title} now has other inputs"
+            if inputs is not None and (how := await self.matcher.difference(earlier, inputs, self.differences.mask)):
+                text += f": {how}"
+        elif self.sequencer.replaying and (earlier := history.next_of(record.branch)):
+            text = f"it made a call to {record.label} instead of {earlier.title}"
+        else:
+            return
+        if self.sequencer.replaying:
+            self.suspicions.setdefault(earlier.name, (text, call.own and not record.branch))
+        elif earlier.name in history.untaken:
+            self.differences.mismatch(text)
+
+    def _check_order(self, call: Call, earlier: Record) -> None:
+        record, passed = call.record, self.history.next_of(call.record.branch)
+        if passed is not None and earlier.branch == record.branch and passed.number < earlier.number and call.own:
+            self.suspicions.setdefault(passed.name, (f"it did not repeat {passed.title}", not record.branch))
+        siblings = earlier.branch.partition("#")[0] == record.branch.partition("#")[0]
+        if earlier.first and record.first and siblings and earlier.branch != record.branch:
+            self.differences.warn(
+                f"it started its calls to {record.label} in another order, so their results may be in another order. "
+                "Sort a set before you iterate over it"
+            )
+
+
+def _label(metadata: Any) -> str:
+    if metadata.HasField("condition"):
+        return f"condition {metadata.condition.name!r}"
+    return f"trace {metadata.trace.name}" if metadata.HasField("trace") else f"task {metadata.task.id.name}"
