@@ -1,0 +1,1 @@
+"""Relaunches of parent tasks, against a real server and the real SDK."""
