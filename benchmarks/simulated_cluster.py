@@ -112,7 +112,8 @@ class Patcher:
 
     def finish(self, action: str) -> None:
         if pod := self.pods.pop(action, None):
-            outputs = Path(pod["spec"]["containers"][0]["args"][2].removeprefix("file://"))
+            args = pod["spec"]["containers"][0]["args"]
+            outputs = Path(args[args.index("--outputs-path") + 1].removeprefix("file://"))
             outputs.mkdir(parents=True, exist_ok=True)
             (outputs / "outputs.pb").write_bytes(b"")
             self._patch(pod, "Succeeded", {"running": None, "terminated": {"exitCode": 0, "finishedAt": _now()}})

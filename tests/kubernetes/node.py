@@ -115,7 +115,7 @@ class Node:
                 str(Path(sys.executable).parent / program),
                 *words,
                 cwd=folder,
-                env={"PATH": os.environ["PATH"], "HOME": folder, **variables},
+                env={"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": folder, **variables},
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
                 limit=1 << 20,

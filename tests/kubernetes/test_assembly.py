@@ -152,3 +152,25 @@ async def test_serve_starts_with_the_app_gateway(running, tmp_path):
     urls = {"endpoint": f"http://127.0.0.1:{ports['port']}", "apps_url": "http://apps.example.com"}
     async with running("serve", data_dir=tmp_path / "data", **urls, **ports) as (_, log):
         assert entries(log, "ready")
+
+
+@pytest.mark.parametrize(
+    ("command", "pods", "events"),
+    [
+        ("controller", "{}", None),
+        ("controller", "replay: true", False),
+        ("serve", "{}", True),
+        ("serve", "replay: false", None),
+    ],
+)
+async def test_pods_get_the_replay_hooks_under_serve_unless_a_setting_says_otherwise(
+    running, client, namespace, flyte, tmp_path, unused_tcp_port, command, pods, events
+):
+    """`events` is None for a pod without the hooks."""
+    (tmp_path / "pods.yaml").write_text(pods)
+    own = {"endpoint": flyte.address, "port": unused_tcp_port, "data_port": 0, "data_dir": tmp_path / "data"}
+    async with idle_world(client, namespace, tmp_path) as world, running(command, pods=tmp_path / "pods.yaml", **own):
+        await world.create()
+        (container,) = (await world.pod())["spec"]["containers"]
+    launch = next((each["value"] for each in container["env"] if each["name"] == "_WINGBEAT_LAUNCH"), "{}")
+    assert (container["args"][0], json.loads(launch).get("events")) == ("a0" if events is None else "python3", events)

@@ -21,7 +21,7 @@ async def suspended(client, namespace, tmp_path):
         await it.runs()
         await it.runs("r1-c1-0")
         *command, prefix = (await it.pod())["spec"]["containers"][0]["args"]
-        assert (command[:2], command[-1]) == (["python", "-c"], "a0")
+        assert (command[0], command[-1]) == ("python3", "a0")
         await it.storage.put(f"{prefix}/suspension.json", json.dumps({"waits": {"children": ["c1"]}}).encode())
         await it.ends()
 
@@ -39,7 +39,8 @@ async def test_a_new_leader_resumes_a_task_whose_child_ended_meanwhile(suspended
     suspended.new_engine()
     await suspended.start()
     container = (await suspended.pod("r1-a0-0-g1"))["spec"]["containers"][0]
-    assert {"name": "_WINGBEAT_REPLAY", "value": "1"} in container["env"]
+    (launch,) = (json.loads(each["value"]) for each in container["env"] if each["name"] == "_WINGBEAT_LAUNCH")
+    assert launch["resumed"]
     assert not await suspended.storage.existing(container["args"][-1] + "/suspension.json")
     await suspended.storage.put(container["args"][-1] + "/outputs.pb", b"")
     await suspended.ends("r1-a0-0-g1")

@@ -95,6 +95,7 @@ class World:
     """As on a cluster, but quicker."""
     owner: NamespaceOwner | None = None
     kueue: Any = None
+    contract = Contract(endpoint="http://wingbeat:80")
     capacity = Capacity(pending=100)
 
     def __init__(self, client: Client, own: Client, namespace: str, database: Database, folder: Path) -> None:
@@ -120,7 +121,7 @@ class World:
             self.own,
             self.storage,
             namespace=self.namespace,
-            contract=Contract(endpoint="http://wingbeat:80"),
+            contract=self.contract,
             settings=settings,
             owner=self.owner,
             kueue=self.kueue,

@@ -118,7 +118,8 @@ class Site:
         return pod
 
     async def finishes(self, id):
-        outputs = Path((await self.runs(id))["spec"]["containers"][0]["args"][2].removeprefix("file://"))
+        args = (await self.runs(id))["spec"]["containers"][0]["args"]
+        outputs = Path(args[args.index("--outputs-path") + 1].removeprefix("file://"))
         outputs.mkdir(parents=True, exist_ok=True)
         (outputs / "outputs.pb").touch()
         pod = await self._report(id, "Succeeded", {"terminated": {"exitCode": 0}})

@@ -1,7 +1,9 @@
 """The program that pods get needs neither Wingbeat nor a file of it."""
 
+import ast
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -9,7 +11,7 @@ from wingbeat.plugins.container import RUNNER
 from wingbeat.plugins.pod.patched import run_patched
 from wingbeat.plugins.shared_pods.build import SOURCE
 from wingbeat.sdk import editor, passthrough, worker
-from wingbeat.sdk.bundle import bundle
+from wingbeat.sdk.bundle import _without_prose, bundle
 from wingbeat.sdk.reusable.server import UNABLE
 
 
@@ -36,3 +38,17 @@ def test_a_bundled_script_runs_as_the_main_module_and_tracebacks_name_it(tmp_pat
     command = [sys.executable, "-S", "-c", bundle(RUNNER), '{"step": "unknown"}']
     done = subprocess.run(command, cwd=tmp_path, env={}, capture_output=True, text=True)
     assert "<_wingbeat.sdk.runner>" in done.stderr and "KeyError: 'unknown'" in done.stderr
+
+
+def test_a_bundle_drops_comments_and_docstrings_and_keeps_the_code_on_its_lines():
+    def code(source):
+        tree = ast.parse(source, feature_version=(3, 10))
+        for node in ast.walk(tree):
+            if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+                node.value = ast.Constant("")
+        return ast.dump(tree), [node.lineno for node in ast.walk(tree) if isinstance(node, ast.stmt)]
+
+    source = '"""A\nb."""\nx = """# kept"""  # dropped\ndef f():\n    """C."""\n"""d""".join(x)\n'
+    assert _without_prose(source) == '""\n\nx = """# kept"""\ndef f():\n    ""\n"""d""".join(x)\n'
+    for path in Path(worker.__file__).parent.rglob("*.py"):
+        assert code(_without_prose(path.read_text())) == code(path.read_text()), path

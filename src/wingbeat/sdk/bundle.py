@@ -14,18 +14,50 @@ for name, source in sources.items():
     module.__package__ = name.rpartition(".")[0]
     exec(compile(source, f"<{{name}}>", "exec"), vars(module))
 """
+_LONG = r'"""(?:[^"\\]|\\.|"(?!""))*"""'
+_SHORT = r'"(?:[^"\\]|\\.)*"'
+_STRING = "|".join(form.replace('"', quote) for form in (_LONG, _SHORT) for quote in "\"'")
+_TOKEN = re.compile(
+    rf"^(?P<indent> *){_LONG}$|{_STRING}|(?P<comment> *#[^\n]*)|(?P<open>[(\[{{])|(?P<close>[)\]}}])",
+    re.MULTILINE | re.DOTALL,
+)
+"""Enough of Python 3.10's tokens to find comments and docstrings. `tokenize` would slow down the server's start."""
 
 
 @cache
 def bundle(script: Path) -> str:
-    """With the modules that it imports as `from .module import name`. In base64, since Kubernetes expands `$`."""
+    """With the modules that it imports as `from .module import name`. In base64, since Kubernetes expands `$`, and
+    without spaces, since some entry points do not quote their arguments."""
     packed = base64.b64encode(zlib.compress(_PROGRAM.format(sources=_sources(script)).encode(), 9)).decode()
-    return f"import base64, zlib; exec(zlib.decompress(base64.b64decode('{packed}')), {{}})"
+    return f"exec(__import__('zlib').decompress(__import__('binascii').a2b_base64('{packed}')),{{}})"
 
 
+@cache
+def in_place_of_a0(script: Path) -> tuple[str, ...]:
+    """The words to put before `a0 ...`, so that `script` runs instead, in the interpreter of `a0`. See prelude.py."""
+    prelude = _without_prose(Path(__file__).with_name("prelude.py").read_text(encoding="utf-8"))
+    packed = base64.b64encode(prelude.encode()).decode()  # That `python3` may lack zlib.
+    return "python3", "-ISc", f"exec(__import__('binascii').a2b_base64('{packed}'))", bundle(script)
+
+
+def _without_prose(source: str) -> str:
+    """Without comments, and with empty docstrings. All other text keeps its syntax and its line number."""
+    depth = 0
+
+    def replace(token: re.Match[str]) -> str:
+        nonlocal depth
+        depth += {"open": 1, "close": -1}.get(token.lastgroup or "", 0)
+        if token["indent"] is not None and not depth:
+            return token["indent"] + '""' + "\n" * token[0].count("\n")
+        return "" if token["comment"] else token[0]
+
+    return _TOKEN.sub(replace, source)
+
+
+@cache
 def _sources(path: Path) -> dict[str, str]:
     """By module name, in import order."""
-    source = path.read_text(encoding="utf-8")
+    source = _without_prose(path.read_text(encoding="utf-8"))
     sources: dict[str, str] = {}
     for dots, name in re.findall(r"^from (\.+)([\w.]+) import", source, re.MULTILINE):
         sources |= _sources(path.parents[len(dots) - 1] / f"{name.replace('.', '/')}.py")

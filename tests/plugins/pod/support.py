@@ -35,6 +35,7 @@ def context(
             domain="d",
             action_name="a0",
             task_type=task.type,
+            task_template=task.SerializeToString(),
             input_uri="s3://b/in/inputs.pb",
             run_output_base="s3://b/runs/r1",
             **spec,

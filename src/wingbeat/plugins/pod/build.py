@@ -24,6 +24,7 @@ from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.targets import PRIMARY, Target, target
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.resources.taskaction import API_VERSION, KIND
+from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
 
 LABEL_MANAGED = "flyte.org/managed"
 LABEL_ATTEMPT = "attempt"
@@ -67,6 +68,7 @@ def build_pod(
     settings = with_defaults(settings, task_defaults(action.metadata.annotations), kind.resource_name)
     environment = {name: settings.variable(value) for name, value in attempt.run_variables.items()}
     environment |= {name: escape(value) for name, value in attempt.contract_variables.items()}
+    environment.pop(LAUNCH_VARIABLE, None)  # `ReplayHooks` gives it to the one container that has the hooks.
     variables = argument_variables(context, namespace=namespace)
     own = next(container for container in spec["containers"] if container["name"] == found.primary)
     for container in [*spec["containers"], *(spec.get("initContainers") or [])]:

@@ -10,10 +10,9 @@ import msgspec
 from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, ObjectCache
 from wingbeat.kubernetes.client import MERGE
-from wingbeat.plugins.attempt.suspension import may_suspend
 from wingbeat.plugins.common.references import substitute
 from wingbeat.plugins.container.requests import data_config, input_renderer
-from wingbeat.plugins.pod.build import FINALIZER, LABEL_RELAUNCHED, build_pod
+from wingbeat.plugins.pod.build import FINALIZER, build_pod
 from wingbeat.plugins.pod.classify import STARTING, Verdict, classify
 from wingbeat.plugins.pod.copilot import uploaded
 from wingbeat.plugins.pod.editor import announce_editor, protect_editor
@@ -21,15 +20,13 @@ from wingbeat.plugins.pod.kueue import Queues
 from wingbeat.plugins.pod.launches import Cluster, KubernetesPlugin
 from wingbeat.plugins.pod.nodes import released, tolerate_lost_node
 from wingbeat.plugins.pod.owner import NamespaceOwner
-from wingbeat.plugins.pod.patched import run_patched
 from wingbeat.plugins.pod.pods import Pod, decode_pod
+from wingbeat.plugins.pod.replay import ReplayHooks, start_error, suspect, warn_without_hooks
 from wingbeat.plugins.pod.settings import Json, PodSettings
 from wingbeat.plugins.pod.sidecars import annotate, task_container
-from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.pod.watch import PODS, PodWatch
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
 from wingbeat.resources import PluginPhase, Reason
-from wingbeat.sdk.replay import hooks
 from wingbeat.storage import Storage
 
 ABORT_GRACE = 30
@@ -68,6 +65,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         serves debug sessions."""
         self._editor_key = editor_key
         self._pods = PodWatch(client, namespace, kueue)
+        self._replay = ReplayHooks()
         super().__init__(
             Cluster(
                 client=client,
@@ -99,6 +97,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         if state and (pod := self.cache.get(state.get(self.kind, ""))):
             await annotate(self._client, self._namespace, pod, context.template)
             transition = announce_editor(transition, context, pod)
+            transition = warn_without_hooks(transition, context, pod)
         if transition.phase is not PluginPhase.INITIALIZING or not state:
             return transition
         if transition.reason == STARTING:
@@ -195,10 +194,7 @@ class PodPlugin(KubernetesPlugin[Pod]):
         )
         self._pods.kueue.submit(body, context.queue)
         protect_editor(body, context, self._editor_key)
-        if may_suspend(context):
-            primary = body["metadata"]["annotations"][PRIMARY]
-            run_patched(next(each for each in body["spec"]["containers"] if each["name"] == primary), "a0", hooks)
-            body["metadata"]["labels"][LABEL_RELAUNCHED] = "true"  # so that `handback` deletes it
+        self._replay.add(body, context, self.cluster.contract)
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:
@@ -207,6 +203,15 @@ class PodPlugin(KubernetesPlugin[Pod]):
                     words = container.get(part) or []
                     container[part] = substitute(words, await input_renderer(self._storage, context, words))
         return body
+
+    async def _transition(
+        self, context: TaskExecutionContext, found: Pod | None, verdict: Verdict, state: Json | None
+    ) -> Transition:
+        if found is not None and (container := suspect(found)) is not None:
+            log = await self._last_lines(context, found) if container.state.terminated else []
+            if cause := start_error(container, log):
+                return self._replay.fall_back(found, cause, context.now)
+        return await super()._transition(context, found, verdict, state)
 
     def _deletion(self, found: Pod) -> Json:
         # Who stores outputs may take long, but nobody wants them any more.

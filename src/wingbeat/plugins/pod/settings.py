@@ -118,6 +118,9 @@ class PodSettings(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", for
     toleration, usually 300. 0: never force a deletion."""
     share_pods: bool = True
     """Tasks of reusable environments (`flyte.ReusePolicy`) share pods; False: each has one of its own."""
+    replay: bool | None = None
+    """Whether every task gets the hooks with which a relaunched parent repeats no finished work. Unset: true under
+    `serve`, and false under `controller`, whose pods then stay as Flyte's executor makes them."""
     secrets_webhook: bool = False
     """A webhook in the cluster puts secrets into pods that carry Flyte's annotations for it."""
 

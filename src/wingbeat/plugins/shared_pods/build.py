@@ -12,6 +12,9 @@ from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.credentials import Workload
 from wingbeat.logs.shared import TOKEN
 from wingbeat.plugins.attempt.description import NOT_SHARED, describe
+from wingbeat.plugins.attempt.replay import replay_variables
+from wingbeat.plugins.common.references import escape
+from wingbeat.plugins.common.secrets import secret_sources
 from wingbeat.plugins.pod import (
     LABEL_ATTEMPT,
     LABEL_GENERATION,
@@ -24,6 +27,7 @@ from wingbeat.plugins.pod import (
 from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
 from wingbeat.plugins.pod.kueue import LABEL_PRIORITY, LABEL_QUEUE
 from wingbeat.plugins.pod.pods import LABEL_ACTION
+from wingbeat.plugins.pod.replay import ANNOTATION_HOOKS, ANNOTATION_NO_HOOKS
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.reusable.pool import Policy
 
@@ -60,7 +64,8 @@ def shared_pod(
         for label, value in about["labels"].items()
         if label not in _OF_ACTIONS and (label in _KEPT or label not in of_action.labels)
     }
-    annotations = {label: value for label, value in about["annotations"].items() if label not in of_action.annotations}
+    dropped = {*of_action.annotations, ANNOTATION_HOOKS, ANNOTATION_NO_HOOKS}
+    annotations = {label: value for label, value in about["annotations"].items() if label not in dropped}
     container = next(each for each in spec["containers"] if each["name"] == annotations[PRIMARY])
     if container["name"].startswith(of_action.name or context.id.object_name):
         container["name"] = annotations[PRIMARY] = CONTAINER
@@ -69,6 +74,8 @@ def shared_pod(
         # It serves many runs, so its credential ends with the pod.
         holder = Workload("pod", context.id.org, context.id.project, context.id.domain, name)
         told["_U_EP_OVERRIDE"] = holder.endpoint(contract.endpoint, contract.signing_key)
+    if contract is not None and replay_variables(context, contract):
+        told |= {variable: escape(value) for variable, value in secret_sources(context.template).items()}
     container["env"] = [
         *(each for each in container["env"] if each["name"] not in {*NOT_SHARED, *told}),
         *({"name": variable, "value": value} for variable, value in told.items()),

@@ -18,6 +18,7 @@ from wingbeat.plugins.attempt.outcome import TAIL_LINES, decide, exit_outcome
 from wingbeat.plugins.common.tokens import launch_token
 from wingbeat.plugins.pod import Cluster, KubernetesPlugin, NotYet, Pod, PodPlugin, Verdict
 from wingbeat.plugins.pod.launches import STATE_VERSION
+from wingbeat.plugins.pod.replay import ReplayHooks
 from wingbeat.plugins.protocol import Transition
 from wingbeat.plugins.reusable.connection import Run
 from wingbeat.plugins.reusable.pool import Pool
@@ -44,6 +45,7 @@ class SharedPodPlugin(PodPlugin):
     def __init__(self, cluster: Cluster) -> None:
         KubernetesPlugin.__init__(self, cluster)
         self._pods = cluster.pods
+        self._replay = ReplayHooks()
         self.workers = PodWorkers(cluster, build=self._alone, delete=self._delete, end_side_cars=self._end_side_cars)
         self._places: dict[tuple[ActionId, int], str] = {}
 

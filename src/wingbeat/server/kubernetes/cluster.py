@@ -100,6 +100,7 @@ class ClusterEngine:
         review_fields: bool = False,
         builds: Callable[[Cluster], PodPlugin] | None = None,
         projects: ProjectNamespaces | None = None,
+        own_control_plane: bool = False,
     ) -> None:
         """Without `secrets` a webhook puts them into pods. `review_fields` is for Flyte's control plane."""
         self._client = client
@@ -108,11 +109,14 @@ class ClusterEngine:
         self._store = store
         self._log_links = LogLinks(settings.links_by_name)
         self._storage, self._secrets, self._job_logs = storage, secrets, job_logs
+        replay = settings.pod_settings.replay
         self._contract = Contract(
             endpoint=settings.endpoint,
             apps_namespace=settings.namespace,
             signing_key=signing_key,
             app_aliases=app_aliases,
+            replay=own_control_plane if replay is None else replay,
+            replay_events=own_control_plane,
         )
         self._editor_key, self._builds, self._projects = editor_key, builds, projects
         self.on_namespace: Callable[[Cluster], None] = lambda cluster: None

@@ -184,6 +184,7 @@ class ClusterServer(_OnKubernetes):
             editor_key=key,
             builds=self._builds.plugin if self._builds else None,
             projects=self.projects,
+            own_control_plane=True,
         )
         self.logs.shared_place = self.engine.shared_place
         self.control.waiting.record = partial(record_wait, self.store, self.settings.limits_by_queue)

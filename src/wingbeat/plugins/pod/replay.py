@@ -1,0 +1,128 @@
+"""Gives a task's pod the replay hooks, and leaves them out where its container cannot start with them."""
+
+from __future__ import annotations
+
+import datetime as dt
+import hashlib
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.execution import Contract, TaskExecutionContext
+from wingbeat.plugins.attempt.replay import replay_variables
+from wingbeat.plugins.attempt.suspension import may_suspend
+from wingbeat.plugins.common.references import escape
+from wingbeat.plugins.common.secrets import secret_sources
+from wingbeat.plugins.container.requests import data_config
+from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
+from wingbeat.plugins.pod.classify import disruption
+from wingbeat.plugins.pod.pods import ContainerStatus, Pod
+from wingbeat.plugins.pod.settings import Json
+from wingbeat.plugins.pod.targets import PRIMARY
+from wingbeat.plugins.protocol import HOOKS_UNAVAILABLE, Transition
+from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
+from wingbeat.sdk.bundle import in_place_of_a0
+from wingbeat.sdk.replay import contract as hooks_contract
+
+HOOKS = Path(hooks_contract.__file__).with_name("hooks.py")
+ANNOTATION_HOOKS = "wingbeat.dev/replay"
+"""On pods with the hooks: a digest of what decides whether they can start."""
+ANNOTATION_NO_HOOKS = "wingbeat.dev/no-replay"
+"""On pods that should have the hooks and do not: the reason."""
+REMEMBERED = dt.timedelta(hours=1)
+"""After that, a tag may name a repaired image."""
+_CANNOT_START = 'its image needs python3 and a0 on PATH, and any entry point must end in `exec "$@"`'
+_OWN_COMMAND = "its pod template puts a command in front of a0; make that the image's entry point instead"
+_START_CODES = (1, 2, 126, 127, 128)
+"""Those of container runtimes, shells and init programs that cannot execute a command."""
+_START_ERROR = re.compile(
+    r"python3(?![.\w/]).*(not found|no such file|permission denied|cannot execute|loading shared libraries)"
+    r"|(failed to spawn|not found|could not execute|unable to exec).*python3(?![.\w/])"
+    r"|syntax error.*(\(|__import__)",  # An entry point has passed its arguments to a shell as one string.
+    re.IGNORECASE,
+)
+_SDK_STARTED = "Flyte runtime started"
+
+
+class ReplayHooks:
+    """Adds the hooks to the pods of one namespace, and remembers the images that could not start with them.
+
+    After `fall_back`, the next pod of that action has no hooks, so the uncharged relaunch does not repeat. A new leader
+    starts with no memory, which costs one more such relaunch.
+    """
+
+    def __init__(self) -> None:
+        self._unfit: dict[str, dt.datetime] = {}
+        """By the value of `ANNOTATION_HOOKS`, when it last failed."""
+
+    def add(self, pod: Json, context: TaskExecutionContext, contract: Contract) -> None:
+        """A pod whose launch does not get them stays unchanged."""
+        annotations = pod["metadata"]["annotations"]
+        variables = replay_variables(context, contract)
+        if not variables or data_config(context.template) is not None:
+            return
+        container = next(each for each in pod["spec"]["containers"] if each["name"] == annotations[PRIMARY])
+        part = "command" if container.get("command") else "args"
+        if (container.get(part) or [""])[0] != "a0":
+            annotations[ANNOTATION_NO_HOOKS] = _OWN_COMMAND
+            return
+        path = [each for each in container["env"] if each["name"] == "PATH"]
+        inputs = msgspec.json.encode([context.id.project, container.get("image"), part, path])
+        key = hashlib.sha256(inputs).hexdigest()[:16]
+        if (failed := self._unfit.get(key)) and context.now - failed < REMEMBERED:
+            annotations[ANNOTATION_NO_HOOKS] = _CANNOT_START
+            return
+        annotations[ANNOTATION_HOOKS] = key
+        container[part] = [*in_place_of_a0(HOOKS), *container[part]]
+        variables = variables | secret_sources(context.template)
+        container["env"] = [
+            *(each for each in container["env"] if each["name"] not in variables),
+            *({"name": name, "value": escape(value)} for name, value in variables.items()),
+        ]
+        if may_suspend(context):
+            pod["metadata"]["labels"][LABEL_RELAUNCHED] = "true"  # so that `handback` deletes it
+
+    def fall_back(self, pod: Pod, cause: str, now: dt.datetime) -> Transition:
+        """The end of a launch whose container could not start with the hooks."""
+        self._unfit = {key: at for key, at in self._unfit.items() if now - at < REMEMBERED}
+        self._unfit[pod.metadata.annotations[ANNOTATION_HOOKS]] = now
+        message = f"pod {pod.metadata.name} could not start with the replay hooks, and is replaced: {cause[:300]}"
+        error = ErrorInfo(message=message, code=HOOKS_UNAVAILABLE, kind=ErrorKind.SYSTEM)
+        return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=error)
+
+
+def suspect(pod: Pod) -> ContainerStatus | None:
+    """The task's container, if it has the hooks and its state may mean that it could not start with them."""
+    if ANNOTATION_HOOKS not in pod.metadata.annotations or disruption(pod):
+        return None
+    primary = pod.metadata.annotations.get(PRIMARY)
+    for each in pod.status.container_statuses:
+        waiting, ended = each.state.waiting, each.state.terminated
+        refused = waiting is not None and waiting.reason in ("CreateContainerError", "RunContainerError")
+        if each.name == primary and (refused or (ended is not None and ended.exit_code in _START_CODES)):
+            return each
+    return None
+
+
+def start_error(container: ContainerStatus, log: Sequence[str]) -> str:
+    """What shows that a `suspect` failed because of the hooks' command; empty if the failure is its own."""
+    state = container.state.terminated or container.state.waiting
+    lines = [line.strip() for line in log or (state.message if state else "").splitlines() if line.strip()]
+    if any(_SDK_STARTED in line for line in lines):
+        return ""
+    if not lines and (ended := container.state.terminated) and ended.exit_code in (126, 127):
+        return f"exit code {ended.exit_code}"  # containerd can drop the output of a container that exits at once.
+    return next((line for line in lines[-3:] if _START_ERROR.search(line[:1000])), "")
+
+
+def warn_without_hooks(transition: Transition, context: TaskExecutionContext, pod: Pod) -> Transition:
+    """Add the warning for a pod that should have the hooks, once per pod."""
+    why, state = pod.metadata.annotations.get(ANNOTATION_NO_HOOKS), transition.state or context.state or {}
+    if not why or state.get("withoutHooks") == pod.metadata.uid:
+        return transition
+    message = f"the task runs without replay, so a relaunch may repeat finished work: {why}"
+    reasons = (*transition.reasons, Reason(message, context.now, warning=True))
+    state = {**state, "withoutHooks": pod.metadata.uid}
+    return msgspec.structs.replace(transition, reasons=reasons, state=state, can_wait=False)

@@ -1,0 +1,139 @@
+"""Which pods get the replay hooks, and which failures mean that a container cannot start with them."""
+
+import json
+
+import msgspec
+import pytest
+
+from wingbeat.plugins.pod import PodSettings, Role, build_pod
+from wingbeat.plugins.pod.build import LABEL_RELAUNCHED
+from wingbeat.plugins.pod.editor import protect_editor
+from wingbeat.plugins.pod.pods import ContainerState, ContainerStatus, Metadata, Pod, Terminated
+from wingbeat.plugins.pod.replay import (
+    ANNOTATION_HOOKS,
+    ANNOTATION_NO_HOOKS,
+    HOOKS,
+    REMEMBERED,
+    ReplayHooks,
+    start_error,
+)
+from wingbeat.plugins.reusable.pool import Policy
+from wingbeat.plugins.shared_pods.build import shared_pod
+from wingbeat.sdk.bundle import in_place_of_a0
+from wingbeat.sdk.masking import SOURCES_VARIABLE
+from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
+
+from .support import CONTRACT, NOW, context, template
+
+SERVE = msgspec.structs.replace(CONTRACT, replay=True, replay_events=True)
+
+
+def made(attempt, contract=SERVE, hooks=None, **options):
+    pod = build_pod(attempt, PodSettings(), contract, namespace="flyte", secrets_follow=True, **options)
+    protect_editor(pod, attempt, lambda: b"key")
+    (hooks or ReplayHooks()).add(pod, attempt, contract)
+    return pod
+
+
+def variables(pod):
+    return {each["name"]: each.get("value") for each in pod["spec"]["containers"][0]["env"]}
+
+
+def test_the_hooks_change_only_the_arguments_one_variable_and_one_annotation():
+    plain, pod = made(context(template()), CONTRACT), made(context(template()))
+    (container,), words = pod["spec"]["containers"], list(in_place_of_a0(HOOKS))
+    assert container["args"][: len(words)] == words and not container["command"]
+    assert sum(map(len, words)) < 64_000, "it is in every pod, and Linux limits an argument to 128 KiB"
+    del container["args"][: len(words)], pod["metadata"]["annotations"][ANNOTATION_HOOKS]
+    assert container["env"].pop()["name"] == LAUNCH_VARIABLE
+    assert pod == plain
+
+
+@pytest.mark.parametrize(
+    ("contract", "env_vars", "hooked", "handed_back"),
+    [
+        (CONTRACT, {}, False, True),
+        (CONTRACT, {"WINGBEAT_REPLAY": "strict"}, True, True),
+        (CONTRACT, {"WINGBEAT_SUSPEND_AFTER": "30s"}, True, False),
+        (SERVE, {}, True, True),
+        (SERVE, {"WINGBEAT_REPLAY": "off"}, False, True),
+    ],
+)
+def test_who_gets_the_hooks_and_whose_pod_flyte_can_adopt(contract, env_vars, hooked, handed_back):
+    pod = made(context(template(), env_vars=env_vars), contract)
+    assert pod["spec"]["containers"][0]["args"][0] == ("python3" if hooked else "a0")
+    assert (LAUNCH_VARIABLE in variables(pod)) == hooked
+    assert (LABEL_RELAUNCHED not in pod["metadata"]["labels"]) == handed_back
+
+
+def test_debug_sessions_other_commands_and_pods_of_operators_stay_unchanged():
+    other, raw = template(), template(type="raw-container")
+    other.container.args[0] = raw.container.args[0] = "train"
+    raw.container.data_config.enabled = True
+    for attempt in (context(template(), env_vars={"_F_E_VS": "1"}), context(other), context(raw)):
+        assert made(attempt) == made(attempt, CONTRACT)
+    head, plain = (
+        build_pod(context(template()), PodSettings(), each, namespace="flyte", role=Role(container="head"))
+        for each in (SERVE, CONTRACT)
+    )
+    assert head == plain
+
+
+def test_a_command_that_a_pod_template_puts_in_front_of_a0_stays_and_is_reported():
+    base = {"spec": {"containers": [{"name": "default", "command": ["launcher"]}]}}
+    pod, plain = (made(context(template()), each, pod_template=base) for each in (SERVE, CONTRACT))
+    assert pod["spec"] == plain["spec"]
+    assert "pod template" in pod["metadata"]["annotations"][ANNOTATION_NO_HOOKS]
+
+
+def test_pods_with_the_hooks_are_told_where_their_secrets_are():
+    task = template()
+    secrets = task.security_context.secrets
+    secrets.add(key="db-password")
+    secrets.add(key="token", env_var="API_TOKEN")
+    secrets.add(key="Cert", mount_requirement="FILE")
+    attempt = context(task)
+
+    def worker(contract):
+        alone = made(attempt, contract)
+        return shared_pod(
+            alone, attempt, name="w", pool="k", policy=Policy(name="w"), key_digest="d", contract=contract
+        )
+
+    for pod in (made(attempt), worker(SERVE)):
+        assert json.loads(variables(pod)[SOURCES_VARIABLE]) == ["DB_PASSWORD", "API_TOKEN", "/etc/flyte/secrets/Cert"]
+    assert SOURCES_VARIABLE not in variables(made(attempt, CONTRACT)) | variables(worker(CONTRACT))
+    assert LAUNCH_VARIABLE not in variables(worker(SERVE)), "each request brings its own"
+    assert worker(SERVE)["metadata"] == worker(CONTRACT)["metadata"]
+
+
+def test_an_image_that_could_not_start_is_remembered_for_a_while():
+    hooks, attempt, other = ReplayHooks(), context(template()), template()
+    other.container.image = "example/image:2"
+    hooks.fall_back(Pod(Metadata(annotations=made(attempt)["metadata"]["annotations"])), "", NOW)
+    assert made(attempt, hooks=hooks)["spec"] == made(attempt, CONTRACT)["spec"]
+    for unaffected in (context(other), msgspec.structs.replace(attempt, now=NOW + REMEMBERED)):
+        assert ANNOTATION_HOOKS in made(unaffected, hooks=hooks)["metadata"]["annotations"]
+
+
+@pytest.mark.parametrize(
+    ("code", "text", "falls_back"),
+    [
+        (128, 'unable to start container process: exec: "python3": executable file not found in $PATH: unknown', True),
+        (127, "[FATAL tini (7)] exec python3 failed: No such file or directory", True),
+        (2, "[dumb-init] python3: No such file or directory", True),
+        (2, "error: Failed to spawn: `python3`\n  Caused by: No such file or directory (os error 2)", True),
+        (127, "pyenv: python3: command not found", True),
+        (127, "", True),
+        (1, "", False),
+        (127, "Flyte runtime started for action a0\nsh: 1: python3: not found", False),
+        (1, "ImportError: /usr/lib/python3.12/x.so: libz.so: No such file or directory", False),
+        (128, 'exec: "/entry.sh": stat /entry.sh: no such file or directory', False),
+    ],
+)
+def test_only_a_failure_to_start_the_hooks_falls_back(code, text, falls_back):
+    def container(message):
+        return ContainerStatus(state=ContainerState(terminated=Terminated(exit_code=code, message=message)))
+
+    assert bool(start_error(container(text), [])) == falls_back
+    assert bool(start_error(container(""), text.splitlines())) == falls_back
