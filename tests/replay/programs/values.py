@@ -76,7 +76,9 @@ def local_folder(text):
 
 
 def local_file(text):
-    return f"{local_folder(text)}/a.txt"
+    with tempfile.NamedTemporaryFile("w", suffix=".txt", delete=False) as file:
+        file.write(short(text))
+    return file.name
 
 
 def describe(value):

@@ -1,7 +1,7 @@
 """Compares the inputs of two calls by what they mean, and describes where they differ.
 
-Three things differ between launches without meaning anything: the paths at which the task stores data, its working
-folder, and the stack frames in a traceback.
+Three things differ between launches without meaning anything: the paths at which the task stores data (with the
+name of a temporary file or folder), its working folder, and the stack frames in a traceback.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from .journal import PARALLEL_READS, files_in, is_local, read
 
 SHOWN = 120
 """Characters of a value in a message."""
+_TEMPORARY = re.compile(r"(?<=^/)tmp[a-z0-9_]{8}(?!\w)")
+"""After a stored path: the random name that `tempfile` gave to what was uploaded."""
 _FRAMES = re.compile(r'Traceback \(most recent call last\):\n|^[ |]*File ".*", line \d+.*\n(?:[ |]*    .*\n)*', re.M)
 
 
@@ -97,6 +99,7 @@ class Comparison:
     async def view(self, inputs: dict[str, Any], cwd: str, *, unpickle: bool = False) -> dict[str, Any]:
         """`cwd` is the working folder to disregard. `unpickle` also disregards how a value was pickled."""
         pickles: dict[Pickled, bytes] = {}
+        temporary: set[str] = set()
         for leaf in _leaves(inputs):
             if isinstance(leaf, Pickled):
                 if unpickle and (leaf.data or self._stored.match(leaf.uri)):
@@ -105,9 +108,13 @@ class Comparison:
             for path in self.stored_paths(leaf) if isinstance(leaf, (str, bytes)) else ():
                 if path not in self._digests:
                     self._digests[path] = await _content_digest(path)
+                rest = (leaf.decode(errors="replace") if isinstance(leaf, bytes) else leaf).partition(path)[2]
+                temporary.update(_TEMPORARY.findall(rest[:13]))
 
         def text(value: str) -> str:
             value = self._stored.sub(lambda path: f"<stored data {self._digests.get(path[0], path[0])}>", value)
+            if temporary:  # A `File` or `Dir` also has it as its name.
+                value = re.sub(r"tmp\w{8}", lambda name: "tmp" if name[0] in temporary else name[0], value)
             value = _FRAMES.sub("", value) if "Traceback" in value or ", line " in value else value
             return value.replace(cwd, ".") if len(cwd) > 1 else value
 
@@ -155,6 +162,7 @@ async def _content_digest(uri: str) -> str:
     names, digests = await files_in(uri), []
     for start in range(0, len(names), step := PARALLEL_READS // 4):
         digests += await asyncio.gather(*(_object_digest(uri + name) for name in names[start : start + step]))
+    names = [_TEMPORARY.sub("tmp", name) for name in names]
     return _digest(repr(list(zip(names, digests, strict=True))).encode())
 
 
