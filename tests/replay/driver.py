@@ -160,15 +160,15 @@ class Run:
     def is_suspended(self, action="a0"):
         return any(event.startswith("suspended: ") for event in self.events(action)[-1:])
 
-    def refusals(self, action="a0"):
-        return re.findall(r"not suspended: (.*)", self.server.logs(self.name, action))
+    def why(self, action="a0"):
+        return "".join(re.findall(r"(?m)^Why: (.*)", self.server.wingbeat("why", f"{self.name}/{action}").out))
 
     def reach_suspension(self, action="a0", *, or_refusal=False):
         def reached():
-            time.sleep(0.5)
-            return self.is_suspended(action) or (or_refusal and self.refusals(action))
+            time.sleep(1 if or_refusal else 0.3)
+            return self.is_suspended(action) or (or_refusal and "not suspended: " in self.why(action))
 
-        return self.advance(reached, lambda: f"a suspension; refused because of {self.refusals(action)[-1:]}")
+        return self.advance(reached, lambda: f"a suspension; why: {self.why(action)}")
 
     def release(self):
         (self.folder / f"{self.hold}.hold").unlink(missing_ok=True)

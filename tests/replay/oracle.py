@@ -103,11 +103,11 @@ def _executions(program, plain, run, *, complete):
 
 
 def _may_run_again(program, run):
-    """Work that was in progress in a process that ended, and the failed traces of a retried parent."""
+    """Work in progress in a process that ended, and what a retry repeats: failed traces and aborted children."""
     before, again = run.before_relaunch(), Counter()
     seen = before.by_label("saw")
     for label, actions in before.by_label("start").items():
-        if program.disturbance == "retry" and label in program.failing_traces:
+        if program.disturbance == "retry" and label in program.failing_traces | program.cancelled:
             again[label] = 1
         elif label in seen or label in before.by_label("asking") or program.disturbance == "suspension":
             continue

@@ -160,6 +160,11 @@ def approved(run):
     return re.fullmatch(r"Ship (.*)\?", question["prompt"])[1]
 
 
+def refusal(run):
+    """The last reason why it was not suspended."""
+    return re.findall(r"not suspended: (.*)", run.server.logs(run.name))[-1]
+
+
 def always_seen(run, label):
     """The value that every launch saw."""
     first, *later = run.noted("saw", label)
@@ -301,7 +306,7 @@ def test_a_finished_progress_bar_does_not_prevent_suspension(run):
 @runs("on_uvloop", "suspension")
 def test_a_task_on_uvloop_is_suspended_or_told_that_uvloop_prevents_it(run):
     assert (run.result, run.executions("store")) == ("fast", 1)
-    assert len(run.noted("launch", "main")) > 1 or "uvloop" in run.refusals()[-1]
+    assert len(run.noted("launch", "main")) > 1 or "uvloop" in refusal(run)
 
 
 @runs("on_uvloop", "stop")
@@ -387,7 +392,7 @@ def test_an_answer_does_not_count_for_a_changed_prompt(run):
 @runs("files_of_a_trace", "suspension")
 def test_files_that_a_trace_wrote_prevent_suspension(run):
     assert (run.result, len(run.noted("launch", "main"))) == ("3", 1)
-    assert "download" in run.refusals()[-1]
+    assert "download" in refusal(run)
 
 
 @runs("files_of_a_trace", "stop")
@@ -408,6 +413,12 @@ def test_a_retry_repeats_no_finished_child_or_trace(run):
 @runs("retried_failures", "retry")
 def test_a_retry_repeats_failed_traces_and_failed_runs(run):
     assert (run.result, run.executions("call_api"), run.executions("other")) == ("served", 2, 2)
+
+
+@runs("retried_timeout", "stop")
+def test_a_timeout_that_fires_again_in_a_retry_is_no_difference_and_is_replayed(run):
+    assert_replayed(run)
+    assert (run.result, always_seen(run, "second")) == ("late", "late")
 
 
 @runs("retried_random_input", "strict retry")

@@ -461,6 +461,24 @@ async def retried_failures(folder: str) -> str:
 
 
 @env.task(retries=1)
+async def retried_timeout(folder: str) -> str:
+    """It fails once, and is disturbed in its second attempt."""
+    begin(folder)
+    attempt = flyte.ctx().attempt_number
+    child = asyncio.create_task(echo(f"{folder}/slow", "slow", after="second"))
+    try:
+        async with asyncio.timeout(2):
+            verdict = await asyncio.shield(child)
+    except TimeoutError:
+        verdict = "late"
+    if attempt == 0:
+        raise ConnectionError("on purpose")
+    note(f"{folder}/second", "saw", verdict)
+    await child
+    return await ship(folder, verdict)
+
+
+@env.task(retries=1)
 async def retried_random_input(folder: str) -> str:
     begin(folder)
     await echo(f"{folder}/store", uuid.uuid4().hex)

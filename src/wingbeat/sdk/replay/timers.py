@@ -46,6 +46,7 @@ class Timer:
         if self.journaled:
             self._timers.expire(self)
         else:
+            self._timers.on_expiry(self)
             self.fire()
 
     def fire(self) -> None:
@@ -75,7 +76,7 @@ class Timers:
         earlier = {name: entry for name, entry in history.timers.items() if entry["attempt"] != attempt}
         self._unfired = {name: entry for name, entry in earlier.items() if (END, name) in history.events}
         sequencer.redone |= set(self._unfired)
-        sequencer.on_replayed, sequencer.on_delivery = self._resume_all, self._check_restarted
+        sequencer.on_replayed, sequencer.on_delivery = self._on_replayed, self._check_restarted
 
     def add(self, timer: Timer, delay: float, schedule: Callable[[float], asyncio.TimerHandle]) -> asyncio.TimerHandle:
         """`schedule` makes the handle, for a delay."""
@@ -106,6 +107,9 @@ class Timers:
         self._budget += 2
         self._journal_pending()
 
+    def on_expiry(self, timer: Timer) -> None:
+        self._unfired.pop(timer.name, None)
+
     def expire(self, timer: Timer) -> None:
         """Its time has come. It fires in its turn."""
         sequencer, loop = self._sequencer, timer.branch.loop
@@ -117,7 +121,7 @@ class Timers:
             timer.fire()
 
         with sequencer.lock:
-            self._unfired.pop(timer.name, None)
+            self.on_expiry(timer)
             if timer.pending and not timer.due:
                 timer.due = True
                 sequencer.begin(wait)
@@ -151,6 +155,11 @@ class Timers:
             self._journal.append("timer", **fields)
         return True
 
+    def _on_replayed(self) -> None:
+        if self._sequencer.open:  # Such as for the timeout that a retry has started afresh.
+            self._journal_pending()
+        self._resume_all()
+
     def _resume_all(self) -> None:
         """A timer that was pending at the interruption keeps its deadline, but a timeout starts again if it guards work
         that the interruption may have delayed."""
@@ -159,9 +168,10 @@ class Timers:
             return
         waits = self._sequencer.open.values()
         last_end = max((wait.rank for wait in waits if wait.rank and wait.rank < self._started), default=0.0)
-        only_signals = all(QUESTION_PREFIX + wait.name in self._history.records for wait in waits)
+        unfinished = [wait.name for wait in waits if wait.rank is None]
+        only_signals = unfinished and all(QUESTION_PREFIX + name in self._history.records for name in unfinished)
         for timer, deadline in recorded:
-            if not (timer.sleep or last_end > deadline or (only_signals and waits)):
+            if not (timer.sleep or last_end > deadline or only_signals):
                 self._restarted.append((timer, deadline))
                 continue
             timer.deadline, loop = deadline, timer.branch.loop
