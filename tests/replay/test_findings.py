@@ -421,6 +421,11 @@ def test_a_timeout_that_fires_again_in_a_retry_is_no_difference_and_is_replayed(
     assert (run.result, always_seen(run, "second")) == ("late", "late")
 
 
+@runs("retried_in_a_worker", "retry")
+def test_a_coroutine_of_a_failed_attempt_starts_no_child_beside_the_retry(run):
+    assert (run.result, run.executions("leftover")) == ("retried", 0)
+
+
 @runs("retried_random_input", "strict retry")
 def test_a_retry_that_differs_is_reported_and_does_not_fail_a_strict_task(run):
     assert (run.result, run.executions("store"), len(run.reports())) == ("stored", 2, 1)

@@ -19,7 +19,7 @@ import numpy as np
 import pandas as pd
 import values
 from flyte.io import Dir, File
-from ledger import ask, ask_sync, launched, may_fail, note, work, work_sync
+from ledger import ask, ask_sync, launched, may_fail, note, read, work, work_sync
 from values import SMALL, Model, Report, Seen, content, local_file, local_folder, sync_workers, workers
 
 env = flyte.TaskEnvironment("parents", resources=SMALL, depends_on=[workers, sync_workers])
@@ -476,6 +476,28 @@ async def retried_timeout(folder: str) -> str:
     note(f"{folder}/second", "saw", verdict)
     await child
     return await ship(folder, verdict)
+
+
+@warm.task(retries=1)
+async def retried_in_a_worker(folder: str) -> str:
+    """`gather` does not cancel its other coroutines when one fails, and the worker's event loop goes on."""
+    begin(folder)
+
+    async def noted(event, times):
+        while [entry.event for entry in read(folder)].count(event) < times:
+            await asyncio.sleep(0.05)
+
+    async def leftover():
+        try:
+            await noted("launch", 2)
+            await echo(f"{folder}/leftover", "late")
+        finally:
+            note(f"{folder}/leftover", "ended")
+
+    if flyte.ctx().attempt_number == 0:
+        await asyncio.gather(leftover(), may_fail(f"{folder}/approve"))
+    await noted("ended", 1)
+    return "retried"
 
 
 @env.task(retries=1)

@@ -81,6 +81,13 @@ def current_launch() -> Any:
     return branch.launch if branch is not None and branch.launch.pid == os.getpid() else None
 
 
+def refuse_leftover(launch: Any = None) -> None:
+    """In a reusable worker, the asyncio tasks of a failed launch run on. Their calls would take its retry's results."""
+    branch = _current.get()
+    if (launch := launch or (branch and branch.launch)) and launch.failed:
+        raise sys.modules["flyte.errors"].RuntimeSystemError("LaunchEnded", "the task that made this call has failed")
+
+
 @contextlib.contextmanager
 def hidden() -> Iterator[None]:
     """For the SDK's work on a call, whose tasks and timers differ between launches."""
@@ -121,7 +128,8 @@ def _create_task(original: Callable[..., Any]) -> Callable[..., Any]:
             context.run(_current.set, branch)
         token = _current.set(branch)
         try:
-            if loop._task_factory is None and not loop.is_closed():
+            # nest_asyncio replaces the class.
+            if loop._task_factory is None and not loop.is_closed() and asyncio.Task is Task.__base__:
                 task = Task(coro, family + number, loop=loop, **options)
             else:
                 task = original(loop, coro, **options)

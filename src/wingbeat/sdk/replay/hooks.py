@@ -20,7 +20,7 @@ from typing import Any
 
 from ..needs import replace, resolve, unmet
 from ..secret_values import read_secrets
-from .branches import current, current_launch, hidden, start
+from .branches import current, current_launch, hidden, refuse_leftover, start
 from .branches import install as install_branches
 from .comparison import decode
 from .contract import LAUNCH_VARIABLE
@@ -70,13 +70,17 @@ async def run_task(original: Any, tctx: Any, controller: Any, task: Any, *args: 
     launch.attention = monitor.wake
     if launch.sequencer.replaying:
         monitor.wake()
+    result = None
     try:
         with hidden():
             start(launch)
             result = await _run_until_mismatch(launch, original(tctx, controller, task, *args, **kwargs))
     finally:
         monitor.stop()
+        launch.failed = result is None or result[1] is not None
         launch.close()
+    if launch.failed and shared:  # A call may have opened a new watch while the SDK was closing the first.
+        await controller.finalize_parent_action(tctx.action)
     await launch.differences.flush()
     return result
 
@@ -165,7 +169,9 @@ async def upload_inputs(original: Any, serialized_inputs: bytes, inputs_uri: str
 
 
 async def submit(original: Any, controller: Any, action: Any) -> Any:
-    if (call := CALL_IN_PROGRESS.get()) is None or action.type != "task" or not call.name:
+    call = CALL_IN_PROGRESS.get()
+    refuse_leftover(call and call.launch)
+    if call is None or action.type != "task" or not call.name:
         return await original(controller, action)
     action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
     action.action_id.name = call.name
@@ -181,6 +187,7 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
 
 
 async def begin_trace(original: Any, controller: Any, interface: Any, function: Any, /, *a: Any, **k: Any) -> Any:
+    refuse_leftover()
     if (branch := current()) is None:
         return await original(controller, interface, function, *a, **k)
     target = f"{function.__module__}.{function.__qualname__}"
@@ -229,6 +236,7 @@ async def end_trace(original: Any, controller: Any, info: Any) -> Any:
 
 async def create_condition(original: Any, controller: Any, action: Any) -> Any:
     """A condition with other content gets another name, so an answer counts only for the question that was asked."""
+    refuse_leftover()
     if action.type != "condition" or (launch := current_launch()) is None:
         return await original(controller, action)
     question, name = question_of(action.condition), QUESTION_PREFIX + action.name
@@ -261,6 +269,7 @@ async def _withdraw(launch: Launch, condition: Any, name: str) -> None:
 
 
 async def wait_for_condition(original: Any, controller: Any, action: Any) -> Any:
+    refuse_leftover()
     if action.type != "condition" or (branch := current()) is None:
         return await original(controller, action)
     async with branch.launch.enter(branch, f"wait() of condition {action.condition.name!r}") as call:
@@ -311,6 +320,7 @@ NEEDS = (
     *_HOOKS,
     _CHECKPOINT,
     f"async {_CORE}.cancel_action(action)",
+    f"async {_REMOTE}RemoteController.finalize_parent_action(action_id)",
     f"def {_CORE}._run_coroutine_in_controller_thread",
     f"attribute {_CORE}._state_service",
     "def flyte._internal.controllers.remote._action:Action.mark_started",

@@ -138,6 +138,8 @@ class Launch:
         """Wakes the monitor."""
         self.unrepeatable = ""
         """Why a replay would not be exact."""
+        self.failed = False
+        """It has ended without a result."""
         self.calls = 0
         self.last_call = time.monotonic()
         self.suspicions: dict[str, tuple[str, bool]] = {}
@@ -298,15 +300,15 @@ class Launch:
 
     def check_complete(self) -> None:
         """When the task has returned."""
-        if what := self.omission():
-            self.differences.mismatch(what)
+        if any(kind == CALL and name in self.history.untaken for kind, name in self.history.events):
+            self.differences.mismatch(self.omission())
         self.timers.finish()
         for record in self.history.untaken.values():
             if not record.digest and record.label.startswith("task "):
                 self.differences.warn(f"it did not repeat {record.title}")
 
     def close(self) -> None:
-        """In a reusable worker, asyncio tasks can outlive the action. They go on without the hooks."""
+        """In a reusable worker, asyncio tasks can outlive the action. See also `refuse_leftover`."""
         self.pid = 0
         self.journal.closed = True
         self.sequencer.stop_replay()

@@ -8,7 +8,7 @@ import functools
 from importlib import import_module
 from typing import Any
 
-from .branches import current, hidden
+from .branches import current, hidden, refuse_leftover
 from .comparison import decode
 from .journal import read
 from .launch import Call, digest_of
@@ -18,6 +18,7 @@ IMAGE_BUILDER = "build-image"
 
 
 async def create_run(original: Any, client: Any, request: Any, **options: Any) -> Any:
+    refuse_leftover()
     if (branch := current()) is None:
         return await original(client, request, **options)
     launch, offloaded = branch.launch, request.offloaded_input_data
