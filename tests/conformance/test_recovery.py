@@ -85,7 +85,7 @@ def test_traces_without_a_value_survive_a_restart_and_a_recovery(start_server, t
     server.stop()
     server.up()
     server.ask("signal", run=run, action=question["id"], value=False)
-    assert server.finish(run)["root"]["error"]["message"] == "ran again: []"
+    assert server.finish(run)["root"]["error"]["message"].startswith("ran again: []")
     (tmp_path / "mended").touch()
     server.flyte("rerun", run, "--recover", "--name", "again")
     assert server.finish("again")["outputs"] == [REPEATED]

@@ -1,7 +1,9 @@
 """Tasks with WINGBEAT_SUSPEND_AFTER hold no process while they wait."""
 
+import json
 import os
 import re
+import shutil
 import signal
 
 import pytest
@@ -111,9 +113,9 @@ def test_a_dict_has_the_same_order_in_every_launch(outcome):
 
 @pytest.mark.slow
 @pytest.mark.submits("suspending_frames", "main")
-def test_a_parent_that_passes_a_data_frame_by_value_keeps_running(outcome):
+def test_a_parent_that_passes_a_data_frame_by_value_is_suspended(outcome):
     assert (outcome.outputs, len(outcome.actions)) == ([6], 3)
-    assert "not suspended: it has stored a file or data frame" in outcome.logs()
+    assert replays(outcome.root) >= 1
 
 
 BLOCKERS = {
@@ -122,9 +124,9 @@ BLOCKERS = {
     "thread": "it has a thread (heartbeat)",
     "subprocess": "it has a subprocess (sleep)",
     "socket": "it is listening on a socket or pipe",
-    "trace": "trace notify returned no value, so the SDK would run it again",
+    "trace": "the outcome of trace connect cannot be recorded",
     "checkpoint": "it uses a checkpoint",
-    "file": "it has stored a file or data frame",
+    "file": "trace download has written local files, such as rows.csv",
     "future": "it awaits something other than a task, condition, run or durable sleep",
 }
 
@@ -166,7 +168,7 @@ def test_a_suspended_task_times_out(outcome):
 
 
 @pytest.mark.slow
-def test_a_retry_starts_with_an_empty_history(server):
+def test_a_retry_of_a_suspended_task_keeps_its_answer(server):
     run = server.start(PROGRAM, "retried")
     suspended(server, run, "1 signal")
     answer(server, run, 3)
@@ -220,10 +222,41 @@ def test_a_suspended_run_has_no_process_and_survives_a_crash_a_prune_and_a_resto
         answer(restored, run, 7)
         done = restored.finish(run, 100)
         assert (done["outputs"], done["root"]["attempts"], len(done["actions"])) == ([["True", "7", "0"]], 1, 5)
-        # The file's path is an input, and has changed. The approval must not apply to the result of a second child.
+        # The file's path is an input, and has changed.
         answer(restored, with_a_file, 1)
         done = restored.finish(with_a_file, 100)
-        assert (done["root"]["error"]["code"], len(done["actions"])) == ("ReplayMismatch", 4)
-        assert "call 2 to task plain.name_of now has other inputs" in done["root"]["error"]["message"]
+        assert (done.get("outputs"), len(done["actions"])) == (["suspending.py"], 4), done["root"]
     finally:
         restored.stop()
+
+
+HISTORY_OF_0_3 = {
+    "labels": {
+        "TRACE": "trace draw",
+        "TASK": "task plain.echo",
+        "new/CONDITION": "condition 'go'",
+        "CONDITION": "wait() of condition 'go'",
+    },
+    "responses": {},
+    "seconds": 0.3,
+    "cancelled": [],
+    "events": [
+        *([event, name] for name in ("TRACE", "TASK") for event in ("call", "end")),
+        ["call", "new/CONDITION"],
+        ["call", "CONDITION"],
+    ],
+}
+"""The `replay.json` that 0.3.0 wrote for `approval`, with the type of each action in place of its name."""
+
+
+def test_a_task_that_release_0_3_has_suspended_resumes(server):
+    run = server.start(PROGRAM, "approval")
+    suspended(server, run, "1 signal")
+    names = {a["type"]: a["id"] for a in server.details(run)["actions"].values() if a["parent"]}
+    (journal,) = server.data.glob(f"storage/*/runs/*/*/*/{run}/a0/journal-*")
+    shutil.rmtree(journal)
+    text = re.sub("TRACE|TASK|CONDITION", lambda kind: names[kind[0]], json.dumps(HISTORY_OF_0_3))
+    (journal.parent / "1" / "replay.json").write_text(text)
+    answer(server, run, 7)
+    done = server.finish(run, 100)
+    assert (done.get("outputs"), len(done["actions"])) == ([["True", "7", "0"]], 5), done["root"]

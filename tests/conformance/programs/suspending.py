@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import os
+import pathlib
 import subprocess
 import threading
 import time
@@ -47,8 +48,13 @@ async def draw() -> str:
 
 
 @flyte.trace
-async def notify() -> None:
-    print("notifying")
+async def connect():
+    return threading.Lock()
+
+
+@flyte.trace
+async def download() -> None:
+    pathlib.Path("rows.csv").touch()
 
 
 async def ask(name: str = "go") -> int:
@@ -134,11 +140,11 @@ async def has_work(kind: str) -> int:
     elif kind == "socket":
         await asyncio.start_server(lambda reader, writer: None, "127.0.0.1")
     elif kind == "trace":
-        await notify()
+        await connect()
     elif kind == "checkpoint":
         await flyte.ctx().checkpoint.load()
     elif kind == "file":
-        await flyte.io.File.from_local(__file__)
+        await download()
     elif kind == "future":
         pending = asyncio.ensure_future(asyncio.wait([asyncio.Future()]))  # noqa: F841, RUF006
     return await ask()

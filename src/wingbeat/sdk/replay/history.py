@@ -148,7 +148,7 @@ def from_release_0_3(stored: dict[str, Any]) -> list[Entry]:
     """The entries for the `replay.json` of a task that was suspended by 0.3. Its calls match by their names."""
     labels = stored.get("labels", {})
     entries: list[Entry] = [
-        {"kind": kind, "name": name} | ({"label": labels[name]} if kind == CALL else {})
+        {"kind": kind, "name": name} | ({"label": labels[name], "branch": "unknown"} if kind == CALL else {})
         for kind, name in stored.get("events", ())
     ]
     return entries + [{"kind": "note", "name": name, "run": run} for name, run in stored.get("responses", {}).items()]

@@ -54,7 +54,8 @@ class Matcher:
         with self._lock:
             named = history.untaken.get(call.name)
             # The SDK names a call after its inputs, but a condition only after its name.
-            if found := self._take(history.equal(call) or (None if call.name.startswith(QUESTION_PREFIX) else named)):
+            same = None if call.name.startswith(QUESTION_PREFIX) else named
+            if found := self._take(same if same and not same.digest else history.equal(call) or same):
                 return found
             candidates = [each for each in dict.fromkeys([history.at(call), named]) if each]
         if inputs is None:

@@ -90,7 +90,7 @@ class Monitor:
         least, most = PATIENCE[launch.differences.strict]
         if name in launch.suspicions:
             least, most = (0, 0) if launch.suspicions[name][1] else SUSPECTED_SECONDS
-        return min(least + 2 * history.records[name].seconds, most)
+        return min(least + 2 * getattr(history.records.get(name), "seconds", 0.0), most)
 
     def _is_idle(self) -> bool:
         """Never in a reusable worker, where the work may be another action's."""

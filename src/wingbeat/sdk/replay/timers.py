@@ -124,6 +124,8 @@ class Timers:
             self.on_expiry(timer)
             if timer.pending and not timer.due:
                 timer.due = True
+                if timer.name in self._history.timers and (END, timer.name) not in sequencer.missing:
+                    self._append(timer)  # A replay that has stopped has dropped its entry.
                 sequencer.begin(wait)
                 sequencer.ready(wait, lambda: loop.call_soon_threadsafe(fire), timer.deadline)
 
@@ -151,9 +153,12 @@ class Timers:
         self._budget -= len(timers)
         for timer in timers:
             timer.journaled = True
-            fields = {name: getattr(timer, name) for name in ("name", "place", "sleep", "deadline", "seconds")}
-            self._journal.append("timer", **fields)
+            self._append(timer)
         return True
+
+    def _append(self, timer: Timer) -> None:
+        fields = {name: getattr(timer, name) for name in ("name", "place", "sleep", "deadline", "seconds")}
+        self._journal.append("timer", **fields)
 
     def _on_replayed(self) -> None:
         if self._sequencer.open:  # Such as for the timeout that a retry has started afresh.

@@ -147,7 +147,7 @@ class Traces:
         try:
             if outcome.error is not None and call.name in self._generators:
                 raise ValueError("the items of a generator that has failed are not recorded")
-            note |= await self._store(call.name, outcome, stored_anyway=typed and outcome.error is None)
+            note |= await self._store(call.name, outcome)
         except Exception as error:
             if outcome.error is not None or outcome.value is None or not typed:
                 why = launch.differences.mask(str(error))[:100]
@@ -155,13 +155,13 @@ class Traces:
         launch.journal.append("note", name=call.name, **note)
         await launch.journal.commit()
 
-    async def _store(self, name: str, outcome: Outcome, *, stored_anyway: bool) -> dict[str, Any]:
+    async def _store(self, name: str, outcome: Outcome) -> dict[str, Any]:
         launch = self._launch
         with tempfile.SpooledTemporaryFile(INLINE) as file:
             _dump((outcome.value, outcome.error), file)
             size = file.tell()
             file.seek(0)
-            if not stored_anyway and launch.differences.has_secret(file.read(SEARCHED)):
+            if launch.differences.has_secret(file.read(SEARCHED)):
                 raise ValueError("it contains a secret")
             file.seek(0)
             stored = base64.b64encode(file.read()).decode() if size <= INLINE else await launch.journal.put(name, file)

@@ -1,0 +1,136 @@
+"""The journal, the history and the comparison of inputs, without a server."""
+
+import os
+import pickle
+import random
+import shutil
+import time
+
+import pytest
+
+from wingbeat.sdk.replay.comparison import Comparison, Pickled, describe, view_digest
+from wingbeat.sdk.replay.history import History, Record
+from wingbeat.sdk.replay.journal import Journal
+from wingbeat.sdk.replay.local_files import WorkingFolder, left_by
+from wingbeat.sdk.secret_values import masked
+
+
+async def launch(folder, generation, *names):
+    journal = Journal(str(folder), generation)
+    journal.append("launch", attempt=1, read=len(await journal.load()))
+    for name in names:
+        journal.append("call", name=name, label="task t")
+    await journal.commit()
+    return journal
+
+
+async def calls(folder):
+    return [name for _, name in History(await Journal(str(folder), 99).load()).events]
+
+
+async def test_a_journal_that_is_cut_anywhere_reads_as_a_prefix(tmp_path):
+    await launch(folder := tmp_path / "journal-1", 0, *"abc")
+    whole, seen = (folder / "0-0.jsonl").read_bytes(), set()
+    for size in range(len(whole) + 1):
+        (folder / "0-0.jsonl").write_bytes(whole[:size] + bytes(size % 3))
+        seen.add("".join(await calls(folder)))
+    assert seen == {"", "a", "ab", "abc"}
+
+
+async def test_what_a_lost_launch_writes_after_its_successor_has_started_is_ignored(tmp_path):
+    lost = await launch(folder := tmp_path / "journal-1", 0, "a")
+    await launch(folder, 10, "c")
+    lost.append("call", name="b", label="task t")
+    await lost.commit()
+    assert await calls(folder) == ["a", "c"]
+
+
+async def test_a_commit_that_fails_is_logged_once_and_repeated_by_the_next(tmp_path, capsys):
+    (tmp_path / "action").touch()
+    journal = Journal(str(folder := tmp_path / "action" / "journal-1"), 0)
+    for name in "ab":
+        journal.append("call", name=name, label="task t")
+        await journal.commit()
+    assert capsys.readouterr().err.count("may repeat work") == 1
+    (tmp_path / "action").unlink()
+    await journal.commit()
+    assert (journal.problem, await calls(folder)) == ("", ["a", "b"])
+
+
+def test_equal_calls_get_the_records_of_their_own_branches_in_any_order():
+    entries = [{"kind": "call", "name": name, "label": "t", "digest": "d", "branch": name} for name in "abcdef"]
+    history = History(entries)
+    for branch in random.Random(1).sample("abcdef", 6):
+        record = history.equal(Record("", "t", digest="d", branch=branch))
+        assert history.untaken.pop(record.name).branch == branch
+    assert history.equal(Record("", "t", digest="d", branch="a")) is None
+
+
+def store(raw_data, files):
+    folder = raw_data / "1" / os.urandom(16).hex()
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(content)
+    return str(folder)
+
+
+@pytest.mark.parametrize(
+    ("other", "same"),
+    [
+        ({"d/a": "1", "d/b/c": "2"}, True),
+        ({"d/a": "1", "d/b/c": "3"}, False),
+        ({"d/a": "2", "d/b/c": "1"}, False),
+        ({"d/a": "1", "d/c": "2"}, False),
+        ({"d/a": "1"}, False),
+        ({}, False),
+    ],
+)
+async def test_stored_data_is_compared_by_names_and_bytes_wherever_its_path_is(tmp_path, other, same):
+    comparison = Comparison(str(tmp_path))
+    paths = [store(tmp_path, files) for files in ({"d/a": "1", "d/b/c": "2"}, other)]
+    for wrap in (str, lambda path: [{"k": f"--data {path}/d"}], lambda path: Pickled(pickle.dumps({path}))):
+        old, new = [view_digest(await comparison.view({"x": wrap(path)}, "", unpickle=True)) for path in paths]
+        assert (old == new) is same
+
+
+async def test_tracebacks_differ_by_their_errors_and_not_by_their_frames(tmp_path):
+    def text(file, error):
+        return f'Traceback (most recent call last):\n  File "{file}", line 3, in f\n    g()\n    ^^^\n{error}\n'
+
+    texts = text("/a/f.py", "E: 1"), text("/b/f.py", "E: 1"), text("/a/f.py", "E: 2")
+    first, moved, other = [await Comparison(str(tmp_path)).view({"x": each}, "") for each in texts]
+    assert first == moved != other
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ({"a": 1, "b": 2}, {"a": 1, "b": 3}, "`b` was 2, and is now 3"),
+        ({"a": {"k": (1, 2)}}, {"a": {"k": (2, 1)}}, "`a['k']` was [1, 2], and is now [2, 1]"),
+        ({"a": tuple(range(99))}, {"a": (*range(98), 0)}, "`a[98]` was 98, and is now 0"),
+        ({"a": "x" * 999 + "1"}, {"a": "x" * 999 + "2"}, f"`a` was ...{'x' * 60}1', and is now ...{'x' * 60}2'"),
+        ({"a": "hunter2 1"}, {"a": "hunter2 2"}, "`a` was '*** 1', and is now '*** 2'"),
+        ({"a": "rotated"}, {"a": "hunter2"}, "`a` was ***, and is now '***'"),
+    ],
+)
+def test_a_difference_shows_both_values_without_secrets(old, new, expected):
+    assert describe(old, new, lambda text: masked(text, {b"hunter2"})) == expected
+
+
+def test_new_files_are_found_once_however_soon_they_follow_a_scan(tmp_path):
+    (tmp_path / "old" / "deep").mkdir(parents=True)
+    folder = WorkingFolder(tmp_path)
+    for name in ("a", "old/deep/b", "new/c", "new/d"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+        (tmp_path / name).with_name(".hidden").touch()
+        assert (folder.new_files(), folder.new_files()) == ([name], [])
+    shutil.rmtree(tmp_path / "old")
+    assert folder.new_files() == []
+
+
+def test_a_trace_leaves_the_files_that_it_has_not_stored(tmp_path):
+    started, raw_data = time.time(), "s3://bucket/raw"
+    (tmp_path / "named").touch()
+    result = {"stored": f"{raw_data}/1/00/report.txt", "local": [tmp_path / "named", "/usr"]}
+    assert left_by(result, ["report.txt", "rows.csv"], started, raw_data, tmp_path) == ["rows.csv", f"{tmp_path}/named"]
