@@ -67,3 +67,11 @@ def test_a_secret_that_exists_is_to_be_replaced(page):
     submit_dialog(page, "Create secret", {"Name": "twice", "Value": "b"}, None)
     expect(page.get_by_role("alert")).to_contain_text("Replace")
     expect(page.get_by_role("alert")).not_to_contain_text("flyte")
+
+
+def test_a_run_that_succeeded_warns_that_its_replay_differed(page, flows):
+    run = flows.start("draft", "main")
+    assert flows.finish(run)["phase"] == "SUCCEEDED"
+    page.goto(f"{PROJECT}/runs/{run}")
+    notice = page.locator(".notice[data-state=waiting]")
+    expect(notice).to_contain_text("`name` was '<b>draft-0</b>', and is now '<b>draft-1</b>'")

@@ -28,11 +28,12 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
     },
   );
   const error = attempt.errorInfo ?? action.errorInfo;
+  const phase = phaseOf(status?.phase);
   return (
     <Loaded query={query}>
       {(why) => (
         <Stack>
-          {why.why && <Notice state={phaseOf(status?.phase)}>{visible(why.why)}</Notice>}
+          {why.why && <Notice state={phase === "succeeded" ? "waiting" : phase}>{visible(why.why)}</Notice>}
           {action.condition && <Condition action={action} />}
           {error && <Traceback error={error} />}
           <ActionFacts action={action} why={why} />
