@@ -22,6 +22,7 @@ PROGRAMS = (
     "cost",
     "steps",
     "suspended",
+    "replay",
     "large_run",
     "auth",
     "sandbox",
