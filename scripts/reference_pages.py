@@ -36,8 +36,9 @@ For the SDK's commands, see `flyte --help`."""
 SDK = """\
 # SDK-dependent features
 
-These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names and signatures
-in each Python environment before it uses them. `wingbeat doctor` shows the result for the task Python and for each
+These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names, signatures
+and kinds (function, coroutine function, `syncify` wrapper, property or attribute) in each Python environment before it uses them.
+`wingbeat doctor` shows the result for the task Python and for each
 built environment, except container images."""
 
 SETTINGS = """\

@@ -22,6 +22,7 @@ GUIDES = {
     "tasks/local-runs.md": "In Python, use",
     "tasks/preloading.md": "## Find out",
     "tasks/resources.md": "## Running out of memory",
+    "tasks/restarts.md": "## Fail instead",
     "tasks/retries.md": "## Retry with backoff",
     "tasks/reusable.md": "## Size the pool",
     "tasks/runtime.md": "## Pass the server's",
