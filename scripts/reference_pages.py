@@ -37,9 +37,9 @@ SDK = """\
 # SDK-dependent features
 
 These features use internals of the Flyte SDK, which any release may change. Wingbeat checks their names, signatures
-and kinds (function, coroutine function, `syncify` wrapper, property or attribute) in each Python environment before it uses them.
-`wingbeat doctor` shows the result for the task Python and for each
-built environment, except container images."""
+and kinds (function, coroutine function, `syncify` wrapper, property or attribute) in each Python environment before
+it uses them. `wingbeat doctor` shows the result for the task Python and for each built environment,
+except container images."""
 
 SETTINGS = """\
 # Settings
