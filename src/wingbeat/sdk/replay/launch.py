@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from .branches import Branch, hidden
 from .differences import Differences, action_id
@@ -23,11 +23,6 @@ from .journal import Journal, read, say
 from .matching import Inputs, Matcher, client
 from .sequencer import Sequencer, Wait
 from .timers import Timers
-
-if TYPE_CHECKING:
-    from .paths import Paths
-    from .suspension import Waiting
-    from .traces import Traces
 
 PAGE = 200
 LIST_DELAYS = (0.5, 2, 5)
@@ -117,9 +112,10 @@ class Launch:
     A call is in the journal before the server learns of it. While the task replays, a new call does not start.
     """
 
-    traces: Traces
-    paths: Paths
-    waiting: Waiting
+    traces: Any
+    paths: Any
+    waiting: Any
+    """Its `Traces`, `Paths` and `Waiting`, which are built on it. The hooks add them."""
 
     def __init__(self, options: Options, context: Any, controller: Any, task: Any) -> None:
         """`context` is the SDK's `TaskContext`. Call `load` next."""
