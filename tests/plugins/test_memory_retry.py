@@ -29,7 +29,7 @@ def action_of(variables, memory="300Mi", *, pod=False, **spec):
             task.container.env.add(key=name, value=value)
         if memory:
             task.container.resources.requests.add(name=Resources.MEMORY, value=memory)
-    return context(task, task_template=task.SerializeToString(), **spec).action, task
+    return context(task, **spec).action, task
 
 
 def limits(action, task):
