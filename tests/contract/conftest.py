@@ -1,12 +1,16 @@
 """The back ends of the attempt contract. To add one, write a fixture that yields a server, and list it in BACK_ENDS."""
 
 import contextlib
+import json
+import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.storage.s3_server import BUCKET, S3, find_server
 from tests.support.podman import podman_store
 from tests.support.server import Server
+from tests.support.waiting import until
 
 from .programs.texts import SECRET
 
@@ -24,6 +28,16 @@ BACK_ENDS = {
     "Slurm job": ("slurm", False, [SLOW, pytest.mark.slurm]),
     "Reusable Slurm job": ("slurm", True, [SLOW, pytest.mark.slurm]),
 }
+ON_BUCKETS = {
+    # Above, pods have a bucket and all others a folder.
+    "Host on a bucket": ("host_on_bucket", False, [SLOW]),
+    "Reusable worker on a bucket": ("host_on_bucket", True, [SLOW]),
+    "Sandbox on a bucket": ("sandbox_on_bucket", False, [SLOW, pytest.mark.needs("sandboxes")]),
+    "Podman on a bucket": ("podman_on_bucket", False, [pytest.mark.podman]),
+    "Slurm job on a bucket": ("slurm_on_bucket", False, [SLOW, pytest.mark.slurm]),
+    "Reusable Slurm job on a bucket": ("slurm_on_bucket", True, [SLOW, pytest.mark.slurm]),
+}
+NO_METADATA = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_METADATA_ENDPOINT": "http://127.0.0.1:9"}
 
 
 @dataclass
@@ -38,10 +52,34 @@ class BackEnd:
         assert done["phase"] == "SUCCEEDED", done["root"]
         return done["outputs"][0]
 
+    def start(self, program, task):
+        return self.server.start(program, task, CONTRACT_REUSABLE="1" * self.reusable)
+
+    def interrupt(self, run):
+        """End the launch of the run's root action, a task of the environment `shipping`, whose children have ended."""
+        server = self.server
+        if hasattr(server, "api"):
+            selector = "wingbeat.dev/environment%3Dshipping" if self.reusable else f"run%3D{run},action%3Da0"
+            pods = "/api/v1/namespaces/flyte/pods"
+            for pod in json.loads(server.api.request("GET", f"{pods}?labelSelector={selector}"))["items"]:
+                server.api.request("DELETE", f"{pods}/{pod['metadata']['name']}?gracePeriodSeconds=1")
+        elif hasattr(server, "cluster"):
+            server.cluster.shell("scancel --signal=KILL --user=user1")
+        else:
+            server.stop(check=True)
+            server.up()
+
 
 @pytest.fixture(scope="session", params=[pytest.param(name, marks=each[2]) for name, each in BACK_ENDS.items()])
 def back_end(request, starts_processes):
     fixture, reusable, _ = BACK_ENDS[request.param]
+    return BackEnd(request.param, request.getfixturevalue(fixture), reusable)
+
+
+@pytest.fixture(params=[pytest.param(name, marks=each[2]) for name, each in (BACK_ENDS | ON_BUCKETS).items()])
+def with_storage(request, starts_processes):
+    """Each back end, once for each kind of storage."""
+    fixture, reusable, _ = (BACK_ENDS | ON_BUCKETS)[request.param]
     return BackEnd(request.param, request.getfixturevalue(fixture), reusable)
 
 
@@ -79,15 +117,50 @@ def sandbox(tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def podman(tmp_path_factory):
+def podman_variables(tmp_path_factory):
+    """Those of a store that has the tasks' image."""
     from tests.conformance.cluster import image_archive
 
-    server = new_server(tmp_path_factory, "--images", "podman", "--containers", "podman")
     with podman_store() as variables:
-        server.env |= variables
-        server.run("podman", "load", "--quiet", "--input", image_archive(), timeout=300)
-        with running(server):
-            yield server
+        new_server(tmp_path_factory).run("podman", "load", "-q", "--input", image_archive(), timeout=300, **variables)
+        yield variables
+
+
+@pytest.fixture(scope="session")
+def podman(tmp_path_factory, podman_variables):
+    server = new_server(tmp_path_factory, "--images", "podman", "--containers", "podman")
+    server.env |= podman_variables
+    with running(server):
+        yield server
+
+
+@contextlib.contextmanager
+def on_bucket(tmp_path_factory, *options, **variables):
+    server = new_server(tmp_path_factory, "--storage", f"s3://{BUCKET}/contract", *options)
+    s3 = S3(server.home)
+    server.env |= s3.variables | NO_METADATA | variables
+    with contextlib.ExitStack() as stack:
+        stack.callback(s3.stop)
+        s3.start(find_server())
+        yield stack.enter_context(running(server))
+
+
+@pytest.fixture(scope="session")
+def host_on_bucket(tmp_path_factory):
+    with on_bucket(tmp_path_factory) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def sandbox_on_bucket(tmp_path_factory):
+    with on_bucket(tmp_path_factory, "--isolation", "sandbox") as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def podman_on_bucket(tmp_path_factory, podman_variables):
+    with on_bucket(tmp_path_factory, "--images", "podman", "--containers", "podman", **podman_variables) as server:
+        yield server
 
 
 @pytest.fixture(scope="session")
@@ -96,7 +169,7 @@ def apptainer(tmp_path_factory):
 
     server = equip(new_server(tmp_path_factory, "--images", "apptainer"))
     with registry(tmp_path_factory.mktemp("registry")) as images, running(server):
-        server.env["CONTRACT_IMAGE"] = f"{images.address}/flyte:1"
+        server.env["CONTRACT_IMAGE"] = f"{images.address}/frames:1"
         yield server
 
 
@@ -104,16 +177,58 @@ def apptainer(tmp_path_factory):
 def pod(tmp_path_factory):
     from tests.conformance.cluster import serving
 
-    with serving(new_server(tmp_path_factory), tmp_path_factory.mktemp("shared")) as server:
+    server = new_server(tmp_path_factory)
+    server.shared = tmp_path_factory.mktemp("shared")
+    with serving(server, server.shared):
         yield with_secret(server)
 
 
 @pytest.fixture(scope="session")
-def slurm():
+def slurm_cluster():
+    from tests.slurm.cluster import Cluster
+
+    with Cluster() as cluster:
+        yield cluster
+
+
+def login_server(cluster, **more):
     """Every task of the programs requests resources, so parents are jobs too."""
-    from tests.slurm.cluster import Cluster, LoginServer
+    from tests.slurm.cluster import LoginServer
 
     settings = {"slurm_queues": {"cpu": "--partition=main"}, "slurm_default_queue": "cpu", "containers": "sandbox"}
-    programs = Path(__file__).with_name("programs")
-    with Cluster() as cluster, running(LoginServer(cluster, settings, programs)) as server:
+    return LoginServer(cluster, settings | more, Path(__file__).with_name("programs"))
+
+
+@pytest.fixture(scope="session")
+def slurm(slurm_cluster):
+    with running(login_server(slurm_cluster)) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def slurm_on_bucket(slurm_cluster):
+    """MinIO runs on the head node, and ends with it. The server has other ports than that of `slurm`."""
+    cluster, endpoint, key, secret = slurm_cluster, "http://head:9000", "KEYOFTESTS", "secret-of-tests"
+    shutil.copy(find_server(), cluster.software / "minio")
+    cluster.shell(
+        f"mkdir -p /var/tmp/s3/{BUCKET}; MINIO_ROOT_USER={key} MINIO_ROOT_PASSWORD={secret} MINIO_BROWSER=off "
+        "MINIO_UPDATE=off setsid -f /mnt/minio server --quiet --address :9000 /var/tmp/s3 &>/var/tmp/s3.log",
+        "head",
+    )
+    probe = f"from urllib.request import urlopen; print('status', urlopen('{endpoint}/minio/health/cluster').status)"
+    until(
+        lambda: "status 200" in cluster.shell(f'/mnt/venv/bin/python -c "{probe}"', check=False),
+        60,
+        cluster.outside("/var/tmp/s3.log", "head").read_text,
+        interval=0.5,
+    )
+    server = login_server(cluster, storage=f"s3://{BUCKET}/contract", port=18090)
+    cluster.shell(f"mkdir -m 700 {server.shared}")
+    server.variables |= NO_METADATA | {
+        "FLYTE_AWS_ENDPOINT": endpoint,
+        "FLYTE_AWS_ACCESS_KEY_ID": key,
+        "FLYTE_AWS_SECRET_ACCESS_KEY": secret,
+        "AWS_REGION": "us-east-1",
+    }
+    with running(server):
         yield server

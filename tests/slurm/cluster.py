@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+from importlib.metadata import version
 from pathlib import Path
 
 from tests.support.reader import READBACK
@@ -21,6 +22,8 @@ PYTHON = os.environ.get("INSTALL_TEST_PYTHON", "/usr/bin/python3")
 VENV, WHEELS = "/mnt/venv", "/mnt/wheels"
 EXTRAS = ("flyteplugins-slurm==2.12.1", "humanize==4.12.1")
 """The second is what the image under test installs."""
+FRAMES = tuple(f"{name}=={version(name)}" for name in ("pandas", "pyarrow"))
+"""For the programs of the contract suite."""
 LIBRARIES = ("flyteplugins-pytorch==2.12.1", "torch", "transformers", "fastapi", "uvicorn", "websockets")
 MODEL, MODELS = "HuggingFaceTB/SmolLM2-135M-Instruct", "/mnt/models"
 """The second is a cache of the Hugging Face Hub."""
@@ -39,7 +42,7 @@ def prepare():
     packages = cached("slurm", SCRIPT.read_text().partition("unpack() {")[2].partition("\n}")[0])
     with alone_in(packages):
         subprocess.run([SCRIPT, "unpack"], env=os.environ | {"CLUSTER_PACKAGES": str(packages)}, check=True)
-    folder = cached("slurm-software", (ROOT / "requirements.lock").read_text(), *EXTRAS)
+    folder = cached("slurm-software", (ROOT / "requirements.lock").read_text(), *EXTRAS, *FRAMES)
     software = folder / "software"
     with alone_in(folder):
         if not (folder / "complete").exists():
@@ -52,6 +55,8 @@ def prepare():
             with_software(software, f"{VENV}/bin/pip", "wheel", "-q", "-w", WHEELS, "-r", "/mnt/pins", *EXTRAS)
             install = [find_uv_bin(), "pip", "install", "-q", "--python", VENV, "--no-index", "-f", WHEELS]
             with_software(software, *install, "--compile-bytecode", "--link-mode=copy", "-r", "/mnt/pins", EXTRAS[0])
+            frames = [find_uv_bin(), "pip", "install", "-q", "--python", VENV, "-c", "/mnt/pins", *FRAMES]
+            with_software(software, *frames, "--compile-bytecode", "--link-mode=copy")
             (folder / "complete").touch()
     return packages, software
 

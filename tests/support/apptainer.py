@@ -1,6 +1,7 @@
 """Apptainer from conda-forge, and a registry with images that are made here.
 
-`flyte` has Python and the SDK, `shell` a shell, and `entry` an entry point as well. All start in /work.
+`flyte` has Python and the SDK, and `frames` also pandas. `shell` has a shell, and `entry` an entry point as well. All
+start in /work.
 """
 
 import contextlib
@@ -15,6 +16,7 @@ import sys
 import tarfile
 import tempfile
 from dataclasses import dataclass
+from importlib.metadata import version
 from pathlib import Path
 
 from tests.conformance import base_image
@@ -70,6 +72,9 @@ def _make_images(scratch):
     python = base_image.files(scratch, os.environ).read_bytes()
     python, shell, top = (blob("layer.v1.tar", data) for data in (python, small.getvalue(), files.getvalue()))
     image("flyte", [python, top])
+    (scratch / "frames").mkdir()
+    frames = base_image.files(scratch / "frames", os.environ, *(f"{x}=={version(x)}" for x in ("pandas", "pyarrow")))
+    image("frames", [blob("layer.v1.tar", frames.read_bytes()), top])
     image("shell", [shell, top])
     image("entry", [shell, top], Entrypoint=["sh", "-c", 'printf "%s|" entry "$@" > /var/outputs/said', "sh"])
     return images

@@ -1,0 +1,29 @@
+"""On a real node, the replay hooks break no image that can run `a0`."""
+
+import os
+import sys
+
+import pytest
+
+pytestmark = [pytest.mark.node, pytest.mark.timeout(900)]
+
+
+@pytest.mark.parametrize("layout", ["linked", "wrapper", "no python3"])
+def test_a_task_runs_with_the_hooks_or_with_a_warning(pod, layout, starts_processes):
+    (folder := pod.shared / layout.replace(" ", "-")).mkdir()
+    program = folder / "a0"
+    if layout == "wrapper":
+        program.write_text('#!/bin/sh\nexec /opt/venv/bin/a0 "$@"\n')
+        program.chmod(0o755)
+    else:
+        program.symlink_to("/opt/venv/bin/a0")
+    if layout != "no python3":
+        (folder / "python3").symlink_to(os.path.realpath(sys.executable))  # The image has it there, without the SDK.
+
+    done = pod.go("layouts", "main", timeout=400, CONTRACT_PATH=f"{folder}:/usr/bin")
+
+    started = "/opt/venv/bin/a0" if layout == "wrapper" else str(program)
+    expected = {"hooks": str(layout == "linked"), "process": "1", "prefix": "/opt/venv", "program": started}
+    assert (done["outputs"], done["root"]["attempts"]) == ([expected], 1), done["root"]
+    events, log = "\n".join(done["root"]["each"][0]["reasons"]), pod.logs(done["run"])
+    assert ["runs without replay" in text for text in (log, events)] == [layout == "wrapper", layout == "no python3"]
