@@ -17,12 +17,18 @@ EXACT = {
     "within_a_fan_out": 62,
     "trace_error": 4,
     "pickles": 4,
+    "local_definitions": 7,
+    "generators": 3,
+    "own_work_after_results": 4,
+    "retried": 5,
     "loses_its_journal": 3,
     "deadline": 3,
 }
 REPORTED = {
     "omits_beside_a_thread": (3, "it did not repeat call 1 to task steps.token"),
     "checkpointed": (5, "it has resumed from its checkpoint"),
+    "other_variables": (2, "call 1 to task strict.unchecked_child now has other env_vars"),
+    "changes_a_file": (2, "call 1 to trace tune had changed the local file settings.txt"),
     "over_a_set": (4, "it started its calls to task steps.token in another order"),
 }
 REFUSED = {

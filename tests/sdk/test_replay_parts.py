@@ -124,9 +124,10 @@ def test_new_files_are_found_once_however_soon_they_follow_a_scan(tmp_path):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
         (tmp_path / name).with_name(".hidden").touch()
-        assert (folder.new_files(), folder.new_files()) == ([name], [])
+        assert (folder.changes(), folder.changes()) == (([name], []), ([], []))
     shutil.rmtree(tmp_path / "old")
-    assert folder.new_files() == []
+    (tmp_path / "a").write_text("more")
+    assert folder.changes() == ([], ["a"])
 
 
 def test_a_trace_leaves_the_files_that_it_has_not_stored(tmp_path):

@@ -3,7 +3,9 @@
 import asyncio
 import collections
 import concurrent.futures
+import contextlib
 import contextvars
+import enum
 import gzip
 import os
 import pathlib
@@ -19,6 +21,7 @@ from typing import Any
 import flyte
 import flyte.durable
 import flyte.io
+import pydantic
 
 SMALL = flyte.Resources(cpu="10m")
 POLICY = flyte.ReusePolicy(replicas=1, concurrency=50, idle_ttl=300)
@@ -199,6 +202,143 @@ async def pickles(folder: str) -> bool:
     model = Model(set(names[::-1] if is_relaunch(folder) else names), await stored(b"weights"))
     value = await large()
     return crash_once(folder, [await token_for(model), await token_for([value, "x"]), value])
+
+
+class Tagged(pydantic.BaseModel):
+    tags: set[int]
+
+
+@steps.task
+async def token_of_tags(tagged: Tagged) -> str:
+    return uuid.uuid4().hex
+
+
+@strict.task
+async def local_definitions(folder: str) -> bool:
+    class Verdict(enum.Enum):
+        OK = 1
+
+    class BusyError(Exception):
+        pass
+
+    @flyte.trace
+    async def judge(fails: bool):
+        if fails:
+            raise BusyError
+        return Verdict.OK
+
+    seen = [await judge(False) is Verdict.OK]
+    with contextlib.suppress(BusyError):
+        await judge(True)
+    tags = {8, 0, 16} if is_relaunch(folder) else {16, 0, 8}
+    seen += [await token_for(each) for each in (lambda v: v + 1, collections.defaultdict(lambda: 0), Verdict.OK)]
+    return crash_once(folder, [*seen, await token_of_tags(Tagged(tags=tags))])
+
+
+@flyte.trace
+async def stream(length: int):
+    message = {"text": ""}
+    for _ in range(length):
+        message["text"] += uuid.uuid4().hex
+        yield message
+    raise ConnectionError(message["text"])
+
+
+@flyte.trace
+def sync_stream():
+    while True:
+        yield uuid.uuid4().hex
+
+
+@strict.task
+async def generators(folder: str) -> bool:
+    seen = []
+    try:
+        async for message in stream(3):
+            seen += [message["text"]]
+    except ConnectionError as error:
+        seen.append(str(error))
+    async with contextlib.aclosing(stream(9)) as messages:
+        seen.append((await anext(messages))["text"])
+    with contextlib.closing(sync_stream()) as items:
+        seen += [next(items), next(items)]
+    return crash_once(folder, [*seen, await token_for(seen)])
+
+
+@strict.task
+async def own_work_after_results(folder: str) -> bool:
+    """The second result arrives only after the first one's work, which takes longer."""
+    seen, worked = [], asyncio.Event()
+
+    async def one(n):
+        await token_when(f"{folder}/{n}")
+        await asyncio.to_thread(time.sleep, 0.5 - n / 2)
+        seen.append(n)
+        worked.set()
+
+    pathlib.Path(folder, "0").touch()
+    both = asyncio.gather(one(0), one(1))
+    await worked.wait()
+    pathlib.Path(folder, "1").touch()
+    await both
+    return crash_once(folder, [seen, await token()])
+
+
+@steps.task
+async def token_when(path: str) -> str:
+    while not pathlib.Path(path).exists():
+        await asyncio.sleep(0.05)
+    return uuid.uuid4().hex
+
+
+@steps.task
+async def write_shard(target: flyte.io.Dir, n: int) -> None:
+    async with flyte.io.File(path=f"{target.path}/{n}").open("wb") as file:
+        await file.write(b"rows")
+
+
+@flyte.trace
+async def charge(folder: str) -> str:
+    if not (tried := pathlib.Path(folder, "tried")).exists():
+        tried.touch()
+        raise ConnectionError
+    return uuid.uuid4().hex
+
+
+@strict.task(retries=1)
+async def retried(folder: str) -> bool:
+    """Its retry neither charges again nor loses the first shard."""
+    target, receipt = flyte.io.Dir.new_remote("shards"), None
+    while receipt is None:
+        with contextlib.suppress(ConnectionError):
+            receipt = await charge(folder)
+    await write_shard(target, 0)
+    if flyte.ctx().attempt_number == 0:
+        pathlib.Path(folder, "killed").write_text(repr([receipt, 2]))
+        raise ConnectionError
+    await write_shard(target, 1)
+    return crash_once(folder, [receipt, len(await target.list_files())])
+
+
+@strict.task
+async def other_variables(folder: str) -> bool:
+    return crash_once(folder, await unchecked_child.override(env_vars={"MODEL": uuid.uuid4().hex})())
+
+
+@strict.task
+async def unchecked_child() -> str:
+    return os.environ["MODEL"]
+
+
+@flyte.trace
+async def tune() -> None:
+    pathlib.Path("settings.txt").write_text("tuned")
+
+
+@strict.task
+async def changes_a_file(folder: str) -> bool:
+    pathlib.Path("settings.txt").write_text("the default")
+    return crash_once(folder, await tune())
 
 
 @env.task

@@ -14,6 +14,7 @@ import hashlib
 import os
 import sys
 import time
+import weakref
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -28,13 +29,15 @@ class Branch:
     Its path depends only on its parent's path, its coroutine function, and how many of those that parent has started.
     """
 
-    __slots__ = ("_counts", "active_at", "called", "launch", "loop", "path", "task")
+    __slots__ = ("__weakref__", "_counts", "_parent", "active_at", "called", "launch", "loop", "path", "task")
 
-    def __init__(self, launch: Any, path: str, loop: asyncio.AbstractEventLoop, active_at: float) -> None:
+    def __init__(self, launch: Any, path: str, loop: asyncio.AbstractEventLoop, parent: Branch | None = None) -> None:
         self.launch, self.path, self.loop = launch, path, loop
-        self.task = 0
-        """The `id` of its asyncio task. A reference would keep the task's result alive."""
-        self.active_at = active_at
+        self.task: Callable[[], Any] = object
+        """A weak reference to its asyncio task, whose result it must not keep alive."""
+        self._parent = None if parent is None else weakref.ref(parent)
+        """None for the root, and once `notify_end` has passed."""
+        self.active_at: float = time.monotonic() if parent is None else parent.active_at
         """When it last received a result."""
         self.called = False
         self._counts: dict[str, int] = {}
@@ -47,11 +50,27 @@ class Branch:
 
     def is_running(self) -> bool:
         """Whether the caller is its asyncio task."""
-        return asyncio._get_running_loop() is self.loop and id(asyncio.current_task()) == self.task
+        return asyncio._get_running_loop() is self.loop and self._is_current()
 
     def is_blocked(self) -> bool:
         """Whether its asyncio task is in a blocking call, such as a synchronous trace. For any thread."""
-        return id(asyncio.current_task(self.loop)) == self.task and is_blocked(self.loop)
+        return self._is_current() and is_blocked(self.loop)
+
+    def notify_end(self, callback: Callable[[Branch], None]) -> None:
+        """Of this branch and those above it, except the root; at most once for each. For any thread."""
+        if self._parent is None:
+            return
+        parent, self._parent = self._parent(), None
+        if isinstance(task := self.task(), asyncio.Future):
+            add = functools.partial(task.add_done_callback, lambda _: callback(self))
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                add() if asyncio._get_running_loop() is self.loop else self.loop.call_soon_threadsafe(add)
+        if parent is not None:
+            parent.notify_end(callback)
+
+    def _is_current(self) -> bool:
+        task = asyncio.current_task(self.loop)
+        return task is not None and task is self.task()
 
 
 def is_blocked(loop: asyncio.AbstractEventLoop) -> bool:
@@ -62,8 +81,8 @@ def is_blocked(loop: asyncio.AbstractEventLoop) -> bool:
 
 def start(launch: Any) -> None:
     """Make the running asyncio task the root branch."""
-    root = Branch(launch, "", asyncio.get_running_loop(), time.monotonic())
-    root.task = id(asyncio.current_task())
+    root = Branch(launch, "", asyncio.get_running_loop())
+    root.task = weakref.ref(asyncio.current_task() or root)
     _current.set(root)
 
 
@@ -123,7 +142,7 @@ def _create_task(original: Callable[..., Any]) -> Callable[..., Any]:
             return original(loop, coro, **options)
         function = getattr(coro, "__qualname__", "")
         family, number = _family(parent.path, function), parent.count(function)
-        branch = Branch(parent.launch, f"{family:x}#{number}", loop, parent.active_at)
+        branch = Branch(parent.launch, f"{family:x}#{number}", loop, parent)
         if context is not None:
             context.run(_current.set, branch)
         token = _current.set(branch)
@@ -135,7 +154,7 @@ def _create_task(original: Callable[..., Any]) -> Callable[..., Any]:
                 task = original(loop, coro, **options)
         finally:
             _current.reset(token)
-        branch.task = id(task)
+        branch.task = weakref.ref(task)
         return task
 
     return functools.update_wrapper(create_task, original)

@@ -7,17 +7,17 @@ name of a temporary file or folder), its working folder, and the stack frames in
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
-import io
 import itertools
-import pickle
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from importlib import import_module
 from typing import Any, NamedTuple
 
 from ..secret_values import MASK
 from .journal import PARALLEL_READS, files_in, is_local, read
+from .pickles import content_digest
 
 SHOWN = 120
 """Characters of a value in a message."""
@@ -40,10 +40,32 @@ class Summary(str):
         return str(self)
 
 
-def decode(serialized: bytes) -> dict[str, Any]:
-    """Serialized `Inputs` as plain Python values, by name."""
+class Decoded(dict[str, Any]):
+    """The inputs of a call as plain Python values, by name."""
+
+    arguments: Any = ()
+    """The task's own objects, for a call of this launch."""
+
+    def sets(self) -> set[frozenset[Any]]:
+        """Those in its dataclasses and models, which the SDK serializes as lists in any order."""
+        found, seen, pending = set(), set(), [self.arguments]
+        for value in pending:
+            if type(value) in (set, frozenset):
+                found.add(frozenset(getattr(each, "value", each) for each in value))
+            elif id(value) not in seen:
+                seen.add(id(value))
+                is_model = hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__")
+                inner = getattr(value, "__dict__", ()) if is_model else value
+                pending += inner.values() if isinstance(inner, dict) else inner if type(inner) in (list, tuple) else ()
+        return found
+
+
+def decode(serialized: bytes, arguments: Any = ()) -> Decoded:
+    """Of serialized `Inputs`."""
     inputs = import_module("flyteidl2.task.common_pb2").Inputs.FromString(serialized)
-    return {each.name: _plain(each.value) for each in inputs.literals}
+    values = Decoded({each.name: _plain(each.value) for each in inputs.literals})
+    values.arguments = arguments
+    return values
 
 
 def _plain(literal: Any) -> Any:
@@ -96,7 +118,9 @@ class Comparison:
         texts = (each for each in _leaves(inputs) if isinstance(each, (str, Pickled)))
         return any(isinstance(each, Pickled) or self._stored.search(each) for each in texts)
 
-    async def view(self, inputs: dict[str, Any], cwd: str, *, unpickle: bool = False) -> dict[str, Any]:
+    async def view(
+        self, inputs: dict[str, Any], cwd: str, *, unpickle: bool = False, sets: Container[Any] = ()
+    ) -> dict[str, Any]:
         """`cwd` is the working folder to disregard. `unpickle` also disregards how a value was pickled."""
         pickles: dict[Pickled, bytes] = {}
         temporary: set[str] = set()
@@ -125,6 +149,9 @@ class Comparison:
                 return Summary(f"<pickled value {digest}>")
             if isinstance(value, dict):
                 return dict(sorted(((normal(key), normal(each)) for key, each in value.items()), key=repr))
+            with contextlib.suppress(TypeError):  # Its items are not hashable.
+                if sets and type(value) is tuple and frozenset(value) in sets:
+                    value = sorted(value, key=repr)
             if isinstance(value, (list, tuple)):
                 return tuple(map(normal, value))
             return text(value) if isinstance(value, str) else value
@@ -167,23 +194,9 @@ async def _content_digest(uri: str) -> str:
 
 
 def _value_digest(data: bytes, text: Callable[[str], str]) -> str:
-    """A pickle's bytes also depend on which equal objects are shared, and on the order of sets."""
-
-    def dump(value: Any) -> str:
-        class Pickler(import_module("cloudpickle").Pickler):  # type: ignore[misc]
-            def persistent_id(self, value: Any) -> Any:
-                if type(value) in (set, frozenset):
-                    return ",".join(sorted(map(dump, value))).encode()
-                return text(value).encode(errors="replace") if type(value) is str else None
-
-        pickler = Pickler(file := io.BytesIO())
-        pickler.fast = True
-        pickler.dump(value)
-        return _digest(file.getvalue())
-
     try:
-        return dump(pickle.loads(data))
-    except Exception:  # such as for a value that contains itself
+        return _digest(content_digest(data, text))
+    except Exception:  # Unpickling runs the code of its classes.
         return _digest(data)
 
 

@@ -64,6 +64,7 @@ class Differences:
         if not self.strict:
             return self._report(what, f" The task goes on, and may repeat work. {advice or self.advice}")
         self.error = self._message(what, f" Nothing was started twice. {advice or self.advice}")
+        self._send_later(self.error)
         return self.on_error()
 
     def warn(self, what: str) -> None:
@@ -81,6 +82,9 @@ class Differences:
 
     def _report(self, what: str, advice: str) -> None:
         self._context.copy().run(say, message := self._message(what, advice))
+        self._send_later(message)
+
+    def _send_later(self, message: str) -> None:
         if self._events:
             state = json.dumps({DIFFERENCE_KEY: {"attempt": self._attempt, "message": message}})
             self._sending.append(in_background(self._send(state)))

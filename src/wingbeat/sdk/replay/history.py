@@ -4,7 +4,7 @@ The journal is a list of JSON objects, whose kinds are a stored format:
 
     launch    a launch begins: its attempt, its folders, and how many entries it has read
     call      the task made a call; the other fields are those of `Record`
-    end       the task received a call's result, or a timer fired
+    end       the task received a call's result, a timer fired, or an asyncio task ended after I/O of its own
     timer     a timer was pending while a call was open
     note      a value that a relaunch needs, by name: a trace's result, a run, a task's version, a stored path
     drop      calls and ends that a relaunch did not repeat, and that later ones do not expect
@@ -22,7 +22,7 @@ Entry = dict[str, Any]
 Event = tuple[str, str]
 """CALL or END, and the name of a call or timer."""
 CALL, END = "call", "end"
-TIMER_PREFIX, QUESTION_PREFIX = "timer/", "new/"
+TIMER_PREFIX, BRANCH_PREFIX, QUESTION_PREFIX = "timer/", "branch/", "new/"
 
 
 @dataclasses.dataclass(eq=False)
@@ -45,6 +45,8 @@ class Record:
     """How long its branch had worked before it."""
     inputs: str = ""
     """The URI of the inputs of a run."""
+    options: str = ""
+    """A digest of a child's `env_vars`, or of the values that a trace captures."""
     # Not in the journal's entry:
     number: int = 0
     cwd: str = ""
@@ -69,6 +71,8 @@ class History:
         """These and the timers also have the `attempt` and the `raw_data` of the launch that wrote them."""
         self.events: dict[Event, None] = {}
         """What a replay must repeat, in order."""
+        self.seconds: dict[str, float] = {}
+        """For each call, timer and end of a branch: how long the task had worked before it."""
         self.attempt = 0
         """The attempt that the events stand for."""
         self.children: dict[str, float | None] = {}
@@ -85,6 +89,8 @@ class History:
         for entry in entries:
             fields = dict(entry)
             kind = fields.pop("kind")
+            if "seconds" in fields:
+                self.seconds[fields["name"]] = fields["seconds"]
             if kind == "launch":
                 launch, self.attempt = fields, self.attempt or fields["attempt"]
             elif kind == "replayed":
@@ -103,12 +109,18 @@ class History:
 
     def _index(self) -> None:
         number = 0
+        failed: dict[tuple[str, ...], list[Entry]] = defaultdict(list)
         for place, (kind, name) in enumerate(self.events):
             if (record := self.records.get(name)) is None:
                 continue
+            key, note = (record.branch, record.label, record.target, record.digest), self.notes.get(name, {})
             if kind == END:
                 record.rank = place
+                failed[key] += [note] * bool(note.get("failed"))
                 continue
+            # The task has tried a failed trace again by itself, with success. A retry need not.
+            for each in failed.pop(key, ()) if note.get("returned") else ():
+                each["failed"] = False
             record.number = number = number + 1
             self._by_branch[record.branch].append(record)
             self._by_position[record.label, record.target, record.branch, record.index] = record

@@ -20,11 +20,13 @@ from typing import Any
 
 from ..needs import replace, resolve, unmet
 from ..secret_values import read_secrets
+from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover, start
 from .branches import install as install_branches
 from .comparison import decode
 from .contract import LAUNCH_VARIABLE
 from .differences import action_id
+from .generators import is_generator
 from .history import QUESTION_PREFIX
 from .idleness import adopt_orphans
 from .journal import say
@@ -37,7 +39,7 @@ from .paths import install as install_paths
 from .runs import create_run, fetch_task, wait_for_run
 from .suspension import Waiting
 from .timers import install as install_timers
-from .traces import Traces, is_generator
+from .traces import Traces
 
 REPLAY_ERROR = "ReplayMismatch"
 TRACE_SYNC_SECONDS = 60.0
@@ -147,8 +149,13 @@ async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any
     if (branch := current()) is None:
         return await original(controller, *args, **kwargs)
     task = args[1] if isinstance(args[0], int) else args[0]  # Older SDKs pass a sequence number first.
-    async with branch.launch.enter(branch, f"task {task.name}"):
+    async with branch.launch.enter(branch, f"task {task.name}", "", _variables_of(task)) as call:
+        call.arguments = args, kwargs
         return await original(controller, *args, **kwargs)
+
+
+def _variables_of(task: Any) -> list[Any]:
+    return sorted(variables.items()) if isinstance(variables := getattr(task, "env_vars", None), dict) else []
 
 
 async def upload_inputs(original: Any, serialized_inputs: bytes, inputs_uri: str, max_bytes: int) -> Any:
@@ -158,7 +165,7 @@ async def upload_inputs(original: Any, serialized_inputs: bytes, inputs_uri: str
         return await original(serialized_inputs, inputs_uri, max_bytes)
 
     async def inputs() -> dict[str, Any]:
-        return decode(serialized_inputs)
+        return decode(serialized_inputs, call.arguments)
 
     launch, (base, name, file) = call.launch, inputs_uri.rsplit("/", 2)
     await launch.paths.passing(serialized_inputs)
@@ -190,8 +197,10 @@ async def begin_trace(original: Any, controller: Any, interface: Any, function: 
     refuse_leftover()
     if (branch := current()) is None:
         return await original(controller, interface, function, *a, **k)
+    function = original_of(function)
     target = f"{function.__module__}.{function.__qualname__}"
-    call = branch.launch.enter(branch, f"trace {function.__name__}", target)
+    call = branch.launch.enter(branch, f"trace {function.__name__}", target, _captured_by(function))
+    call.arguments = a, k
     # The task may act on a generator's first items before it ends.
     call.may_hold, call.typed = not is_generator(function), interface.has_outputs()
     try:
@@ -201,6 +210,15 @@ async def begin_trace(original: Any, controller: Any, interface: Any, function: 
     except BaseException:
         branch.launch.cancel(call)
         raise
+
+
+def _captured_by(function: Any) -> list[Any]:
+    """The plain values that it uses from an outer function."""
+    values = []
+    for cell in getattr(function, "__closure__", None) or ():
+        with contextlib.suppress(ValueError):  # The variable has no value yet.
+            values += [cell.cell_contents] * (type(cell.cell_contents) in (str, int, float, bool))
+    return values
 
 
 async def find_trace(original: Any, controller: Any, action_id: Any, *args: Any, **kwargs: Any) -> Any:
@@ -219,7 +237,8 @@ async def find_trace(original: Any, controller: Any, action_id: Any, *args: Any,
 
 
 async def end_trace(original: Any, controller: Any, info: Any) -> Any:
-    if (launch := current_launch()) is not None and launch.traces.was_skipped(info):
+    if (launch := current_launch()) is not None and info.action.name in launch.traces.skipped:
+        launch.traces.skipped.remove(info.action.name)
         return None
     if launch is None or (call := launch.traces.running.get(info.action.name)) is None:
         return await original(controller, info)
@@ -228,7 +247,7 @@ async def end_trace(original: Any, controller: Any, info: Any) -> Any:
             return await launch.traces.end(call, info, lambda: original(controller, info))
     finally:
         launch.cancel(call)
-        del launch.traces.running[call.name]
+        launch.traces.running.pop(call.name, None)
 
 
 # -- conditions and sleeps ---------------------------------------------------------------------------------------------

@@ -11,14 +11,14 @@ import os
 import time
 import weakref
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from .branches import Branch, hidden
 from .differences import Differences, action_id
-from .history import CALL, END, QUESTION_PREFIX, Entry, History, Record, from_release_0_3
+from .history import BRANCH_PREFIX, CALL, END, QUESTION_PREFIX, Entry, History, Record, from_release_0_3
 from .journal import Journal, read, say
 from .matching import Inputs, Matcher, client
 from .sequencer import Sequencer, Wait
@@ -27,7 +27,7 @@ from .timers import Timers
 PAGE = 200
 LIST_DELAYS = (0.5, 2, 5)
 """Seconds before each further try to list the children."""
-_JOURNALED = ("name", "label", "target", "digest", "branch", "index", "first", "seconds", "inputs")
+_JOURNALED = ("name", "label", "target", "digest", "branch", "index", "first", "seconds", "inputs", "options")
 
 
 class Options(NamedTuple):
@@ -65,6 +65,7 @@ class Call:
         self.may_hold = True
         self.ended: float | None = None
         """The time of its end, if that is not when its result arrives."""
+        self.arguments: Any = ()
         self.typed = False
         self.outcome: Any = None
         """Of a trace: whether the SDK stores its result, and what an earlier launch has recorded."""
@@ -200,8 +201,9 @@ class Launch:
             self._counts[key] += 1
             return f"{key}#{self._counts[key]}"
 
-    def enter(self, branch: Branch, label: str, target: str = "") -> Call:
-        """Before the call's first `await`, so that its position does not depend on how long its inputs take."""
+    def enter(self, branch: Branch, label: str, target: str = "", options: Sequence[Any] = ()) -> Call:
+        """Before the call's first `await`, so that its position does not depend on how long its inputs take.
+        `options` can change its result, but do not make it another call."""
         self._check_failed()
         group = import_module("flyte._context").internal_ctx().data.task_context.group_data
         target = f"{target}/{group.name}" if group else target
@@ -209,8 +211,17 @@ class Launch:
         index, seconds = branch.count(f"{label}/{target}"), round(now - branch.active_at, 1)
         call = Call(self, branch, Record("", label, target, branch=branch.path, index=index, seconds=seconds))
         call.record.first, branch.called = call.own and not branch.called, True
+        call.record.options = digest_of(self.differences.mask(repr(options)).encode()) if options else ""
+        branch.notify_end(self._branch_ended)
         call.set_busy(True)
         return call
+
+    def _branch_ended(self, branch: Branch) -> None:
+        self.sequencer.milestone(BRANCH_PREFIX + branch.path, round(time.monotonic() - branch.active_at, 1))
+
+    def is_retried(self, note: Entry) -> bool:
+        """Whether it is a trace that has failed in an earlier attempt, and gets another chance."""
+        return bool(note.get("failed")) and note["attempt"] != self.options.attempt
 
     async def identify(
         self,
@@ -232,6 +243,9 @@ class Launch:
             expected = sequencer.repeat(record.name)
             if earlier is not None and expected:
                 self._check_order(call, earlier)
+            if earlier is not None and earlier.digest and earlier.options != record.options:
+                what = "captures other values" if record.label.startswith("trace ") else "has other env_vars"
+                self.differences.warn(f"{earlier.title} now {what}, but gets the earlier result")
             if not name.startswith(QUESTION_PREFIX):
                 call.wait = Wait(record.name, call.branch, asyncio.get_running_loop())
                 sequencer.begin(call.wait, self._rank(call, ended))
@@ -279,9 +293,10 @@ class Launch:
         return name
 
     def went_on_after(self, record: Record) -> bool:
-        """Whether the earlier launch made a call after this one had ended."""
-        later = list(self.history.events)[int(record.rank) :] if record.rank is not None else []
-        return any(kind == CALL for kind, _ in later)
+        """Whether the earlier launch made a call after this one had ended or, without an end, had begun."""
+        if record.rank is None:
+            return record.number > 0 and any(each.number > record.number for each in self.history.records.values())
+        return any(kind == CALL for kind, _ in list(self.history.events)[int(record.rank) :])
 
     def omission(self) -> str:
         """The first thing that the replay has not repeated; empty if there is none."""
@@ -317,7 +332,7 @@ class Launch:
     def _rank(self, call: Call, ended: float | None) -> float | None:
         if call.record.label.startswith("trace "):  # It may run again, and must not delay other results then.
             note = self.history.notes.get(call.name, {})
-            if not note.get("pickle") or (note.get("failed") and note["attempt"] != self.options.attempt):
+            if not note.get("pickle") or note.get("partial") or self.is_retried(note):
                 return None
             ended = note["at"]
         rank = call.earlier.rank if call.earlier else None

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from importlib import import_module
 from typing import Any
 
-from .comparison import Comparison, decode, describe, view_digest
+from .comparison import Comparison, Decoded, decode, describe, view_digest
 from .differences import action_id
 from .history import QUESTION_PREFIX, History, Record
 from .journal import in_background, read
@@ -93,7 +93,8 @@ class Matcher:
         unread = record.rank is None and any(str(each).startswith(self._cwd) for each in new.values())
         folders = ("", "") if unread or not record.cwd else (record.cwd, self._cwd)
         pairs = zip((old, new), folders, strict=True)
-        return [await self.comparison.view(values, cwd, unpickle=unpickle) for values, cwd in pairs]
+        sets = new.sets() if isinstance(new, Decoded) else set()
+        return [await self.comparison.view(values, cwd, unpickle=unpickle, sets=sets) for values, cwd in pairs]
 
     async def _search(self, call: Record, values: Values) -> Record | None:
         """Among all earlier calls with its label, whose inputs are read once."""

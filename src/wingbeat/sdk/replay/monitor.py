@@ -6,7 +6,7 @@ import contextvars
 import threading
 import time
 
-from .history import END, TIMER_PREFIX
+from .history import BRANCH_PREFIX, END, TIMER_PREFIX
 from .launch import Launch
 from .suspension import CONFIRMATIONS, QUICK_POLL, Suspension, Waiting
 from .timers import FIRST_SLEEP
@@ -78,19 +78,21 @@ class Monitor:
                     return
                 if name.startswith(TIMER_PREFIX):
                     launch.timers.skip(name)
-                    return
-                launch.differences.mismatch(launch.omission())
-                if not launch.differences.error:
-                    sequencer.stop_replay()
+                elif name.startswith(BRANCH_PREFIX):
+                    sequencer.drop([(kind, name)])
+                else:
+                    launch.differences.mismatch(launch.omission())
+                    if not launch.differences.error:
+                        sequencer.stop_replay()
 
     def _patience(self, name: str) -> float:
-        launch, history = self._launch, self._launch.history
-        if name.startswith(TIMER_PREFIX):
-            return FIRST_SLEEP + 1 + 2 * float(history.timers.get(name, {}).get("seconds", 0))
+        launch, twice = self._launch, 2 * self._launch.history.seconds.get(name, 0.0)
+        if name.startswith((TIMER_PREFIX, BRANCH_PREFIX)):
+            return FIRST_SLEEP + 1 + twice
         least, most = PATIENCE[launch.differences.strict]
         if name in launch.suspicions:
             least, most = (0, 0) if launch.suspicions[name][1] else SUSPECTED_SECONDS
-        return min(least + 2 * getattr(history.records.get(name), "seconds", 0.0), most)
+        return min(least + twice, most)
 
     def _is_idle(self) -> bool:
         """Never in a reusable worker, where the work may be another action's."""

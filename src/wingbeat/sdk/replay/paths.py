@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import os
 import re
+import stat
 import sys
 import uuid
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from ..needs import replace
@@ -33,8 +37,9 @@ class Paths:
         if not (roots := launch.matcher.comparison.stored_paths(path)):
             return path
         note = launch.history.notes.get(name)
-        # The files of an earlier attempt are read-only.
-        if note and (note["attempt"], note["raw_data"]) == (launch.options.attempt, launch.raw_data):
+        if note and note["raw_data"] == launch.raw_data:
+            if note["attempt"] != launch.options.attempt and is_local(path):
+                _reopen(Path(note["path"]))
             return path.replace(roots[0], note["path"])
         self._unchecked[roots[0]] = name
         return path
@@ -43,6 +48,13 @@ class Paths:
         for root in self._launch.matcher.comparison.stored_paths(inputs) if self._unchecked else ():
             if (name := self._unchecked.pop(root, None)) and not await files_in(root):
                 self._launch.journal.append("note", name=name, path=root)
+
+
+def _reopen(root: Path) -> None:
+    """The server has made the folders of the earlier attempt read-only."""
+    for folder in (root.parent, *(Path(name) for name, _, _ in os.walk(root))):
+        with contextlib.suppress(OSError):
+            folder.chmod(folder.stat().st_mode | stat.S_IWUSR)
 
 
 def _get_random_remote_path(original: Callable[..., str]) -> Callable[..., str]:

@@ -80,6 +80,15 @@ class Sequencer:
             self.missing.pop((CALL, name), None)
             return expected
 
+    def milestone(self, name: str, seconds: float) -> None:
+        """Something has happened that later results must wait for in a replay, unless the last result led to it."""
+        with self.lock:
+            if (END, name) in self.missing:
+                del self.missing[END, name]
+                self._changed()
+            elif self.open and not (self.replaying or self._settling):
+                self._journal.append(END, name=name, seconds=seconds)
+
     def begin(self, wait: Wait, rank: float | None = None) -> None:
         """A rank says that the call has ended, so that its result is about to be `ready`."""
         with self.lock:

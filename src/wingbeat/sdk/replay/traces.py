@@ -5,24 +5,25 @@ The SDK's own record loses the order of dicts, the type of errors and more, and 
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import contextlib
-import copyreg
 import dataclasses
 import functools
-import gc
 import inspect
-import pickle
+import io
 import tempfile
-import threading
 import time
-import types
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable
 from importlib import import_module
-from typing import IO, Any
+from typing import Any
 
+from .bodies import can_replace, replace_body
+from .generators import Stream, is_generator
+from .history import Entry
 from .launch import Call, Launch
 from .local_files import WorkingFolder, left_by
+from .pickles import Unpickler, dump, dumps
 
 INLINE = 2**15
 """Bytes of a pickle that fit into the journal. A larger one is a file beside it."""
@@ -34,7 +35,10 @@ FILES_ADVICE = "Return the files from the trace as a flyte.io.File or Dir, and d
 @dataclasses.dataclass
 class Outcome:
     value: Any = None
+    """Of a generator: its items."""
     error: Exception | None = None
+    complete: bool = True
+    """False for a generator that the task had left early."""
 
 
 class Traces:
@@ -43,29 +47,32 @@ class Traces:
     def __init__(self, launch: Launch) -> None:
         self._launch = launch
         self.running: dict[str, Call] = {}
-        self._skipped: dict[str, Any] = {}
-        """For each trace whose body the SDK is about to run and must not, its function."""
-        self._generators: set[str] = set()
+        self.skipped: set[str] = set()
+        """Those that the SDK is about to record, although their bodies have not run."""
+        self._streams: dict[str, Stream] = {}
         self._folder: WorkingFolder | None = None
 
     async def recorded(self, call: Call, has_outputs: bool) -> Outcome | None:
         """None leaves it to the SDK to use its own record, or to run the trace."""
-        launch = self._launch
-        note = launch.history.notes.get(call.name, {}) if call.earlier else {}
-        # A retry runs what has failed again. After a restore at another path, only the SDK's record has the new paths.
-        if not note.get("pickle") or (note["failed"] and note["attempt"] != launch.options.attempt):
+        launch, note = self._launch, self._note(call)
+        if not note.get("pickle") or launch.is_retried(note):
             return None
-        if note["raw_data"] != launch.raw_data and has_outputs and not note["failed"]:
+        # After a restore at another path, only the SDK's record has the new paths.
+        if note["raw_data"] != launch.raw_data and has_outputs and note.get("returned"):
             return None
         try:
-            if note["size"] <= INLINE:
-                return Outcome(*pickle.loads(base64.b64decode(note["pickle"])))
-            with tempfile.TemporaryFile() as file:
-                await launch.journal.get(note["pickle"], file)
-                file.seek(0)
-                return Outcome(*pickle.load(file))
+            if not note.get("file"):
+                outcome = Outcome(*_load(base64.b64decode(note["pickle"])))
+            else:
+                with tempfile.TemporaryFile() as file:
+                    await launch.journal.get(note["pickle"], file)
+                    file.seek(0)
+                    outcome = Outcome(*Unpickler(file).load())
+            if note.get("items"):
+                outcome.value, outcome.complete = list(map(_load, outcome.value)), not note.get("partial")
         except Exception:  # Unpickling runs the code of its classes.
             return None
+        return outcome
 
     async def begin(self, call: Call, function: Any, info: Any, found: bool) -> bool:
         """`info` and `found` are from the SDK's lookup. Returns whether it is to use `info` as a recorded trace."""
@@ -74,185 +81,145 @@ class Traces:
         info.inputs_path = f"{launch.context.run_base_dir}/{call.name}/inputs.pb"
         if outcome is None and found and (info.output is not None or info.error):
             outcome = Outcome(info.output, info.error)
-        # The SDK runs the body after a recorded None, and after the recorded items of an async generator.
-        runs_anyway = outcome and not outcome.error and (outcome.value is None or inspect.isasyncgenfunction(function))
-        if outcome is None or (runs_anyway and _body_of(function) is None):
-            self._run(call, function)
+        needs_body = is_generator(function) or (outcome is not None and outcome.value is None and not outcome.error)
+        replaces = needs_body and can_replace(function)
+        if outcome is None or needs_body != replaces:
+            outcome = None
+            self._run(call)
+        else:
+            self._check_files(call)
+        if replaces and is_generator(function):
+            info.output = info.error = None
+            self._stream(call, function, info, outcome)
+        if outcome is None or is_generator(function):
             return False
         info.output, info.error = outcome.value, outcome.error
-        if call.outcome and launch.listed and call.name not in launch.history.children:
-            info.start_time = info.end_time = launch.history.notes[call.name]["at"]
-            with contextlib.suppress(Exception):  # The launch ended before the server had the record.
+        if self._lacks_record(call):
+            info.start_time = info.end_time = self._note(call)["at"]
+            with contextlib.suppress(Exception):
                 await launch.controller.record_trace(info)
-        self._check_files(call)
         await launch.finish(call)
-        if runs_anyway and (body := _body_of(function)):
-            self._skipped[call.name] = function
-            body.skip(info.action)
+        if replaces:
+            self.skipped.add(call.name)
+            waits = inspect.iscoroutinefunction(function)
+            replace_body(function, info.action, lambda _: asyncio.sleep(0) if waits else None)
         return True
-
-    def was_skipped(self, info: Any) -> bool:
-        function = self._skipped.pop(info.action.name, None)
-        if function is not None and (body := _body_of(function)):
-            body.restore(info.action)
-        return function is not None
 
     async def end(self, call: Call, info: Any, record: Callable[[], Any]) -> None:
         """`record` is the SDK's own recording."""
-        launch = self._launch
+        launch, stream = self._launch, self._streams.pop(call.name, None)
         try:
-            await self._keep(call, info, Outcome(info.output, info.error))
-            await record()
+            if stream is None or stream.ran:
+                await self._keep(call, info, info.error, stream)
+            if stream is None or stream.ran or self._lacks_record(call):
+                await record()
         except Exception as error:  # such as for a result of the wrong type
-            await self._keep(call, info, Outcome(error=error))
+            await self._keep(call, info, error, stream)
             await launch.finish(call)
             raise
-        note = launch.history.notes.get(call.name, {})
-        if note.get("failed") and not info.error and call.earlier and launch.went_on_after(call.earlier):
-            launch.differences.warn(f"{call.earlier.title} had failed in attempt {note['attempt']}, and has succeeded")
+        if launch.is_retried(note := self._note(call)) and not (info.error or note.get("partial")):
+            self._warn_if_handled(call, f"had failed in attempt {note['attempt']}, and has succeeded")
         await launch.finish(call)
 
-    def _run(self, call: Call, function: Any) -> None:
-        launch, earlier = self._launch, call.earlier
-        note = launch.history.notes.get(call.name)
+    def _note(self, call: Call) -> Entry:
+        return self._launch.history.notes.get(call.name, {}) if call.earlier else {}
+
+    def _lacks_record(self, call: Call) -> bool:
+        """Whether the earlier launch ended before the server had it."""
+        return call.outcome is not None and self._launch.listed and call.name not in self._launch.history.children
+
+    def _warn_if_handled(self, call: Call, what: str) -> None:
+        if call.earlier and self._launch.went_on_after(call.earlier):
+            self._launch.differences.warn(f"{call.earlier.title} {what}")
+
+    def _run(self, call: Call) -> None:
+        launch, earlier, note = self._launch, call.earlier, self._note(call)
         if earlier is not None and (note or earlier.rank is not None):
             launch.redo(call)
-            if not (note and note["failed"] and note["attempt"] != launch.options.attempt):
+            if not launch.is_retried(note):
                 launch.differences.warn(f"{earlier.title} runs again, because its result could not be recorded")
-        if is_generator(function):
-            self._generators.add(call.name)
+            elif note.get("partial"):
+                self._warn_if_handled(call, "runs again, because the task had left it before its end")
         if self._folder is None:
             self._folder = WorkingFolder(launch.cwd)
         elif not self.running:
-            self._folder.new_files()  # These are the task's own, which a replay writes again.
+            self._folder.changes()  # These are the task's own, which a replay makes again.
         self.running[call.name] = call
 
-    def _check_files(self, call: Call) -> None:
+    def _stream(self, call: Call, function: Any, info: Any, outcome: Outcome | None) -> None:
+        launch, outcome = self._launch, outcome or Outcome(complete=False)
+        stream = self._streams[call.name] = Stream(list(outcome.value or ()), outcome.error, complete=outcome.complete)
+        stream.on_leave = leave = functools.partial(self._leave, call, stream)
+        if not inspect.isasyncgenfunction(function):  # The garbage collector can close it while a lock is held.
+            stream.on_leave = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, leave)
+        stream.on_overrun = lambda: launch.differences.mismatch(f"it takes more items from {call.record.label}")
+        self.running[call.name] = call
+        iterate = functools.partial(stream.iterate_async, hold=lambda: launch.sequencer.hold(call.branch))
+        replace_body(function, info.action, iterate if inspect.isasyncgenfunction(function) else stream.iterate)
+
+    def _leave(self, call: Call, stream: Stream) -> None:
+        """The SDK records nothing of such a generator. This cannot wait, so the items go into the journal itself."""
         launch = self._launch
-        files = launch.history.notes.get(call.name, {}).get("files", ())
-        if files:
-            launch.unrepeatable = f"{call.record.label} has written local files, such as {files[0]}"
-        if call.earlier and (gone := [path for path in files if not (launch.cwd / path).exists()]):
+        if stream.ran:
+            data = dumps((stream.items, None))
+            note: Entry = {"at": time.time(), "failed": True, "items": True, "partial": True}
+            if stream.items is None or len(data) > SEARCHED or launch.differences.has_secret(data):
+                launch.unrepeatable = f"the items of {call.record.label} cannot be recorded, so it would run again"
+            else:
+                note["pickle"] = base64.b64encode(data).decode()
+            launch.journal.append("note", name=call.name, **note)
+            launch.journal.commit_soon(0)
+        self._streams.pop(call.name, None)
+        self.running.pop(call.name, None)
+        launch.cancel(call)
+
+    def _check_files(self, call: Call) -> None:
+        launch, note = self._launch, self._note(call)
+        self._prevent_suspension(call, note)
+        if call.earlier and (gone := [path for path in note.get("files", ()) if not (launch.cwd / path).exists()]):
             what = f"{call.earlier.title} had written local files, such as {gone[0]}, which are gone"
             launch.differences.mismatch(what, FILES_ADVICE)
+        elif call.earlier and note.get("changed"):
+            launch.differences.warn(f"{call.earlier.title} had changed the local file {note['changed'][0]}")
 
-    async def _keep(self, call: Call, info: Any, outcome: Outcome) -> None:
-        launch, label, typed = self._launch, call.record.label, info.interface.has_outputs()
-        permanent = isinstance(outcome.error, import_module("flyte.errors").NonRecoverableError)
-        note: dict[str, Any] = {"at": time.time(), "failed": outcome.error is not None and not permanent}
-        new_files = self._folder.new_files() if self._folder else []
-        if files := left_by(outcome.value, new_files, info.start_time, launch.raw_data, launch.cwd):
-            note["files"] = [launch.differences.mask(path) for path in files]
-            launch.unrepeatable = f"{label} has written local files, such as {note['files'][0]}, which would be lost"
+    def _prevent_suspension(self, call: Call, note: Entry) -> None:
+        if files := note.get("files") or note.get("changed"):
+            self._launch.unrepeatable = f"{call.record.label} has written local files, such as {files[0]}"
+
+    async def _keep(self, call: Call, info: Any, error: Exception | None, stream: Stream | None) -> None:
+        launch, value = self._launch, None if error else info.output
+        permanent = isinstance(error, import_module("flyte.errors").NonRecoverableError)
+        note: Entry = {"at": time.time(), "failed": error is not None and not permanent, "returned": error is None}
+        new, changed = self._folder.changes() if self._folder else ([], [])
+        left = left_by(value, new, info.start_time, launch.raw_data, launch.cwd)
+        for key, paths in ("files", left), ("changed", changed):
+            if paths:
+                note[key] = [launch.differences.mask(path) for path in paths[:3]]
+        self._prevent_suspension(call, note)
         try:
-            if outcome.error is not None and call.name in self._generators:
-                raise ValueError("the items of a generator that has failed are not recorded")
-            note |= await self._store(call.name, outcome)
-        except Exception as error:
-            if outcome.error is not None or outcome.value is None or not typed:
-                why = launch.differences.mask(str(error))[:100]
+            if stream is not None and stream.items is None:
+                raise ValueError("an item cannot be pickled")
+            note |= await self._store(call.name, (stream.items if stream else value, error))
+            note["items"] = stream is not None
+        except Exception as problem:
+            if value is None or not info.interface.has_outputs():
+                label, why = call.record.label, launch.differences.mask(str(problem))[:100]
                 launch.unrepeatable = f"the outcome of {label} cannot be recorded ({why}), so it would run again"
         launch.journal.append("note", name=call.name, **note)
         await launch.journal.commit()
 
-    async def _store(self, name: str, outcome: Outcome) -> dict[str, Any]:
+    async def _store(self, name: str, outcome: tuple[Any, Exception | None]) -> Entry:
         launch = self._launch
         with tempfile.SpooledTemporaryFile(INLINE) as file:
-            _dump((outcome.value, outcome.error), file)
-            size = file.tell()
+            dump(outcome, file)
             file.seek(0)
-            if launch.differences.has_secret(file.read(SEARCHED)):
+            if launch.differences.has_secret(data := file.read(SEARCHED)):
                 raise ValueError("it contains a secret")
+            if len(data) <= INLINE:
+                return {"pickle": base64.b64encode(data).decode()}
             file.seek(0)
-            stored = base64.b64encode(file.read()).decode() if size <= INLINE else await launch.journal.put(name, file)
-        return {"pickle": stored, "size": size}
+            return {"pickle": await launch.journal.put(name, file), "file": True}
 
 
-def is_generator(function: Any) -> bool:
-    return inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function)
-
-
-def _dump(value: Any, file: IO[bytes]) -> None:
-    _pickler()(file, protocol=5).dump(value)
-
-
-@functools.cache
-def _pickler() -> Any:
-    class Pickler(import_module("cloudpickle").Pickler):  # type: ignore[misc]
-        def reducer_override(self, value: Any) -> Any:
-            return _reduce_error(value) if isinstance(value, BaseException) else super().reducer_override(value)
-
-    return Pickler
-
-
-def _reduce_error(error: BaseException) -> Any:
-    """With its causes, and without calling a constructor whose parameters are not the error's `args`."""
-    kind, reduced = type(error), error.__reduce__()
-    if inspect.isfunction(kind.__reduce__) or isinstance(reduced, str):
-        return NotImplemented
-    names = ["args", "__cause__", "__context__", "__suppress_context__"]
-    names += [name for name in ("errno", "strerror", "filename") if getattr(error, name, None) is not None]
-    state = {**(reduced[2] if len(reduced) > 2 else {}), **{name: getattr(error, name) for name in names}}
-    if inspect.isfunction(kind.__init__) and not inspect.isfunction(kind.__new__):
-        return copyreg.__newobj__, (kind, *error.args), state  # type: ignore[attr-defined]
-    return reduced[0], reduced[1], state
-
-
-class _Body:
-    """The variable in which the SDK's wrapper keeps a traced function. It has a stand-in while a call is skipped."""
-
-    def __init__(self, function: Any, cell: types.CellType) -> None:
-        self._function, self._cell = function, cell
-        self._skipped: set[Any] = set()
-        self._lock = threading.Lock()
-        self.stand_in = functools.update_wrapper(self._make_stand_in(function), function)
-
-    def skip(self, action: Any) -> None:
-        with self._lock:
-            self._skipped.add(action)
-            self._cell.cell_contents = self.stand_in
-
-    def restore(self, action: Any) -> None:
-        with self._lock:
-            self._skipped.discard(action)
-            if not self._skipped:
-                self._cell.cell_contents = self._function
-
-    def _make_stand_in(self, function: Any) -> Any:
-        def runs() -> bool:
-            return getattr(import_module("flyte").ctx(), "action", None) not in self._skipped
-
-        def plain(*args: Any, **kwargs: Any) -> Any:
-            return function(*args, **kwargs) if runs() else None
-
-        async def coroutine(*args: Any, **kwargs: Any) -> Any:
-            return await function(*args, **kwargs) if runs() else None
-
-        async def generator(*args: Any, **kwargs: Any) -> AsyncIterator[Any]:
-            if runs():
-                async for item in function(*args, **kwargs):
-                    yield item
-
-        if inspect.isasyncgenfunction(function):
-            return generator
-        return coroutine if inspect.iscoroutinefunction(function) else plain
-
-
-_bodies: dict[Any, _Body | None] = {}
-
-
-def _body_of(function: Any) -> _Body | None:
-    if function not in _bodies:
-        cell = next(_cells_with(function), None)
-        body = _bodies.setdefault(function, cell if cell is None else _Body(function, cell))
-        if body is not None:
-            _bodies[body.stand_in] = body
-    return _bodies[function]
-
-
-def _cells_with(function: Any) -> Iterator[types.CellType]:
-    for each in gc.get_objects():
-        if type(each) is types.FunctionType and each.__code__.co_filename.endswith("/flyte/_trace.py"):
-            cells = dict(zip(each.__code__.co_freevars, each.__closure__ or (), strict=True))
-            if "func" in cells and cells["func"].cell_contents is function:
-                yield cells["func"]
+def _load(data: bytes) -> Any:
+    return Unpickler(io.BytesIO(data)).load()

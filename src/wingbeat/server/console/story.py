@@ -169,6 +169,8 @@ def _notes(action: History) -> list[str]:
 
 
 def _difference(action: History) -> str:
+    if action.record.error and action.record.error.code == "ReplayMismatch":
+        return ""  # The error says it.
     events = (event for attempt in action.attempts for event in attempt.reasons)
     return next((event.message for event in events if isinstance(event.data, ReplayDifference)), "")
 
