@@ -223,7 +223,6 @@ def slurm_on_bucket(slurm_cluster):
         interval=0.5,
     )
     server = login_server(cluster, storage=f"s3://{BUCKET}/contract", port=18090)
-    cluster.shell(f"mkdir -m 700 {server.shared}")
     server.variables |= NO_METADATA | {
         "FLYTE_AWS_ENDPOINT": endpoint,
         "FLYTE_AWS_ACCESS_KEY_ID": key,

@@ -78,7 +78,8 @@ def confine(machine: LocalMachine, workloads: Workloads, settings: Settings, fol
         machine.confinement = Confinement(credential)
         return
     images = settings.images_folder
-    images.mkdir(mode=0o700, exist_ok=True)
+    if not settings.slurm_folder:  # Otherwise `prepare_site` creates both, or says why it cannot.
+        images.mkdir(mode=0o700, exist_ok=True)
     needed = (images, settings.slurm_folder, settings.storage_folder, settings.python.parent.parent)
     visible = [path for path in needed if path and folder.path in path.parents]
     machine.confinement = Confinement(
