@@ -10,7 +10,7 @@ _PROGRAM = """\
 import sys
 sources = {sources!r}
 for name, source in sources.items():
-    module = sys.modules[name] = type(sys)("__main__" if name == [*sources][-1] else name)
+    module = sys.modules[name] = type(sys)("__main__" if name == {main!r} else name)
     module.__package__ = name.rpartition(".")[0]
     exec(compile(source, f"<{{name}}>", "exec"), vars(module))
 """
@@ -28,8 +28,18 @@ _TOKEN = re.compile(
 def bundle(script: Path) -> str:
     """With the modules that it imports as `from .module import name`. In base64, since Kubernetes expands `$`, and
     without spaces, since some entry points do not quote their arguments."""
-    packed = base64.b64encode(zlib.compress(_PROGRAM.format(sources=_sources(script)).encode(), 9)).decode()
+    packed = base64.b64encode(_compressed(script, main=[*_sources(script)][-1])).decode()
     return f"exec(__import__('zlib').decompress(__import__('binascii').a2b_base64('{packed}')),{{}})"
+
+
+@cache
+def library(module: Path) -> bytes:
+    """A compressed program that only imports the module, as `_wingbeat.sdk.*`."""
+    return _compressed(module, main="")
+
+
+def _compressed(script: Path, *, main: str) -> bytes:
+    return zlib.compress(_PROGRAM.format(sources=_sources(script), main=main).encode(), 9)
 
 
 @cache

@@ -1,6 +1,10 @@
 """Which pods get the replay hooks, and which failures mean that a container cannot start with them."""
 
+import hashlib
 import json
+import subprocess
+import sys
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -13,15 +17,18 @@ from wingbeat.plugins.pod.replay import (
     ANNOTATION_HOOKS,
     ANNOTATION_NO_HOOKS,
     HOOKS,
+    LOADER,
     REMEMBERED,
     ReplayHooks,
     start_error,
 )
 from wingbeat.plugins.reusable.pool import Policy
 from wingbeat.plugins.shared_pods.build import shared_pod
-from wingbeat.sdk.bundle import in_place_of_a0
+from wingbeat.sdk.bundle import in_place_of_a0, library
+from wingbeat.sdk.hooks_loader import HOOKS_VARIABLE
 from wingbeat.sdk.masking import SOURCES_VARIABLE
 from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
+from wingbeat.storage import FolderStorage
 
 from .support import CONTRACT, NOW, context, template
 
@@ -43,10 +50,45 @@ def test_the_hooks_change_only_the_arguments_one_variable_and_one_annotation():
     plain, pod = made(context(template()), CONTRACT), made(context(template()))
     (container,), words = pod["spec"]["containers"], list(in_place_of_a0(HOOKS))
     assert container["args"][: len(words)] == words and not container["command"]
-    assert sum(map(len, words)) < 64_000, "it is in every pod, and Linux limits an argument to 128 KiB"
+    assert sum(map(len, words)) < 100_000, "Linux limits an argument to 128 KiB"
     del container["args"][: len(words)], pod["metadata"]["annotations"][ANNOTATION_HOOKS]
     assert container["env"].pop()["name"] == LAUNCH_VARIABLE
     assert pod == plain
+
+
+async def test_a_pod_stays_small_if_the_hooks_can_be_stored_and_a_relaunch_stores_them_again(tmp_path):
+    storage, hooks = FolderStorage(tmp_path), ReplayHooks()
+    assert await hooks.store(storage, context(template()), SERVE) == "", "its run is in a bucket"
+
+    async def stored(generation):
+        attempt = context(template(), generation=generation)
+        attempt.action.spec = msgspec.structs.replace(attempt.action.spec, run_output_base=f"{tmp_path}/runs/r1")
+        pod = build_pod(attempt, PodSettings(), SERVE, namespace="flyte")
+        hooks.add(pod, attempt, SERVE, await hooks.store(storage, attempt, SERVE))
+        assert len(json.dumps(pod)) < 10_000
+        return Path(variables(pod)[HOOKS_VARIABLE].partition(" ")[2])
+
+    (await stored(0)).unlink()
+    assert not (await stored(0)).exists(), "it is written once for a run"
+    assert (await stored(1)).exists()
+
+
+@pytest.mark.parametrize(("change", "error"), [(b"", None), (b"\0", "it has been changed"), (None, "No such file")])
+@pytest.mark.usefixtures("starts_processes")
+def test_the_loader_runs_only_the_hooks_that_the_server_has_stored(tmp_path, change, error):
+    if change is not None:
+        (tmp_path / "hooks").write_bytes(library(HOOKS) + change)
+    program = f"""
+import asyncio, runpy, flyte._internal.runtime.entrypoints as sdk
+sdk.load_and_run_task = lambda: asyncio.sleep(0)
+runpy.run_path({str(LOADER)!r})["install"]()
+asyncio.run(sdk.load_and_run_task())
+print(asyncio.as_completed.__wrapped__.__name__)
+"""
+    env = {HOOKS_VARIABLE: f"{hashlib.sha256(library(HOOKS)).hexdigest()} {tmp_path}/hooks", LAUNCH_VARIABLE: "{}"}
+    done = subprocess.run([sys.executable, "-c", program], env=env, capture_output=True, text=True)
+    assert (done.stdout == "as_completed\n") == (error is None), done.stderr
+    assert not error or ("RuntimeSystemError: the replay hooks cannot be read" in done.stdout and error in done.stdout)
 
 
 @pytest.mark.parametrize(

@@ -194,7 +194,8 @@ class PodPlugin(KubernetesPlugin[Pod]):
         )
         self._pods.kueue.submit(body, context.queue)
         protect_editor(body, context, self._editor_key)
-        self._replay.add(body, context, self.cluster.contract)
+        hooks = await self._replay.store(self._storage, context, self.cluster.contract)
+        self._replay.add(body, context, self.cluster.contract, hooks)
         tolerate_lost_node(body["spec"], self._settings)
         await self._give_secrets(context, body["spec"])
         if data_config(context.template) is not None:

@@ -23,10 +23,14 @@ from wingbeat.plugins.pod.settings import Json
 from wingbeat.plugins.pod.targets import PRIMARY
 from wingbeat.plugins.protocol import HOOKS_UNAVAILABLE, Transition
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
-from wingbeat.sdk.bundle import in_place_of_a0
+from wingbeat.sdk import hooks_loader
+from wingbeat.sdk.bundle import in_place_of_a0, library
 from wingbeat.sdk.replay import contract as hooks_contract
+from wingbeat.storage import OutsideStorage, Storage, StorageUnavailable
 
 HOOKS = Path(hooks_contract.__file__).with_name("hooks.py")
+LOADER = Path(hooks_loader.__file__)
+REMEMBERED_RUNS = 10_000
 ANNOTATION_HOOKS = "wingbeat.dev/replay"
 """On pods with the hooks: a digest of what decides whether they can start."""
 ANNOTATION_NO_HOOKS = "wingbeat.dev/no-replay"
@@ -56,9 +60,30 @@ class ReplayHooks:
     def __init__(self) -> None:
         self._unfit: dict[str, dt.datetime] = {}
         """By the value of `ANNOTATION_HOOKS`, when it last failed."""
+        self._stored: dict[str, dt.datetime] = {}
+        """By the URI of a run's copy of the hooks, when it was written."""
 
-    def add(self, pod: Json, context: TaskExecutionContext, contract: Contract) -> None:
-        """A pod whose launch does not get them stays unchanged."""
+    async def store(self, storage: Storage, context: TaskExecutionContext, contract: Contract) -> str:
+        """Copy the hooks to the run's folder, which its tasks can read whatever their credentials. Returns the
+        `location` for `add`; empty if they are not needed or cannot be stored."""
+        if not replay_variables(context, contract):
+            return ""
+        digest = hashlib.sha256(data := library(HOOKS)).hexdigest()
+        uri = f"{context.action.spec.run_output_base.rstrip('/')}/replay-hooks-{digest[:12]}"
+        written = self._stored.get(uri)
+        # A launch that has failed may have missed them.
+        if written is None or context.generation or context.now - written > REMEMBERED:
+            try:
+                await storage.put(uri, data)
+            except (OutsideStorage, StorageUnavailable, OSError):
+                return ""
+            if len(self._stored) >= REMEMBERED_RUNS:
+                self._stored.clear()
+            self._stored[uri] = context.now
+        return f"{digest} {uri}"
+
+    def add(self, pod: Json, context: TaskExecutionContext, contract: Contract, location: str = "") -> None:
+        """A pod whose launch does not get them stays unchanged. Without a `location`, it carries them itself."""
         annotations = pod["metadata"]["annotations"]
         variables = replay_variables(context, contract)
         if not variables or data_config(context.template) is not None:
@@ -75,8 +100,10 @@ class ReplayHooks:
             annotations[ANNOTATION_NO_HOOKS] = _CANNOT_START
             return
         annotations[ANNOTATION_HOOKS] = key
-        container[part] = [*in_place_of_a0(HOOKS), *container[part]]
+        container[part] = [*in_place_of_a0(LOADER if location else HOOKS), *container[part]]
         variables = variables | secret_sources(context.template)
+        if location:
+            variables[hooks_loader.HOOKS_VARIABLE] = location
         container["env"] = [
             *(each for each in container["env"] if each["name"] not in variables),
             *({"name": name, "value": escape(value)} for name, value in variables.items()),
