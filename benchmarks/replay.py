@@ -15,10 +15,11 @@ from statistics import median
 
 from benchmarks.released import LAST_RELEASE, REPOSITORY, install_wheel, wheel_installation
 from benchmarks.serving import Server, folder
-from benchmarks.steps import chain, deploy, run
+from benchmarks.steps import chain, create, deploy, run
 from benchmarks.table import Row
 
 ROUNDS = 5
+OPTIONS = ("--max-system-failures", "10")
 
 
 def without_children(server: Server, count: int) -> float:
@@ -31,10 +32,13 @@ def without_children(server: Server, count: int) -> float:
     return median(times) * 1000
 
 
-def replay(server: Server, count: int, path: Path) -> float:
-    """Milliseconds for each call."""
-    path.unlink(missing_ok=True)
-    run(server, "replayed.main", n=count, path=str(path))
+def per_call(count: int, path: Path) -> float:
+    """Milliseconds, of the launch that is in progress."""
+    deadline = time.monotonic() + 60 + count / 5
+    while not path.exists():
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"a launch with {count} calls did not finish")
+        time.sleep(0.2)
     result = json.loads(path.read_text())
     if result["value"] != count:
         raise RuntimeError(f"a replay of {count} calls counted {result['value']}")
@@ -42,13 +46,13 @@ def replay(server: Server, count: int, path: Path) -> float:
 
 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
-    rounds, runs, steps, lengths = (1, 5, 50, (20, 200)) if quick else (ROUNDS, 40, 500, (1000, 10_000))
+    rounds, runs, steps, lengths = (1, 5, 50, (20, 200)) if quick else (ROUNDS, 40, 300, (1000, 10_000))
     found: dict[tuple[str, object], list[float]] = defaultdict(list)
     with folder() as home, contextlib.ExitStack() as stack:
         servers = {}
         for name, programs in (("ours", install_wheel(REPOSITORY, home)), ("old", wheel_installation(LAST_RELEASE))):
             (home / name).mkdir()
-            servers[name] = server = stack.enter_context(Server(home / name, programs=programs))
+            servers[name] = server = stack.enter_context(Server(home / name, *OPTIONS, programs=programs))
             deploy(server, "chain.py")
             chain(server, "reusable", steps, home / "chain.json")
             without_children(server, 5)
@@ -59,9 +63,13 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
                     seconds = chain(servers[name], kind, steps, home / "chain.json")["seconds"]
                     found[kind, name].append(seconds / steps * 1000)
         deploy(servers["ours"], "replayed.py")
+        for count in lengths:
+            create(servers["ours"], "replayed.main", n=count, path=str(home / f"{count}.json"))
+            per_call(count, home / f"{count}.json")
         for _ in range(rounds):
             for count in lengths:
-                found["replay", count].append(replay(servers["ours"], count, home / "replay.json"))
+                (home / f"{count}.json").unlink()
+                found["replay", count].append(per_call(count, home / f"{count}.json"))
 
     def beside(what: str, kind: str, target: str = "") -> Row:
         return Row(what, "ms", found[kind, "ours"], found[kind, "old"], LAST_RELEASE, target)

@@ -1,5 +1,6 @@
-"""`main` makes `n` calls and ends its process. Its relaunch writes to `path` how long it took to repeat them."""
+"""`main` makes `n` calls and writes to `path` how long that took. It ends its process when that file is removed."""
 
+import asyncio
 import json
 import os
 import pathlib
@@ -19,12 +20,16 @@ async def step(i: int) -> int:
 
 
 @env.task
-async def main(n: int, path: str) -> int:
+async def main(n: int, path: str) -> None:
     value, result = 0, pathlib.Path(path)
     for _ in range(n):
         value = await step(value)
-    if not result.exists():
-        result.touch()
-        os.kill(os.getpid(), signal.SIGKILL)
-    result.write_text(json.dumps({"seconds": time.monotonic() - IMPORTED, "value": value}))
-    return value
+    result.with_suffix(".new").write_text(json.dumps({"seconds": time.monotonic() - IMPORTED, "value": value}))
+    result.with_suffix(".new").replace(result)
+    await asyncio.to_thread(wait_for_removal, result)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def wait_for_removal(path: pathlib.Path) -> None:
+    while path.exists():
+        time.sleep(0.2)
