@@ -18,18 +18,27 @@ from benchmarks.serving import Server, folder
 from benchmarks.steps import chain, create, deploy, run
 from benchmarks.table import Row
 
-ROUNDS = 5
+ROUNDS, STEPS = 5, 20
+TURNS = {"task": 40, "reusable": 16, "trace": 8}
+"""In each round. They are short, because the speed of a shared machine changes within seconds."""
 OPTIONS = ("--max-system-failures", "10")
 
 
-def without_children(server: Server, count: int) -> float:
-    """Milliseconds for a run of one task."""
-    times = []
-    for _ in range(count):
-        begin = time.monotonic()
-        run(server, "chain.isolated", i=0)
-        times.append(time.monotonic() - begin)
-    return median(times) * 1000
+def sample(server: Server, kind: str, home: Path) -> float:
+    """Milliseconds for a run of one task, or for a step of a chain."""
+    if kind != "task":
+        return float(chain(server, kind, STEPS, home / "chain.json")["seconds"]) / STEPS * 1000
+    begin = time.monotonic()
+    run(server, "chain.isolated", i=0)
+    return (time.monotonic() - begin) * 1000
+
+
+def one_round(servers: dict[str, Server], kind: str, turns: int, home: Path) -> dict[str, float]:
+    samples: dict[str, list[float]] = defaultdict(list)
+    for turn in range(turns):
+        for name in sorted(servers, reverse=bool(turn % 2)):
+            samples[name].append(sample(servers[name], kind, home))
+    return {name: median(values) for name, values in samples.items()}
 
 
 def per_call(count: int, path: Path) -> float:
@@ -46,7 +55,7 @@ def per_call(count: int, path: Path) -> float:
 
 
 def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
-    rounds, runs, steps, lengths = (1, 5, 50, (20, 200)) if quick else (ROUNDS, 40, 300, (1000, 10_000))
+    rounds, lengths = (1, (20, 200)) if quick else (ROUNDS, (1000, 10_000))
     found: dict[tuple[str, object], list[float]] = defaultdict(list)
     with folder() as home, contextlib.ExitStack() as stack:
         servers = {}
@@ -54,14 +63,11 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
             (home / name).mkdir()
             servers[name] = server = stack.enter_context(Server(home / name, *OPTIONS, programs=programs))
             deploy(server, "chain.py")
-            chain(server, "reusable", steps, home / "chain.json")
-            without_children(server, 5)
-        for number in range(rounds):
-            for name in sorted(servers, reverse=bool(number % 2)):
-                found["task", name].append(without_children(servers[name], runs))
-                for kind in ("reusable", "trace"):
-                    seconds = chain(servers[name], kind, steps, home / "chain.json")["seconds"]
-                    found[kind, name].append(seconds / steps * 1000)
+        for kind, turns in TURNS.items():
+            one_round(servers, kind, 2, home)
+            for _ in range(rounds):
+                for name, value in one_round(servers, kind, turns, home).items():
+                    found[kind, name].append(value)
         deploy(servers["ours"], "replayed.py")
         for count in lengths:
             create(servers["ours"], "replayed.main", n=count, path=str(home / f"{count}.json"))

@@ -16,7 +16,7 @@ EXACT = {
     "polls_less": 3,
     "within_a_fan_out": 62,
     "trace_error": 4,
-    "pickles": 4,
+    "pickles": 5,
     "local_definitions": 7,
     "generators": 3,
     "own_work_after_results": 4,

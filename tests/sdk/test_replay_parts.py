@@ -8,10 +8,12 @@ import time
 
 import pytest
 
+from wingbeat.sdk.replay import traces
 from wingbeat.sdk.replay.comparison import Comparison, Pickled, describe, view_digest
 from wingbeat.sdk.replay.history import History, Record
 from wingbeat.sdk.replay.journal import Journal
 from wingbeat.sdk.replay.local_files import WorkingFolder, left_by
+from wingbeat.sdk.replay.pickles import dump
 from wingbeat.sdk.secret_values import masked
 
 
@@ -135,3 +137,9 @@ def test_a_trace_leaves_the_files_that_it_has_not_stored(tmp_path):
     (tmp_path / "named").touch()
     result = {"stored": f"{raw_data}/1/00/report.txt", "local": [tmp_path / "named", "/usr"]}
     assert left_by(result, ["report.txt", "rows.csv"], started, raw_data, tmp_path) == ["rows.csv", f"{tmp_path}/named"]
+
+
+def test_a_result_above_the_limit_is_not_copied(monkeypatch):
+    monkeypatch.setattr(traces, "LARGEST", 2**20)
+    with traces._Spool(traces.INLINE) as file, pytest.raises(ValueError, match="larger than 1 MiB"):
+        dump([bytes(2**19), pickle.PickleBuffer(bytes(2**19))], file)

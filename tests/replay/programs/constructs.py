@@ -196,12 +196,22 @@ async def large() -> dict[str, bytes]:
     return {key: os.urandom(40_000) for key in "zyx"}
 
 
+class Handle(str):
+    def __reduce_ex__(self, protocol):
+        raise TypeError("it cannot be pickled")
+
+
+@flyte.trace
+async def unpicklable() -> dict[str, str]:
+    return {key: Handle(uuid.uuid4().hex) for key in "zyx"}
+
+
 @strict.task
 async def pickles(folder: str) -> bool:
     names = ["a", "b", "c", 8, 0, 16]
     model = Model(set(names[::-1] if is_relaunch(folder) else names), await stored(b"weights"))
     value = await large()
-    return crash_once(folder, [await token_for(model), await token_for([value, "x"]), value])
+    return crash_once(folder, [await token_for(model), await token_for([value, "x"]), value, await unpicklable()])
 
 
 class Tagged(pydantic.BaseModel):

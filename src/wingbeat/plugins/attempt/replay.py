@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from functools import lru_cache
 
+import msgspec
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 
 from wingbeat.execution import Contract, TaskExecutionContext
@@ -59,4 +59,4 @@ def replay_variables(context: TaskExecutionContext, contract: Contract) -> dict[
         "suspend_after": suspend_after(template, context.environment) if may_suspend(context) else None,
         "resumed": context.replay,
     }
-    return {LAUNCH_VARIABLE: json.dumps(options, separators=(",", ":"))}
+    return {LAUNCH_VARIABLE: msgspec.json.encode(options).decode()}

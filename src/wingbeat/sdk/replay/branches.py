@@ -13,6 +13,7 @@ import functools
 import hashlib
 import os
 import sys
+import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
@@ -23,16 +24,35 @@ from ..needs import replace
 _current: contextvars.ContextVar[Branch | None] = contextvars.ContextVar("wingbeat_branch", default=None)
 
 
+class Owner:
+    """The running task, for its branches. Its `Launch` is built on first use, since most tasks make no calls."""
+
+    def __init__(self, build: Callable[[], Any], package: str) -> None:
+        self.pid = os.getpid()
+        """0 once the task has ended."""
+        self.package = package
+        self.failed = False
+        """It has ended without a result."""
+        self.built: Any = None
+        self._build, self._lock = build, threading.Lock()
+
+    def launch(self) -> Any:
+        if self.built is None:
+            with self._lock:
+                self.built = self.built or self._build()
+        return self.built
+
+
 class Branch:
     """One asyncio task of the parent, with the threads and SDK calls that it starts.
 
     Its path depends only on its parent's path, its coroutine function, and how many of those that parent has started.
     """
 
-    __slots__ = ("__weakref__", "_counts", "_parent", "active_at", "called", "launch", "loop", "path", "task")
+    __slots__ = ("__weakref__", "_counts", "_parent", "active_at", "called", "loop", "owner", "path", "task")
 
-    def __init__(self, launch: Any, path: str, loop: asyncio.AbstractEventLoop, parent: Branch | None = None) -> None:
-        self.launch, self.path, self.loop = launch, path, loop
+    def __init__(self, owner: Owner, path: str, loop: asyncio.AbstractEventLoop, parent: Branch | None = None) -> None:
+        self.owner, self.path, self.loop = owner, path, loop
         self.task: Callable[[], Any] = object
         """A weak reference to its asyncio task, whose result it must not keep alive."""
         self._parent = None if parent is None else weakref.ref(parent)
@@ -41,6 +61,10 @@ class Branch:
         """When it last received a result."""
         self.called = False
         self._counts: dict[str, int] = {}
+
+    @property
+    def launch(self) -> Any:
+        return self.owner.launch()
 
     def count(self, key: str) -> int:
         """How often it was called with `key` before."""
@@ -79,17 +103,17 @@ def is_blocked(loop: asyncio.AbstractEventLoop) -> bool:
     return not loop.is_running() or (frame is not None and frame.f_globals.get("__name__") == "threading")
 
 
-def start(launch: Any) -> None:
-    """Make the running asyncio task the root branch."""
-    root = Branch(launch, "", asyncio.get_running_loop())
+def start(owner: Owner) -> contextvars.Token[Branch | None]:
+    """Make the running asyncio task the root branch, until `restore`."""
+    root = Branch(owner, "", asyncio.get_running_loop())
     root.task = weakref.ref(asyncio.current_task() or root)
-    _current.set(root)
+    return _current.set(root)
 
 
 def current() -> Branch | None:
     """None outside the parent's own code. That excludes the body of a trace, which a replay skips."""
     branch = _current.get()
-    if branch is None or branch.launch.pid != os.getpid():
+    if branch is None or branch.owner.pid != os.getpid():
         return None
     return None if sys.modules["flyte._context"].internal_ctx().is_in_trace() else branch
 
@@ -97,25 +121,33 @@ def current() -> Branch | None:
 def current_launch() -> Any:
     """Also in the body of a trace; None in the SDK's work on a call."""
     branch = _current.get()
-    return branch.launch if branch is not None and branch.launch.pid == os.getpid() else None
+    return branch.launch if branch is not None and branch.owner.pid == os.getpid() else None
 
 
-def refuse_leftover(launch: Any = None) -> None:
+def refuse_leftover(branch: Branch | None = None) -> None:
     """In a reusable worker, the asyncio tasks of a failed launch run on. Their calls would take its retry's results."""
-    branch = _current.get()
-    if (launch := launch or (branch and branch.launch)) and launch.failed:
+    if (branch := branch or _current.get()) and branch.owner.failed:
         raise sys.modules["flyte.errors"].RuntimeSystemError("LaunchEnded", "the task that made this call has failed")
+
+
+def hide() -> contextvars.Token[Branch | None]:
+    """Until `restore`: for the SDK's work on a call, whose tasks and timers differ between launches."""
+    return _current.set(None)
+
+
+def restore(*tokens: contextvars.Token[Any]) -> None:
+    for token in tokens:
+        with contextlib.suppress(ValueError):  # A coroutine that is collected is closed in another context.
+            token.var.reset(token)
 
 
 @contextlib.contextmanager
 def hidden() -> Iterator[None]:
-    """For the SDK's work on a call, whose tasks and timers differ between launches."""
-    token = _current.set(None)
+    token = hide()
     try:
         yield
     finally:
-        with contextlib.suppress(ValueError):  # A coroutine that is collected is closed in another context.
-            _current.reset(token)
+        restore(token)
 
 
 class Task(asyncio.Task):  # type: ignore[type-arg]
@@ -142,7 +174,7 @@ def _create_task(original: Callable[..., Any]) -> Callable[..., Any]:
             return original(loop, coro, **options)
         function = getattr(coro, "__qualname__", "")
         family, number = _family(parent.path, function), parent.count(function)
-        branch = Branch(parent.launch, f"{family:x}#{number}", loop, parent)
+        branch = Branch(parent.owner, f"{family:x}#{number}", loop, parent)
         if context is not None:
             context.run(_current.set, branch)
         token = _current.set(branch)

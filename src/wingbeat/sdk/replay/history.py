@@ -16,7 +16,7 @@ from __future__ import annotations
 import dataclasses
 from collections import defaultdict, deque
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 Entry = dict[str, Any]
 Event = tuple[str, str]
@@ -56,6 +56,15 @@ class Record:
     @property
     def title(self) -> str:
         return f"call {self.number} to {self.label}" if self.number else f"the call to {self.label}"
+
+
+class Child(NamedTuple):
+    """What the server has of a child, trace or condition."""
+
+    name: str
+    label: str
+    aborted: bool
+    ended: float | None
 
 
 class History:
@@ -127,8 +136,9 @@ class History:
         for record in sorted(self.records.values(), key=lambda each: not each.number):
             self._equal[record.label, record.target, record.digest].append(record)
 
-    def add_child(self, name: str, label: str, *, aborted: bool, ended: float | None) -> None:
-        """From the server. The journal lacks the children of earlier releases, and its last entries after a crash."""
+    def add_child(self, child: Child) -> None:
+        """The journal lacks the children of earlier releases, and its last entries after a crash."""
+        name, label, aborted, ended = child
         if not aborted:
             self.children[name] = ended
         key = QUESTION_PREFIX + name if label.startswith("condition ") else name

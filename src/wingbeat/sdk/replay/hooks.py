@@ -18,10 +18,10 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from ..needs import replace, resolve, unmet
-from ..secret_values import read_secrets
+from ..needs import replace, unmet
+from ..secret_values import SOURCES_VARIABLE, read_secrets
 from .bodies import original_of
-from .branches import current, current_launch, hidden, refuse_leftover, start
+from .branches import current, current_launch, hidden, refuse_leftover
 from .branches import install as install_branches
 from .comparison import decode
 from .contract import LAUNCH_VARIABLE
@@ -30,22 +30,20 @@ from .generators import is_generator
 from .history import QUESTION_PREFIX
 from .idleness import adopt_orphans
 from .journal import say
-from .launch import CALL_IN_PROGRESS, Launch, Options, digest_of
+from .launch import CALL_IN_PROGRESS, Launch, digest_of
 from .matching import question_of
-from .monitor import Monitor
+from .past import Options, Past, read_past
 from .paths import NEED as PATHS_NEED
-from .paths import Paths
 from .paths import install as install_paths
 from .runs import create_run, fetch_task, wait_for_run
-from .suspension import Waiting
+from .supervision import Supervision
 from .timers import install as install_timers
-from .traces import Traces
 
-REPLAY_ERROR = "ReplayMismatch"
 TRACE_SYNC_SECONDS = 60.0
 """How long a replay waits for the server to send a recorded trace."""
 CHECKPOINT_ADVICE = "That is expected if it skips calls because it has resumed from its checkpoint"
-_CORE = "flyte._internal.controllers.remote._core:Controller"
+_CORE_MODULE = "flyte._internal.controllers.remote._core"
+_CORE = f"{_CORE_MODULE}:Controller"
 _REMOTE = "flyte._internal.controllers.remote._controller:"
 _CHECKPOINT = "property flyte.models:TaskContext.checkpoint"
 _options: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_options", default="")
@@ -55,64 +53,23 @@ _options: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_options
 
 
 async def run_task(original: Any, tctx: Any, controller: Any, task: Any, *args: Any, **kwargs: Any) -> Any:
-    shared = bool(_options.get())
-    text = _options.get() or os.environ.pop(LAUNCH_VARIABLE, "")  # The task's subprocesses do not inherit it.
-    _options.set("")
-    if text and controller is not None and not isinstance(controller, resolve(_CORE)):
-        say("a relaunch of this task may repeat work, because it does not use the SDK's Python controller")
-    if not text or not isinstance(controller, resolve(_CORE)):
+    if shared := _options.get():
+        _options.set("")
+    text = shared or os.environ.pop(LAUNCH_VARIABLE, "")  # The task's subprocesses do not inherit it.
+    if not text or not isinstance(controller, sys.modules[_CORE_MODULE].Controller):
+        if text and controller is not None:
+            say("a relaunch of this task may repeat work, because it does not use the SDK's Python controller")
         return await original(tctx, controller, task, *args, **kwargs)
-    given = {name: value for name, value in json.loads(text).items() if name in Options._fields}
-    launch = Launch(Options(**given, shared=shared), tctx, controller, task)
-    await launch.load()
-    launch.traces, launch.paths, launch.waiting = Traces(launch), Paths(launch), Waiting(launch)
-    if launch.options.suspend_after is not None:
-        _prepare_suspension(launch)
-    monitor = Monitor(launch, launch.waiting)
-    launch.attention = monitor.wake
-    if launch.sequencer.replaying:
-        monitor.wake()
-    result = None
-    try:
-        with hidden():
-            start(launch)
-            result = await _run_until_mismatch(launch, original(tctx, controller, task, *args, **kwargs))
-    finally:
-        monitor.stop()
-        launch.failed = result is None or result[1] is not None
-        launch.close()
-    if launch.failed and shared:  # A call may have opened a new watch while the SDK was closing the first.
-        await controller.finalize_parent_action(tctx.action)
-    await launch.differences.flush()
-    return result
-
-
-async def _run_until_mismatch(launch: Launch, body: Any) -> Any:
-    """Returns the task's outputs and error."""
-    differences, loop, root = launch.differences, asyncio.get_running_loop(), [asyncio.current_task()]
-
-    def interrupt() -> None:
-        launch.sequencer.abort()
-        loop.call_soon_threadsafe(lambda: [task.cancel() for task in root if task])
-
-    differences.on_error = interrupt
-    try:
-        outputs, error = await body
-    except asyncio.CancelledError:
-        if not differences.error:
-            raise
-        outputs, error = {}, None
-    finally:
-        root.clear()
-    if error is None:
-        launch.check_complete()
-    elif launch.calls:
-        await launch.journal.commit()  # for the retry
-    if differences.error:
-        say(differences.error)
-        # A retry would start the second copies.
-        return {}, import_module("flyte.errors").NonRecoverableError(differences.error, code=REPLAY_ERROR)
-    return outputs, error
+    # A worker can outlive an upgrade of the server.
+    options = Options(**{k: v for k, v in json.loads(text).items() if k in Options._fields}, shared=bool(shared))
+    if options.suspend_after is not None and (problem := unmet(SUSPENSION_NEEDS[len(NEEDS) :])):
+        say(f"not suspended: this version of flyte is not supported: {problem}")
+        options = options._replace(suspend_after=None)
+    past = await read_past(options, tctx) if options.generation else Past()
+    run = Supervision(options, tctx, controller, task, past)
+    if options.suspend_after is not None:
+        _prepare_suspension(run.owner.launch())
+    return await run.until_mismatch(original(tctx, controller, task, *args, **kwargs))
 
 
 def _checkpoint(original: property) -> property:
@@ -177,7 +134,7 @@ async def upload_inputs(original: Any, serialized_inputs: bytes, inputs_uri: str
 
 async def submit(original: Any, controller: Any, action: Any) -> Any:
     call = CALL_IN_PROGRESS.get()
-    refuse_leftover(call and call.launch)
+    refuse_leftover(call.branch if call else None)
     if call is None or action.type != "task" or not call.name:
         return await original(controller, action)
     action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
@@ -203,13 +160,15 @@ async def begin_trace(original: Any, controller: Any, interface: Any, function: 
     call.arguments = a, k
     # The task may act on a generator's first items before it ends.
     call.may_hold, call.typed = not is_generator(function), interface.has_outputs()
+    call.activate()
     try:
-        with call.active():
-            info, found = await original(controller, interface, function, *a, **k)
-            return info, await branch.launch.traces.begin(call, function, info, found)
+        info, found = await original(controller, interface, function, *a, **k)
+        return info, await branch.launch.traces.begin(call, function, info, found)
     except BaseException:
         branch.launch.cancel(call)
         raise
+    finally:
+        call.deactivate()
 
 
 def _captured_by(function: Any) -> list[Any]:
@@ -372,9 +331,6 @@ def _hook(need: str, hook: Callable[..., Any]) -> None:
 
 def _prepare_suspension(launch: Launch) -> None:
     """Such a task has its process to itself."""
-    if problem := unmet(SUSPENSION_NEEDS[len(NEEDS) :]):
-        launch.options = launch.options._replace(suspend_after=None)
-        return say(f"not suspended: this version of flyte is not supported: {problem}")
 
     async def request(original: Any, /, *args: Any, **kwargs: Any) -> Any:
         with launch.waiting.requesting():
@@ -390,12 +346,12 @@ def _prepare_suspension(launch: Launch) -> None:
     for name in _REQUESTS:
         _hook(f"{_CORE}.{name}", request)
     _hook(f"{_CORE}._bg_wait_for_action", wait_for_action)
-    return adopt_orphans()
+    adopt_orphans()
 
 
 def _state() -> dict[str, Any]:
     """Kept on the SDK, because this package can be imported under several names."""
-    state: dict[str, Any] = vars(import_module("flyte")).setdefault("_wingbeat_replay", {})
+    state: dict[str, Any] = vars(sys.modules.get("flyte") or import_module("flyte")).setdefault("_wingbeat_replay", {})
     return state
 
 
@@ -404,11 +360,13 @@ def install() -> str:
     if not (state := _state()):
         if not unmet((PATHS_NEED,)):
             install_paths()
-        state.update(problem=unmet(NEEDS), options=_options, asyncio=[install_branches, install_timers])
+        state.update(problem=unmet(NEEDS), options=_options)
         if not state["problem"]:
             for need, hook in _HOOKS.items():
                 _hook(need, hook)
             replace(_CHECKPOINT, _checkpoint)
+            install_branches()
+            install_timers()
     return str(state["problem"])
 
 
@@ -421,10 +379,9 @@ def enable(options: str = "") -> None:
         sdk = f"flyte {getattr(import_module('flyte'), '__version__', '')}"
         say(f"a relaunch of this task may repeat work, and it is not suspended: {sdk} does not fit: {problem}")
         return
-    read_secrets()
+    if SOURCES_VARIABLE in os.environ:
+        read_secrets()
     _state()["options"].set(options)
-    for patch in _state().pop("asyncio", ()):
-        patch()
 
 
 if __name__ == "__main__":

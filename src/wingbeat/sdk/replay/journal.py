@@ -22,6 +22,7 @@ PARALLEL_READS = 32
 CHUNK = 2**23
 LAZY_SECONDS = 0.5
 """In a bucket, how long an entry waits for others if nothing depends on it yet."""
+_encode = json.JSONEncoder(separators=(",", ":")).encode
 _SEGMENT = re.compile(r"(\d+)-(\d+)\.jsonl")
 
 
@@ -69,6 +70,7 @@ class Journal:
         self.problem = ""
         """Why the last commit failed."""
         self.closed = False
+        self._file = self._uri(generation, 0).removeprefix("file://") if is_local(folder) else ""
         self._lock, self._writing = threading.Lock(), asyncio.Lock()
         self._lines: list[str] = []
         self._appended = self._stored = self._segments = 0
@@ -91,7 +93,7 @@ class Journal:
         return entries
 
     def append(self, kind: str, **fields: Any) -> None:
-        line = json.dumps({"kind": kind, **fields}, separators=(",", ":"))
+        line = _encode({"kind": kind, **fields})
         with self._lock:
             if not self.closed:
                 self._lines.append(line + "\n")
@@ -99,7 +101,7 @@ class Journal:
 
     async def commit(self) -> None:
         """Store what was appended. A failure is logged, and the next commit tries again."""
-        if is_local(self.folder):
+        if self._file:
             self._write_file()
         elif self._stored < self._appended:
             await asyncio.shield(asyncio.wrap_future(in_background(self._write_object(self._appended))))
@@ -107,7 +109,7 @@ class Journal:
     def commit_soon(self, delay: float = LAZY_SECONDS) -> None:
         if self.closed:
             return
-        if is_local(self.folder):
+        if self._file:
             self._write_file()
         elif not (delay and self._scheduled):
             self._scheduled = True
@@ -132,17 +134,20 @@ class Journal:
         return f"{self.folder}/{generation}-{segment}.jsonl"
 
     def _write_file(self) -> None:
-        path = self._uri(self._generation, 0).removeprefix("file://")
         with self._lock:
-            if not (data := "".join(self._lines).encode()):
+            if not self._lines:
                 return
+            data = "".join(self._lines).encode()
             try:
                 if not self._size:
-                    Path(path).parent.mkdir(parents=True, exist_ok=True)
+                    Path(self._file).parent.mkdir(parents=True, exist_ok=True)
                 # Closed each time, because only that makes it visible to other hosts on NFS.
-                with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o666), "wb") as file:
-                    file.seek(self._size)
-                    file.write(data)
+                descriptor, written = os.open(self._file, os.O_WRONLY | os.O_CREAT, 0o666), 0
+                try:
+                    while written < len(data):
+                        written += os.pwrite(descriptor, data[written:], self._size + written)
+                finally:
+                    os.close(descriptor)
             except OSError as error:
                 self._failed(error)
                 return

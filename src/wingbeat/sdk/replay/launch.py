@@ -3,48 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import hashlib
-import json
-import os
+import sys
 import time
 import weakref
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from importlib import import_module
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
-from .branches import Branch, hidden
-from .differences import Differences, action_id
-from .history import BRANCH_PREFIX, CALL, END, QUESTION_PREFIX, Entry, History, Record, from_release_0_3
-from .journal import Journal, read, say
-from .matching import Inputs, Matcher, client
+from .branches import Branch, hide, restore
+from .differences import Differences
+from .history import BRANCH_PREFIX, CALL, END, QUESTION_PREFIX, Entry, History, Record
+from .matching import Inputs, Matcher
+from .past import Options, Past, journal_of
 from .sequencer import Sequencer, Wait
 from .timers import Timers
 
-PAGE = 200
-LIST_DELAYS = (0.5, 2, 5)
-"""Seconds before each further try to list the children."""
 _JOURNALED = ("name", "label", "target", "digest", "branch", "index", "first", "seconds", "inputs", "options")
-
-
-class Options(NamedTuple):
-    """What the server says about a launch."""
-
-    uid: str
-    """Of the action. One that was cancelled starts again under the same name, with another."""
-    attempt: int
-    generation: int
-    strict: bool = False
-    events: bool = False
-    """The server records differences."""
-    suspend_after: float | None = None
-    resumed: bool = False
-    """An earlier launch of this attempt was suspended."""
-    shared: bool = False
-    """Other actions run in this process."""
 
 
 def digest_of(data: bytes) -> str:
@@ -69,25 +46,22 @@ class Call:
         self.typed = False
         self.outcome: Any = None
         """Of a trace: whether the SDK stores its result, and what an earlier launch has recorded."""
-        self._stack = contextlib.ExitStack()
+        self._tokens: tuple[contextvars.Token[Any], ...] = ()
 
-    @contextlib.contextmanager
-    def active(self) -> Iterator[None]:
+    def activate(self) -> None:
         """For the SDK's work on the call."""
-        token = CALL_IN_PROGRESS.set(self)
-        try:
-            with hidden():
-                yield
-        finally:
-            with contextlib.suppress(ValueError):  # as in `hidden`
-                CALL_IN_PROGRESS.reset(token)
+        self._tokens = CALL_IN_PROGRESS.set(self), hide()
+
+    def deactivate(self) -> None:
+        restore(*self._tokens)
+        self._tokens = ()
 
     async def __aenter__(self) -> Call:
-        self._stack.enter_context(self.active())
+        self.activate()
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self._stack.close()
+        self.deactivate()
         if kind is None or issubclass(kind, Exception):
             await self.launch.finish(self)
         else:
@@ -118,82 +92,40 @@ class Launch:
     waiting: Any
     """Its `Traces`, `Paths` and `Waiting`, which are built on it. The hooks add them."""
 
-    def __init__(self, options: Options, context: Any, controller: Any, task: Any) -> None:
-        """`context` is the SDK's `TaskContext`. Call `load` next."""
+    def __init__(self, options: Options, context: Any, controller: Any, task: str, past: Past, cwd: str) -> None:
+        """`context` is the SDK's `TaskContext`, and `cwd` the working folder at the task's start."""
         self.options, self.context, self.controller = options, context, controller
-        self.pid, self.cwd = os.getpid(), Path()
-        with contextlib.suppress(OSError):  # Another action of the worker may have removed it.
-            self.cwd = Path.cwd()
-        self.package = str(getattr(getattr(task, "func", None), "__module__", "")).partition(".")[0]
+        self.cwd = Path(cwd)
         self.prefix: str = context.output_path.rstrip("/")
         self.raw_data: str = context.raw_data_path.path.rstrip("/").rpartition("/")[0]
-        self.journal = Journal(f"{self.prefix.rpartition('/')[0]}/journal-{options.uid}", options.generation)
-        self.differences = Differences(
-            task.name, context.action, controller, attempt=options.attempt, events=options.events
-        )
+        self.journal = journal_of(options, context)
+        self.differences = Differences(task, context.action, controller, attempt=options.attempt, events=options.events)
         self.attention: Callable[[], None] = lambda: None
         """Wakes the monitor."""
         self.unrepeatable = ""
         """Why a replay would not be exact."""
-        self.failed = False
-        """It has ended without a result."""
         self.calls = 0
         self.last_call = time.monotonic()
         self.suspicions: dict[str, tuple[str, bool]] = {}
         """For a recorded call that its branch seems to have passed: the mismatch, and whether that is certain."""
-        self.listed = False
+        self.listed = past.listed
         """`history.children` is complete."""
         self.tasks: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
         """What each `Task.get` has resolved to."""
         self.builds: set[str] = set()
         """Runs that build an image. A replay finds the image, and does not start them."""
         self._counts: Counter[str] = Counter()
-
-    async def load(self) -> None:
-        """Raises the SDK's RuntimeSystemError, after which the server relaunches the task."""
-        options, old = self.options, []
-        try:
-            entries = await self.journal.load() if options.generation else []
-            if options.resumed and not entries:
-                old = from_release_0_3(json.loads(await read(f"{self.prefix}/replay.json")))
-        except Exception as error:
-            message = f"the calls of the task's earlier launch cannot be read from {self.journal.folder}: {error}"
-            raise import_module("flyte.errors").RuntimeSystemError("ReplayUnavailable", message) from error
-        cwd = str(self.cwd)
-        header: Entry = {"attempt": options.attempt, "read": len(entries), "cwd": cwd, "raw_data": self.raw_data}
-        for entry in (own := [{"kind": "launch", **header}, *old]):
+        entries = past.entries
+        header = {"attempt": options.attempt, "read": len(entries), "cwd": cwd, "raw_data": self.raw_data}
+        for entry in (own := [{"kind": "launch", **header}, *past.converted]):
             self.journal.append(**entry)
         self.history = history = History([*entries, *own] if options.generation else ())
+        for child in past.children:
+            history.add_child(child)
         self.sequencer = Sequencer(history.events, self.journal, lambda: self.attention())
-        self.matcher = Matcher(history, self.sequencer.lock, self.context, self.raw_data, cwd)
+        self.matcher = Matcher(history, self.sequencer.lock, context, self.raw_data, cwd)
         self.timers = Timers(history, self.sequencer, self.journal, options.attempt, self.differences.warn)
         self.differences.strict = options.strict and history.attempt == options.attempt
-        if options.generation:
-            await self._list_children()
-        if history.events:
-            say("resuming: code outside tasks and traces runs again")
-
-    async def _list_children(self) -> None:
-        service, lists = (import_module(f"flyteidl2.{name}_pb2") for name in ("workflow.run_service", "common.list"))
-        phases = import_module("flyteidl2.common.phase_pb2")
-        parent = lists.Filter(function=lists.Filter.EQUAL, field="parent_name", values=[self.context.action.name])
-        page = lists.ListRequest(limit=PAGE, filters=[parent])
-        request = service.ListActionsRequest(run_id=action_id(self.context.action).run, request=page)
-        delays = iter(LIST_DELAYS)
-        while not self.listed:
-            try:
-                response = await client().run_service.list_actions(request)
-            except Exception as error:
-                if (delay := next(delays, None)) is None:
-                    return say(f"results that arrived before this relaunch may come in another order: {error}")
-                await asyncio.sleep(delay)
-                continue
-            for child in response.actions:
-                status, aborted = child.status, child.status.phase == phases.ACTION_PHASE_ABORTED
-                ended = status.end_time.ToNanoseconds() / 1e9 if status.HasField("end_time") else None
-                self.history.add_child(child.id.name, _label(child.metadata), aborted=aborted, ended=ended)
-            request.request.token, self.listed = response.token, not response.token
-        return None
 
     def numbered(self, key: str) -> str:
         """A name for a call that the SDK does not name."""
@@ -205,7 +137,7 @@ class Launch:
         """Before the call's first `await`, so that its position does not depend on how long its inputs take.
         `options` can change its result, but do not make it another call."""
         self._check_failed()
-        group = import_module("flyte._context").internal_ctx().data.task_context.group_data
+        group = sys.modules["flyte._context"].internal_ctx().data.task_context.group_data
         target = f"{target}/{group.name}" if group else target
         self.last_call = now = time.monotonic()
         index, seconds = branch.count(f"{label}/{target}"), round(now - branch.active_at, 1)
@@ -320,7 +252,6 @@ class Launch:
 
     def close(self) -> None:
         """In a reusable worker, asyncio tasks can outlive the action. See also `refuse_leftover`."""
-        self.pid = 0
         self.journal.closed = True
         self.sequencer.stop_replay()
         self.sequencer.thaw()
@@ -367,9 +298,3 @@ class Launch:
                 f"it started its calls to {record.label} in another order, so their results may be in another order. "
                 "Sort a set before you iterate over it"
             )
-
-
-def _label(metadata: Any) -> str:
-    if metadata.HasField("condition"):
-        return f"condition {metadata.condition.name!r}"
-    return f"trace {metadata.trace.name}" if metadata.HasField("trace") else f"task {metadata.task.id.name}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import functools
 import heapq
 import itertools
 import threading
@@ -126,10 +127,13 @@ class Sequencer:
 
     async def receive(self, wait: Wait, at: float | None = None) -> None:
         """Returns when the task may have the result."""
-        future = _future()
-        self.ready(wait, lambda: future.set_result(None), at)
+        with self.lock:
+            self.ready(wait, object, at)
+            future = _future() if wait.deliver else None  # Most results need not wait.
+            if future is not None:
+                wait.deliver = functools.partial(future.set_result, None)
         try:
-            if not future.done():
+            if future is not None:
                 await asyncio.wrap_future(future)
         finally:
             self.cancel(wait)

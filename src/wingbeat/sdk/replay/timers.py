@@ -105,7 +105,8 @@ class Timers:
     def on_call(self) -> None:
         """Before a new call is journaled."""
         self._budget += 2
-        self._journal_pending()
+        if self._unjournaled:
+            self._journal_pending()
 
     def on_expiry(self, timer: Timer) -> None:
         self._unfired.pop(timer.name, None)
@@ -219,7 +220,7 @@ def _origin(package: str) -> tuple[str, bool] | None:
 def _call_at(original: Callable[..., Any]) -> Callable[..., Any]:
     def call_at(loop: Any, when: float, callback: Any, *args: Any, context: Any = None) -> Any:
         branch = current()
-        if branch is None or when is None or not branch.is_running() or not (origin := _origin(branch.launch.package)):
+        if branch is None or when is None or not branch.is_running() or not (origin := _origin(branch.owner.package)):
             return original(loop, when, callback, *args, context=context)
         context, now = context or contextvars.copy_context(), loop.time()
         timers: Timers = branch.launch.timers

@@ -29,6 +29,8 @@ INLINE = 2**15
 """Bytes of a pickle that fit into the journal. A larger one is a file beside it."""
 SEARCHED = 2**24
 """Bytes of a pickle that can be searched for secrets."""
+LARGEST = 2**28
+"""Bytes of a pickle. A larger result is not worth a second copy in every run."""
 FILES_ADVICE = "Return the files from the trace as a flyte.io.File or Dir, and download them outside it"
 
 
@@ -39,6 +41,15 @@ class Outcome:
     error: Exception | None = None
     complete: bool = True
     """False for a generator that the task had left early."""
+
+
+class _Spool(tempfile.SpooledTemporaryFile[bytes]):
+    """A file that never grows beyond `LARGEST`."""
+
+    def write(self, data: Any) -> int:
+        if self.tell() + memoryview(data).nbytes > LARGEST:
+            raise ValueError(f"it is larger than {LARGEST >> 20} MiB")
+        return super().write(data)
 
 
 class Traces:
@@ -81,6 +92,8 @@ class Traces:
         info.inputs_path = f"{launch.context.run_base_dir}/{call.name}/inputs.pb"
         if outcome is None and found and (info.output is not None or info.error):
             outcome = Outcome(info.output, info.error)
+            if type(info.output) is dict and set(keys := self._note(call).get("keys", ())) == set(info.output):
+                outcome.value = {key: info.output[key] for key in keys}
         needs_body = is_generator(function) or (outcome is not None and outcome.value is None and not outcome.error)
         replaces = needs_body and can_replace(function)
         if outcome is None or needs_body != replaces:
@@ -202,6 +215,8 @@ class Traces:
             note |= await self._store(call.name, (stream.items if stream else value, error))
             note["items"] = stream is not None
         except Exception as problem:
+            if type(value) is dict and not launch.differences.has_secret(repr(list(value)).encode()):
+                note["keys"] = list(map(str, value))  # The SDK's record has them in another order.
             if value is None or not info.interface.has_outputs():
                 label, why = call.record.label, launch.differences.mask(str(problem))[:100]
                 launch.unrepeatable = f"the outcome of {label} cannot be recorded ({why}), so it would run again"
@@ -210,7 +225,7 @@ class Traces:
 
     async def _store(self, name: str, outcome: tuple[Any, Exception | None]) -> Entry:
         launch = self._launch
-        with tempfile.SpooledTemporaryFile(INLINE) as file:
+        with _Spool(INLINE) as file:
             dump(outcome, file)
             file.seek(0)
             if launch.differences.has_secret(data := file.read(SEARCHED)):
