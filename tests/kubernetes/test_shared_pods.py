@@ -23,7 +23,7 @@ from wingbeat.plugins.shared_pods import SharedPodPlugin, workers
 from wingbeat.plugins.shared_pods.build import PORT
 from wingbeat.resources import ActionPhase, RunId, TaskAction
 from wingbeat.scheduling.pauses import Pause
-from wingbeat.sdk.bundle import bundle
+from wingbeat.sdk import bundle as bundling
 from wingbeat.sdk.reusable import server
 from wingbeat.server.wiring import context_builder
 
@@ -405,13 +405,12 @@ async def test_there_is_one_pod_more_when_all_places_hold_parents_that_wait(clus
 
 
 async def test_a_worker_that_no_engine_asks_for_anything_ends_by_itself(monkeypatch) -> None:
-    script, read = Path(server.__file__), Path.read_text
-    assert "ALONE_SECONDS = 600.0" in read(script)
-    with monkeypatch.context() as patch:
-        patch.setattr(
-            Path, "read_text", lambda path, **_: read(path).replace("ALONE_SECONDS = 600.0", "ALONE_SECONDS = 0.1")
-        )
-        source = bundle.__wrapped__(script)
+    script = Path(server.__file__)
+    *imported, (name, text) = bundling._sources(script).items()
+    assert "ALONE_SECONDS = 600.0" in text
+    sources = {**dict(imported), name: text.replace("ALONE_SECONDS = 600.0", "ALONE_SECONDS = 0.1")}
+    monkeypatch.setattr(bundling, "_sources", lambda _: sources)
+    source = bundling.bundle.__wrapped__(script)
     told = {"WINGBEAT_WORKER_HOST": "127.78.1.1", "WINGBEAT_WORKER_KEY": "k", "WINGBEAT_TOKEN": "t"}
     environment = {**os.environ, **told, "_U_EP_OVERRIDE": "http://127.0.0.1:9"}
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", source, str(PORT), "1", env=environment)
