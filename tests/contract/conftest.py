@@ -34,6 +34,7 @@ ON_BUCKETS = {
     "Reusable worker on a bucket": ("host_on_bucket", True, [SLOW]),
     "Sandbox on a bucket": ("sandbox_on_bucket", False, [SLOW, pytest.mark.needs("sandboxes")]),
     "Podman on a bucket": ("podman_on_bucket", False, [pytest.mark.podman]),
+    "Apptainer on a bucket": ("apptainer_on_bucket", False, [SLOW, pytest.mark.apptainer]),
     "Slurm job on a bucket": ("slurm_on_bucket", False, [SLOW, pytest.mark.slurm]),
     "Reusable Slurm job on a bucket": ("slurm_on_bucket", True, [SLOW, pytest.mark.slurm]),
 }
@@ -135,8 +136,8 @@ def podman(tmp_path_factory, podman_variables):
 
 
 @contextlib.contextmanager
-def on_bucket(tmp_path_factory, *options, **variables):
-    server = new_server(tmp_path_factory, "--storage", f"s3://{BUCKET}/contract", *options)
+def on_bucket(tmp_path_factory, *options, prepare=lambda server: server, **variables):
+    server = prepare(new_server(tmp_path_factory, "--storage", f"s3://{BUCKET}/contract", *options))
     s3 = S3(server.home)
     server.env |= s3.variables | NO_METADATA | variables
     with contextlib.ExitStack() as stack:
@@ -169,6 +170,18 @@ def apptainer(tmp_path_factory):
 
     server = equip(new_server(tmp_path_factory, "--images", "apptainer"))
     with registry(tmp_path_factory.mktemp("registry")) as images, running(server):
+        server.env["CONTRACT_IMAGE"] = f"{images.address}/frames:1"
+        yield server
+
+
+@pytest.fixture(scope="session")
+def apptainer_on_bucket(tmp_path_factory):
+    from tests.support.apptainer import equip, registry
+
+    with (
+        registry(tmp_path_factory.mktemp("registry")) as images,
+        on_bucket(tmp_path_factory, "--images", "apptainer", prepare=equip) as server,
+    ):
         server.env["CONTRACT_IMAGE"] = f"{images.address}/frames:1"
         yield server
 
