@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime as dt
+import errno
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -119,6 +121,29 @@ def test_on_a_busy_machine_only_imported_modules_are_compiled(store, monkeypatch
     monkeypatch.setattr(module, "machine_is_busy", is_busy)
     compile_all(store, made)
     assert polls[:4] == [[], ["wren"], ["wren"], ["wren"]] and len(compiled(store, made)) == 3
+
+
+def test_for_tasks_on_other_hosts_a_busy_machine_delays_nothing(store, monkeypatch):
+    monkeypatch.setattr(module, "machine_is_busy", lambda: pytest.fail("it waits for an idle machine"))
+    compiler = Compiler(store, wait_for_idle=False)
+    compiler.request(made := make(store, "a"))
+    compiler.wait()
+    assert len(compiled(store, made)) == 3
+
+
+def test_bytecode_is_copied_where_hard_links_are_refused(store, monkeypatch):
+    def refuse(source, target):
+        Path(source).stat()
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    first = make(store, "a")
+    second = make(store, "b", {}, parent=first)
+    monkeypatch.setattr(os, "link", refuse)
+    for made in (first, second):
+        compile_all(store, made)
+        assert compiled(store, made).keys() == {"wren", "__init__", "eggs"}
+        assert f"code object from '{compiled(store, made)['wren']}'" in python(store, made, "import wren").stderr
+    assert not list(store.root.glob("envs/**/__pycache__/.*"))
 
 
 def test_no_link_of_an_image_is_followed(store, tmp_path):

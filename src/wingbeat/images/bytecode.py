@@ -11,7 +11,7 @@ import re
 import stat
 import struct
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -90,25 +90,39 @@ def link(module: Module) -> bool:
 
 def _link(stored: str, module: Module) -> bool:
     try:
-        return try_link(stored, module.cached)
+        if not try_link(stored, module.cached):
+            _copy(stored, module.cached)
+        return True
     except FileExistsError:
         return True
     except FileNotFoundError:
         return False
 
 
-def save(module: Module, magic: bytes, code: bytes, check: Callable[[], None]) -> None:
-    """Store a module's bytecode, and link it into its environment."""
-    part = Path(module.stored).with_name(f".{uuid.uuid4().hex}")
+def _copy(stored: str, cached: str) -> None:
+    """For file systems without hard links between folders."""
+    with _staged(cached, Path(stored).read_bytes()) as part:
+        part.replace(cached)
+
+
+@contextlib.contextmanager
+def _staged(beside: str, content: bytes) -> Iterator[Path]:
+    part = Path(beside).with_name(f".{uuid.uuid4().hex}")
     try:
         with open(part, "wb") as file:
-            file.write(magic + bytes(4) + module.stamp + code)
+            file.write(content)
             file.flush()
             os.fchmod(file.fileno(), 0o444)
             os.fsync(file.fileno())  # Truncated bytecode fails every import of its module.
+        yield part
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def save(module: Module, magic: bytes, code: bytes, check: Callable[[], None]) -> None:
+    """Store a module's bytecode, and link it into its environment."""
+    with _staged(module.stored, magic + bytes(4) + module.stamp + code) as part:
         check()
         with writable(os.path.dirname(module.cached)):
             _link(str(part), module)
         part.replace(module.stored)
-    finally:
-        part.unlink(missing_ok=True)

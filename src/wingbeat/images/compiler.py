@@ -39,8 +39,11 @@ _POLL_SECONDS = 0.05
 class Compiler:
     """Its thread runs only while there is work."""
 
-    def __init__(self, store: EnvironmentStore) -> None:
+    def __init__(self, store: EnvironmentStore, *, wait_for_idle: bool = True) -> None:
+        """Without `wait_for_idle` a busy host delays nothing. That is for tasks on other hosts, whose imports it cannot
+        see."""
         self._store = store
+        self._wait_for_idle = wait_for_idle
         self._lock = threading.Lock()
         self._requested: dict[str, dt.datetime] = {}
         self._waiting: list[Environment] = []
@@ -78,7 +81,7 @@ class Compiler:
                 if self._waiting and len(jobs) < AT_ONCE:
                     jobs.insert(0, _Job(self._store, self._waiting.pop()))
             job = next((job for job in jobs if job.is_urgent()), None)
-            if job is None and not self._waiting and machine_is_busy():
+            if job is None and not self._waiting and self._wait_for_idle and machine_is_busy():
                 time.sleep(_POLL_SECONDS)
                 continue
             job = job or jobs[0]

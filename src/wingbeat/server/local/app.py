@@ -320,7 +320,7 @@ class Server(Assembly):
             sdk=sdk,
             unknown=settings.unknown_images,
         )
-        compiler = Compiler(images)
+        compiler = Compiler(images, wait_for_idle=settings.slurm_folder is None)
         self._stack.push_async_callback(asyncio.to_thread, compiler.close)
         home = host_variables(settings.pass_env).get("HOME", "")
         options: dict[str, Any] = {"private": private, "isolation": isolation, "compiler": compiler, "home": home}
