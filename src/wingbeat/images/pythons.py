@@ -27,6 +27,7 @@ print(json.dumps([sys._base_executable, platform.python_version(), folders]))
 """
 OLDEST = (3, 10)
 """Older ones cannot have the SDK."""
+_SERVER_PATH = "_WINGBEAT_SERVER_PATH"
 _FETCH_SECONDS = 300
 _COMPILE = {"UV_COMPILE_BYTECODE": "1"}
 """Sandboxes cannot store the standard library's bytecode."""
@@ -155,15 +156,25 @@ def managed_folder() -> Path:
     return Path(os.environ.get("UV_PYTHON_INSTALL_DIR") or Path.home() / ".local/share/uv/python")
 
 
+def _pyenv_root() -> Path:
+    return Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
+
+
+def search_variables() -> dict[str, str]:
+    """With these, a builder finds the interpreters that this process finds, although its PATH and HOME differ."""
+    return {_SERVER_PATH: os.environ.get("PATH", ""), "PYENV_ROOT": str(_pyenv_root())}
+
+
 def candidates() -> Iterator[Path]:
     """Every interpreter that an environment may be built on."""
     yield Path(_own())
-    for root in (Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv") / "versions", managed_folder()):
+    for root in (_pyenv_root() / "versions", managed_folder()):
         yield from filter(_is_executable, (folder / "bin" / "python3" for folder in _entries(root)))
-    for entry in (*os.environ.get("PATH", "").split(os.pathsep), "/usr/local/bin", "/usr/bin"):
+    path = (os.environ.get("PATH", ""), "/usr/local/bin", "/usr/bin", os.environ.get(_SERVER_PATH, ""))
+    for entry in dict.fromkeys(os.pathsep.join(path).split(os.pathsep)):
         folder = Path(entry)
         if entry.startswith("/") and folder.name != "shims":
-            yield from filter(_is_executable, (path for path in _entries(folder) if _NAME.fullmatch(path.name)))
+            yield from filter(_is_executable, (file for file in _entries(folder) if _NAME.fullmatch(file.name)))
 
 
 def _entries(folder: Path) -> list[Path]:

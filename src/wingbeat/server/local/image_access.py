@@ -29,7 +29,7 @@ _HOST_ONLY = re.compile(r"TMPDIR|XDG_.*|(DOCKER|CONTAINERS?)_.*|REGISTRY_AUTH_FI
 
 def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | None]:
     """The builder's private variables, and its isolation under `--isolation sandbox`."""
-    variables = build_variables(os.environ)
+    variables = build_variables(os.environ) | pythons.search_variables()
     if settings.isolation != "sandbox":
         return variables | access_variables(settings.storage_uri, os.environ), None
     # Apart from the projects' download caches, which their tasks can write.
@@ -38,7 +38,7 @@ def build_access(settings: Settings) -> tuple[dict[str, str], BuildIsolation | N
     with contextlib.suppress(OSError):  # Then no Python can be fetched, and the build says so.
         managed.mkdir(parents=True, exist_ok=True)
     variables = {name: value for name, value in variables.items() if not _HOST_ONLY.fullmatch(name)}
-    variables |= {name: os.environ[name] for name in ("XDG_CONFIG_HOME", "PYENV_ROOT") if name in os.environ}
+    variables |= {name: os.environ[name] for name in ("XDG_CONFIG_HOME",) if name in os.environ}
     configuration = sorted({path for path in _index_configuration(variables) if os.access(path, os.R_OK)})
     writable = (settings.data_dir / "images", caches, managed)
     isolation = BuildIsolation(
