@@ -3,6 +3,7 @@ it loses its write permissions. A sandbox mounts it read-only instead."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import stat
@@ -15,10 +16,12 @@ from wingbeat.images.bytecode import is_bytecode
 from wingbeat.images.file_store import FileStore, NewFile
 from wingbeat.images.trees import WRITE, Identity, identity
 from wingbeat.images.trees import writable as writable
+from wingbeat.machine.forkserver.startup import PATHS_HOOK
 from wingbeat.machine.system.processes import DATA_VARIABLE
 from wingbeat.sdk.walker import grant, raise_errors, walk
 
 _ROOT_HOOK = "_wingbeat_read_only"
+_IMAGE_PATH = re.compile(rb"^(/|import _+editable)", re.MULTILINE)
 _PACKAGES = re.compile(r"lib/python3[^/]*/site-packages/")
 _NOT_INSTALLED = re.compile(r"bin/python[\d.]*t?|tree/.*", re.DOTALL)
 
@@ -46,7 +49,7 @@ def scan(
     grant(None, str(directory), stat.S_IRWXU)
     (directory / ".lock").unlink(missing_ok=True)
     for folder, descriptor, entries in walk(directory, access=stat.S_IRWXU, on_error=raise_errors):
-        if _PACKAGES.fullmatch(folder) and _add_root_hook(directory / folder):
+        if _PACKAGES.fullmatch(folder) and _add_hooks(directory / folder):
             entries[:] = os.scandir(descriptor)
         for entry in entries:
             place, info = folder + entry.name, entry.stat(follow_symlinks=False)
@@ -76,15 +79,35 @@ def _uv_target(directory: Path, place: str, within: Path | None) -> str:
     return target if stat.S_ISREG(os.stat(link).st_mode) else ""  # Raises if the cache was cleaned meanwhile.
 
 
-def _add_root_hook(packages: Path) -> bool:
-    """Returns whether it was missing."""
-    if os.path.lexists(packages / f"{_ROOT_HOOK}.pth"):
+def _add_hooks(packages: Path) -> bool:
+    """Returns whether one was missing."""
+    start = f"import os; os.geteuid() or {DATA_VARIABLE!r} not in os.environ or __import__({_ROOT_HOOK!r})"
+    added = _add_hook(packages, "root_hook.py", _ROOT_HOOK, f"{_ROOT_HOOK}.pth", start)
+    if _names_image_paths(packages):
+        start = f"import {PATHS_HOOK}; {PATHS_HOOK}.apply()"
+        added |= _add_hook(packages, "paths_hook.py", PATHS_HOOK, f"zzz{PATHS_HOOK}.pth", start)  # It runs last.
+    return added
+
+
+def _add_hook(packages: Path, source: str, module: str, pth: str, start: str) -> bool:
+    if os.path.lexists(packages / pth):
         return False
-    hook = f"import os; os.geteuid() or {DATA_VARIABLE!r} not in os.environ or __import__({_ROOT_HOOK!r})\n"
-    for suffix, text in ((".py", Path(__file__).with_name("root_hook.py").read_text()), (".pth", hook)):
-        (file := packages / f"{_ROOT_HOOK}{suffix}").unlink(missing_ok=True)
-        file.write_text(text)
+    for name, text in ((f"{module}.py", Path(__file__).with_name(source).read_text()), (pth, f"{start}\n")):
+        (packages / name).unlink(missing_ok=True)
+        (packages / name).write_text(text)
     return True
+
+
+def _names_image_paths(packages: Path) -> bool:
+    """Whether a `.pth` file has an absolute path, or loads the finder of an editable install."""
+    files = (file for file in packages.glob("*.pth") if file.is_file())
+    return any(_IMAGE_PATH.search(_head(file)) for file in files)
+
+
+def _head(file: Path) -> bytes:
+    with contextlib.suppress(OSError), open(file, "rb") as opened:
+        return opened.read(1 << 16)
+    return b""
 
 
 def is_protected(directory: Path) -> bool:

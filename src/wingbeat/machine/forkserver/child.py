@@ -34,6 +34,7 @@ from .recording import Recorder
 from .replay import Preloaded
 from .sdk import Sdk, load
 from .shutdown import Shutdown
+from .startup import WORK_VARIABLE, relocate_image_paths
 from .verifying import Verifier, top_level_modules
 
 SCRIPT = "+script"
@@ -105,6 +106,7 @@ class Loaded(Protocol):
     sdk: Sdk | None
     preloaded: Preloaded | None
     shutdown: Shutdown
+    set_at_startup: dict[str, str]
 
 
 class Parent(Supervising, Loaded, Protocol):
@@ -263,11 +265,13 @@ def run_program(zygote: Loaded, request: dict[str, Any], forked: bool, ready: in
     """Run the launch's command: in the loaded SDK if `forked`, otherwise by executing it."""
     if hasattr(zygote.adapter, "extend_to_children"):
         zygote.adapter.extend_to_children(request["env"])
+    if "WINGBEAT_IMAGE_ROOT" in request["env"]:
+        request["env"][WORK_VARIABLE] = os.getcwd()
     if not forked or zygote.sdk is None:
         return run_fresh(zygote, request)
     watcher, require = watcher_for(zygote, request, ready), getattr(zygote.adapter, "require", None)
     timer = ImportTimer(ready) if os.path.basename(request["argv"][0]) == "a0" else None
-    code = run_sdk(zygote.sdk, list(request["argv"]), request["env"], ready, watcher, require)
+    code = run_sdk(zygote.sdk, list(request["argv"]), request["env"] | zygote.set_at_startup, ready, watcher, require)
     if timer is not None:
         timer.report()
     zygote.shutdown.run(code)
@@ -356,6 +360,7 @@ def run_sdk(
     tempfile.tempdir = None
     if env.get("PYTHONPATH"):
         sys.path[:0] = map(os.path.abspath, env["PYTHONPATH"].split(os.pathsep))
+    relocate_image_paths()
     sys.dont_write_bytecode = env.get("PYTHONDONTWRITEBYTECODE", "") not in ("", "0")
     sys.argv = argv
     if env.get("PYTHONIOENCODING"):

@@ -22,6 +22,7 @@ from .replay import Excluded, Preloaded
 from .sdk import Sdk, Unforkable, adapt, load
 from .shutdown import Shutdown
 from .stamps import site_folders, stamps_of
+from .startup import StartupHooks
 from .variables import watch_reads
 
 
@@ -44,7 +45,9 @@ class Runtime:
         self.why = configuration.get("why", "")
         self.adapter: Any = load("_wingbeat_adapter", configuration["adapter"]) if configuration["adapter"] else None
         self._read_at_import: set[str] = set()
+        self.set_at_startup: dict[str, str] = {}
         if configuration["mode"] == "fork":
+            hooks = StartupHooks()
             stop_watching = watch_reads(self._note_read)
             try:
                 self.sdk = Sdk(configuration["preload"])
@@ -52,8 +55,12 @@ class Runtime:
                 stop_watching()
             except Unforkable as error:
                 # A failed preload may leave threads behind. A fresh start of this file has none.
+                hooks.wait()
                 again = dict(configuration, mode="spawn", why=str(error))
                 os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:-1], json.dumps(again)])
+            hooks.wait()
+            self._read_at_import |= hooks.read
+            self.set_at_startup = hooks.written
         self.python_version, self.sdk_version = (
             (platform.python_version(), getattr(sys.modules["flyte"], "__version__", ""))
             if self.sdk is not None
@@ -119,7 +126,9 @@ class Runtime:
         program = os.path.basename(argv[0])
         if program not in SDK_PROGRAMS or self.sdk is None:
             return Start(program in SDK_PROGRAMS, False, "", program == "a0")
-        variable = needs_fresh_interpreter(env, self._read_at_import)
+        variable = needs_fresh_interpreter(env, self._read_at_import) or min(
+            self.set_at_startup.keys() & env, default=""
+        )
         if why := f"the environment sets {variable}" if variable else fork_problem:
             return Start(True, False, f"started with a fresh interpreter, because {why}", program == "a0")
         return Start(True, True, "", program == "a0" and not self.sdk.reports_ready)
