@@ -5,7 +5,8 @@ site-packages runs after all other `.pth` files, and again in each fork of a zyg
 Standard library only, Python 3.10 syntax.
 """
 
-# ruff: noqa: PTH (importing pathlib would slow every start of Python)
+# Importing pathlib would slow every start of Python.
+# ruff: noqa: PTH110, PTH120, PTH121, PTH208
 from __future__ import annotations
 
 import os
