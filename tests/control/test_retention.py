@@ -9,12 +9,14 @@ import pytest
 from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, DeleteArtifactRequest
 
 from wingbeat.control import Retention, RetentionPolicy
+from wingbeat.control.pruning.neighbours import Tenure
 from wingbeat.control.pruning.references import Folders
 from wingbeat.control.pruning.used import Within
 from wingbeat.control.rpc.errors import Missing, NotNow
 from wingbeat.database import pending
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import LABEL_TERMINATION_STATUS
+from wingbeat.storage.layout import MARKER, OWNER_RECORD
 from wingbeat.stores import MetadataPatch, Selector
 
 NOW = dt.datetime(2026, 1, 2, 3, 4, 5, tzinfo=dt.UTC)
@@ -314,3 +316,49 @@ def test_references_are_found_whatever_follows_them_in_a_message():
     assert folders.named_in(b"\x0a\x10/data/uploads/two*\x05") == {"two"}
     assert folders.named_in(b"file:///data/x7/runs/p/one/a0/1/outputs.pb2") == {"one"}
     assert folders.named_in(b"/data/runs/p/others/a0 /elsewhere/raw/p/one/f") == set()
+
+
+def as_one_of_several(plane, *tenures):
+    """The owner record says each of `tenures` in turn."""
+    answers, later = iter(tenures), dt.datetime.now(dt.UTC) + dt.timedelta(days=40)
+
+    async def tenure():
+        if isinstance(answer := next(answers, tenures[-1]), Exception):
+            raise answer
+        return answer
+
+    return Retention(plane.db, plane.store, plane.storage, RunLogs(), clock=lambda: later, tenure=tenure)
+
+
+@pytest.mark.parametrize("first", [Tenure(), Tenure("shared")], ids=["after the plan", "before it"])
+async def test_in_a_shared_storage_own_runs_go_and_uploads_stay(plane, make, first):
+    await run(plane, "old")
+    upload = await bundle(plane, make, "theirs")
+    done = await as_one_of_several(plane, first, Tenure("shared")).prune(ALL)
+    assert (done.runs.count, done.warning, await files(plane, "theirs")) == (1, "shared", [upload])
+
+
+async def test_nothing_goes_if_the_storage_was_taken_over_during_the_plan(plane):
+    await run(plane, "old")
+    with pytest.raises(NotNow):
+        await as_one_of_several(plane, Tenure(), NotNow("taken")).prune(ALL)
+    assert await runs(plane) == {"old"} and await files(plane, "/old/")
+
+
+async def test_unknown_runs_reveal_an_installation_that_writes_no_record(plane, make):
+    await run(plane, "own", phase=ActionPhase.RUNNING)
+    await bundle(plane, make, "unused")
+    pruning = as_one_of_several(plane, Tenure(verified=False))
+    assert (await pruning.prune(ALL, dry_run=True)).uploads.count == 1
+    await plane.storage.put(plane.storage.join("k2/runs/local/default/development/theirs/a0/1/outputs.pb"), b"")
+    assert "such as theirs" in (await pruning.prune(ALL)).warning
+    assert await files(plane, "unused")
+
+
+@pytest.mark.parametrize("mark", [OWNER_RECORD, MARKER])
+async def test_the_inputs_of_an_installation_with_a_nested_prefix_stay(plane, mark):
+    inputs = f"runs/local/default/development/offloaded-inputs/{'a' * 64}/inputs.pb"
+    for name in (inputs, mark, f"team/{inputs}", f"team/{mark}"):
+        await plane.storage.put(plane.storage.join(name), b"")
+    await retention(plane).prune(ALL)
+    assert await files(plane, "inputs.pb") == [plane.storage.join("team", inputs)]

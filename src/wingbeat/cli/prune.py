@@ -88,6 +88,8 @@ def prune(
         _check_failures(done)
         return
     planned = ask(True)
+    if warning := planned.get("warning"):
+        click.echo(f"Warning: {warning}", err=True)
     rows, total = _rows(planned)
     if not rows:
         click.echo("There is nothing to remove." + _kept(planned))

@@ -10,6 +10,10 @@ from collections.abc import Collection
 MANY_PROJECTS = "*"
 """The owner of a folder above projects. Equal to `auth.ALL_PROJECTS`."""
 OFFLOADED_INPUTS = "offloaded-inputs"
+MARKER = "wingbeat.txt"
+"""Written when the server starts: the proof that the storage can be used, and a word to whoever finds it."""
+OWNER_RECORD = "wingbeat-owner.json"
+"""At the root: the installation that owns the storage."""
 SHARDS = tuple(map("".join, itertools.product(string.ascii_lowercase + string.digits, repeat=2)))
 SHARD = re.compile("[a-z0-9]{2}")
 UPLOADED = ("uploads", "tracked-runs")

@@ -11,9 +11,10 @@ import re
 from typing import Any, NamedTuple
 
 import obstore
-from obstore.exceptions import BaseError, NotFoundError
+from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, PreconditionError
 
 from wingbeat.storage.access import AZURE_KEYS, access_variables, aws_profile, store_config
+from wingbeat.storage.layout import MARKER as MARKER
 from wingbeat.storage.names import checked_elements
 from wingbeat.storage.protocol import (
     ELSEWHERE,
@@ -26,8 +27,6 @@ from wingbeat.storage.protocol import (
     unreachable,
 )
 
-MARKER = "wingbeat.txt"
-"""Written when the server starts: the proof that the storage can be used, and a word to whoever finds it."""
 _MARKER_TEXT = b"What is below this prefix was written by a Wingbeat server and its tasks.\n"
 _CLIENT = {"allow_http": True, "connect_timeout": "10s", "timeout": "300s"}
 """The timeout is of one request with its content: a part of an upload, which may go over a slow line."""
@@ -197,6 +196,25 @@ class ObjectStorage:
             await obstore.put_async(self.store, self.key(uri), data)
         except (BaseError, OSError) as error:
             raise self._problem(uri, error) from error
+
+    async def create(self, uri: str, data: bytes) -> bool:
+        """`put`, unless the object exists. A store without conditional writes overwrites it."""
+        try:
+            await obstore.put_async(self.store, self.key(uri), data, mode="create")
+        except (AlreadyExistsError, PreconditionError):
+            return False
+        except (BaseError, OSError, NotImplementedError):
+            if await self.existing(uri):
+                return False
+            await self.put(uri, data)
+        return True
+
+    async def has_objects(self, prefix: str) -> bool:
+        """Whether there is anything below `prefix`, without listing all of it."""
+        try:
+            return bool(await anext(aiter(obstore.list(self.store, self.key(prefix), chunk_size=1)), None))
+        except (BaseError, OSError) as error:
+            raise unreachable(prefix, error) from error
 
     async def head(self, uri: str) -> ObjectInfo:
         try:

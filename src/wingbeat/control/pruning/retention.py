@@ -19,6 +19,7 @@ import msgspec
 import structlog
 from prometheus_client import Counter
 
+from wingbeat.control.pruning.neighbours import Tenure, sole_tenure, why_shared, without_nested
 from wingbeat.control.pruning.references import Folders, reached
 from wingbeat.control.pruning.used import EVERYWHERE, Named, Owner, Within, folders_of, inputs_since, named
 from wingbeat.control.rpc.clock import now
@@ -107,6 +108,8 @@ class Pruned(msgspec.Struct, kw_only=True):
     """Old enough, but in use, or a client may still name them."""
     failures: list[str] = []
     """For each folder that could not be removed, the first path and the reason."""
+    warning: str = ""
+    """Why no uploads are removed, if another installation uses the storage."""
 
     @property
     def bytes(self) -> int:
@@ -153,9 +156,12 @@ class Retention:
         clock: Callable[[], dt.datetime] = now,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
         make_room: Callable[[], None] = lambda: None,
+        tenure: Callable[[], Awaitable[Tenure]] = sole_tenure,
     ) -> None:
         """`clock` tells what is old, and `sleep` waits for the next time to look. `make_room` is called before the
-        database is written, which must work on a full disk."""
+        database is written, which must work on a full disk. `tenure` is called before anything is deleted, and raises
+        unless the server still owns its data."""
+        self._tenure = tenure
         self._make_room = make_room
         self._db = db
         self._store = store
@@ -173,6 +179,8 @@ class Retention:
                 if not policy.empty:
                     done = await self.prune(policy)
                     log.info("pruned", runs=done.runs.count, uploads=done.uploads.count, bytes=done.bytes)
+                    if done.warning:
+                        log.warning(done.warning)
             except Exception:
                 log.exception("retention sweep failed; retrying later", seconds=policy.interval)
             await self._sleep(policy.interval)
@@ -180,7 +188,9 @@ class Retention:
     async def finish(self) -> None:
         """Remove what an earlier server had begun to."""
         async with self._one:
-            for run, tops in (await self._db.read(pending)).items():
+            if unfinished := await self._db.read(pending):
+                await self._tenure()
+            for run, tops in unfinished.items():
                 await self._clear(run, tops, [])
 
     async def prune(self, policy: Policy, runs: Collection[RunId] = (), *, dry_run: bool = False) -> Pruned:
@@ -221,7 +231,10 @@ class Retention:
             for folder in theirs:
                 folders.add(folder, run)
         stored = await self._storage.stored()
-        uploads = _uploads(stored, self._storage.join("uploads"), policy.within)
+        base = self._storage.base_uri
+        ours = without_nested(stored, base)
+        shared = "" if policy.uploads is None else await why_shared(await self._tenure(), self._db, ours, base)
+        uploads = {} if shared else _uploads(ours, self._storage.join("uploads"), policy.within)
         old = {upload for upload, newest in uploads.items() if newest <= at - _upload_age(upload, policy)}
         age = float("inf") if policy.uploads is None else policy.uploads
         aged = {upload for upload, newest in uploads.items() if newest <= at - age}
@@ -245,7 +258,7 @@ class Retention:
             sizes=sizes,
             # Outputs before the files that they name: without its outputs nobody takes an action for a usable one.
             tops={owner: sorted(theirs, key=lambda top: (top in last, top)) for owner, theirs in tops.items()},
-            result=Pruned(kept_runs=len(emptied & stay), kept_uploads=len(aged - (old - stay))),
+            result=Pruned(kept_runs=len(emptied & stay), kept_uploads=len(aged - (old - stay)), warning=shared),
             checked_until=began,
         )
 
@@ -300,6 +313,8 @@ class Retention:
     async def _remove(self, plan: _Plan, policy: Policy, began: dt.datetime) -> Pruned:
         result = plan.result
         self._make_room()
+        if shared := (await self._tenure()).shared:  # A plan can take minutes.
+            plan.uploads, result.warning = set(), shared
         if policy.cache is not None:
             until = int((began.timestamp() - policy.cache) * 1e6)
             await self._db.write(lambda c: _evict(c, until, policy.within))
