@@ -100,3 +100,9 @@ def test_bad_input_changes_nothing(cli, namespace, api_server, tmp_path, content
     result = install(cli, f"{namespace}-new", *options, file)
     assert result.code == 2 and words in result.err and "hunter2" not in result.err
     assert f"{namespace}-new" not in str(get(api_server, "/api/v1/namespaces"))
+
+
+def test_a_takeover_reaches_the_servers_settings(cli, api_server, namespace):
+    assert "`helm install` failed" in install(cli, namespace, "--take-over", "kqzmwhbe").err
+    settings = get(api_server, f"/api/v1/namespaces/{namespace}/configmaps/wingbeat")["data"]["wingbeat.yaml"]
+    assert json.loads(settings) == {"take_over": "kqzmwhbe"}

@@ -138,7 +138,7 @@ async def test_serve(running, spans, client, namespace, tmp_path, unused_tcp_por
         async with server(keep_runs="0s") as (pid, log):
             loops, _ = await asyncio.to_thread(crash_every_loop, pid, log)
             everywhere = {"data process", "staging sweep", "app records", "app history", "dependency probe"}
-            assert loops == everywhere, "a standby runs no leader-only loop"
+            assert loops == everywhere | {"owner check"}, "a standby runs no leader-only loop"
             await other.release()
             assert [line["runs"] for line in await logged(log, "pruned")] == [1]
             await assert_removed()

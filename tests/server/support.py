@@ -14,7 +14,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from tests.conformance.test_plugins import install
 
 LEADER_LOOPS = {"TaskAction watch", "reconciler", "cache reservations", "garbage collector"}
-CONTROL_LOOPS = {"schedules", "notifications", "artifacts", "retention", "data process", "staging sweep"}
+CONTROL_LOOPS = {"schedules", "notifications", "artifacts", "retention", "data process", "staging sweep", "owner check"}
 
 
 def until(check):

@@ -19,6 +19,7 @@ from wingbeat.logs.archive import JobLogs, format_line
 from wingbeat.logs.base import LogLine
 from wingbeat.resources import RunId
 from wingbeat.storage import DataServer, ObjectMissing, Signer, Storage, transfer
+from wingbeat.storage.layout import OWNER_RECORD
 from wingbeat.storage.objects import MARKER
 from wingbeat.storage.server import DataHTTPServer
 
@@ -197,7 +198,7 @@ def test_a_run_resumes_from_a_checkpoint_and_is_pruned_with_its_code(
     assert "Removed:" in server.run(*prune, "--yes").text
     # Inputs and the files that they name stay for an hour regardless: their run may be on its way.
     left = [key.rpartition("/")[2] for key in bucket.keys(server.prefix) if "/offloaded-inputs/" not in key]
-    assert left == ["letter here.txt", MARKER]
+    assert left == ["letter here.txt", OWNER_RECORD, MARKER]
 
 
 @pytest.mark.slow

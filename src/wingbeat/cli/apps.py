@@ -20,7 +20,8 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
 from wingbeat.cli.command_groups import CommandGroup
-from wingbeat.cli.errors import CliError, command
+from wingbeat.cli.elsewhere import refuse_if_elsewhere
+from wingbeat.cli.errors import EXIT_FAILED, CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.running import wait_until
 from wingbeat.cli.user_config import client_defaults
@@ -71,6 +72,7 @@ class Server:
         folder = DataFolder(settings.data_dir)
         info = folder.server()
         if info is None:
+            refuse_if_elsewhere(folder, values, EXIT_FAILED)
             raise CliError(
                 f"no server is running for the data folder {folder.path}",
                 command("wingbeat", "up", "--detach", "--data-dir", folder.path),

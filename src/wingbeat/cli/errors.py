@@ -5,19 +5,26 @@ from __future__ import annotations
 import importlib.util
 import re
 import shlex
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from wingbeat.server.local.programs import program
+
+if TYPE_CHECKING:
+    from wingbeat.server.ownership.record import Owner
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
 """A flag or a setting is wrong (also what click uses)."""
 EXIT_NOT_RUNNING = 3
 """`status` and `stop` without a server."""
+EXIT_NOT_OWNER = 4
+"""Another installation owns the database or the storage."""
 
 
 class CliError(Exception):
@@ -90,6 +97,11 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
     if isinstance(error, (FolderNotWritable, FolderError)):
         return CliError(str(error), elsewhere)
 
+    from wingbeat.server.ownership.record import NotOwner
+
+    if isinstance(error, NotOwner):
+        return CliError(str(error), status_command(error.owner), EXIT_NOT_OWNER)
+
     from wingbeat.server.web.gate import ListenRefused
 
     if isinstance(error, (ListenRefused, AddressUnusable)):
@@ -121,6 +133,15 @@ def _explain(error: Exception, data_dir: Path) -> CliError | None:
     from wingbeat.plugins.registry import UnknownPlugin
 
     return CliError(str(error), "") if isinstance(error, (BrokenPlugin, UnknownPlugin)) else None
+
+
+def status_command(owner: Owner) -> str:
+    """What leads to that installation."""
+    if owner.namespace:
+        return command("kubectl", "get", "pods", "-n", owner.namespace)
+    if owner.host != socket.gethostname():
+        return command("ssh", owner.host)
+    return command("wingbeat", "status", "--data-dir", owner.folder)
 
 
 def existing(path: Path) -> Path:

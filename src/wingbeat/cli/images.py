@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from wingbeat.cli.command_groups import CommandGroup
+from wingbeat.cli.elsewhere import refuse_images_of_others
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.images import EnvironmentInfo, EnvironmentStore
@@ -117,6 +118,7 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
         most = parse_size(keep) if keep is not None else None
     except (ValueError, OverflowError) as error:
         raise CliError(f"invalid duration or size: {error}", "wingbeat images prune --help", EXIT_USAGE) from None
+    refuse_images_of_others(settings)
     store = _store(settings)
     if store is None:
         click.echo(json.dumps([]) if output == "json" else "There is nothing to remove.")

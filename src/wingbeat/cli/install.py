@@ -51,6 +51,7 @@ _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
     help="The chart's folder or archive.",
 )
 @click.option("--timeout", default=300, show_default=True, type=click.IntRange(1), help="Seconds to wait for the pods.")
+@click.option("--take-over", metavar="TOKEN", help="Take the database and storage from their current owner.")
 def install(
     image: str | None,
     storage: str | None,
@@ -60,6 +61,7 @@ def install(
     values: Path | None,
     chart: Path,
     timeout: int,
+    take_over: str | None = None,
 ) -> None:
     """Install the whole back end in kubectl's current cluster, and create its first user."""
     check_packages()
@@ -70,6 +72,8 @@ def install(
         "databaseSecret": database and DATABASE_SECRET,
     }
     chosen = _values(values, {name: value for name, value in options.items() if value}, namespace)
+    if take_over:
+        chosen["settings"] = (chosen.get("settings") or {}) | {"take_over": take_over}
     secrets = {BUCKET_SECRET: _read_variables(storage_env)} if storage_env else {}
     if database:
         if not database.startswith(("postgresql://", "postgres://")):
@@ -85,8 +89,9 @@ def install(
     for name, variables in secrets.items():
         _apply_secret(namespace, name, variables)
     _install_chart(namespace, chart, chosen, timeout)
-    if auth:
-        _add_admin(namespace)
+    if auth and not _add_admin(namespace):
+        click.echo("Wingbeat is running. Its database already has the user admin, whose keys stay valid.")
+        return
     click.echo(f"Wingbeat is running{f', and {ADMIN_FOLDER} has the key of its first user' if auth else ''}. Next:")
     if not chosen.get("publicUrl") and not chosen.get("ingress", {}).get("enabled"):
         click.echo(f"  kubectl port-forward -n {namespace} service/wingbeat 8090 8091 >/dev/null & FORWARD=$!")
@@ -192,11 +197,14 @@ def _warnings(namespace: str) -> list[str]:
     return list(dict.fromkeys(each.get("message", "") for each in own[-1:] or events))[-5:]
 
 
-def _add_admin(namespace: str) -> None:
+def _add_admin(namespace: str) -> bool:
+    """False if the database has that user, as after a takeover or a reinstallation."""
     server = ("kubectl", "exec", "-n", namespace, "deployment/wingbeat", "--")
     try:
         archive = _run(*server, "sh", "-c", ADD_ADMIN)
     except CliError as error:
+        if "user 'admin' already exists" in error.message:
+            return False
         notes = command("helm", "get", "notes", RELEASE, "-n", namespace)
         raise CliError(f"Wingbeat is installed, but no user was added: {error.message}", notes) from None
     ADMIN_FOLDER.mkdir(mode=0o700)
@@ -206,3 +214,4 @@ def _add_admin(namespace: str) -> None:
                 target = ADMIN_FOLDER / Path(member.name).name
                 target.touch(mode=0o600)
                 target.write_bytes(content.read())
+    return True

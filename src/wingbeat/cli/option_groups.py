@@ -12,7 +12,7 @@ _GENERAL = "Options"
 _SECTIONS = {
     _GENERAL: "",
     "Network": "host port data_port data_endpoint public_url endpoint allow_host tls* proxy_hops",
-    "Storage": "data_dir storage database* require_postgresql client_data",
+    "Storage": "data_dir storage database* require_postgresql client_data take_over",
     "Access": "auth allow_* session_* report_hosts",
     "Single sign-on": "oidc_*",
     "Projects and scheduling": "project* domains queues run_limits quotas kueue catch_up trigger_* cpus memory gpus",

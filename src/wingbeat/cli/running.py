@@ -105,6 +105,8 @@ def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None =
     init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)
     rows = [f"  {click.style(f'{name:<{width}}', bold=True)}  {value}" for name, value in lines.items()]
+    for warning in info.warnings:
+        rows += ["", f"Warning: {warning}"]
     if info.client_url:
         add = command("wingbeat", "users", "add", "NAME", *data_dir_option(folder))
         rows += ["", textwrap.fill(info.trust_boundary, 100), "", "Add a user:", f"  {add}"]

@@ -6,7 +6,8 @@ import sys
 from collections.abc import Iterator
 
 from wingbeat.auth.owner import owner_headers
-from wingbeat.cli.errors import command
+from wingbeat.cli.elsewhere import find_elsewhere
+from wingbeat.cli.errors import command, status_command
 from wingbeat.cli.findings import Finding, Level
 from wingbeat.cli.named_projects import unknown_projects
 from wingbeat.cli.running import data_dir_option, degraded, readiness, try_rpc
@@ -19,7 +20,9 @@ def check_server(settings: Settings) -> Iterator[Finding]:
     info = folder.server()
     if info is None:
         start = f"start it, e.g. with {command('wingbeat', 'up', *data_dir_option(folder))}"
-        if folder.server_died():
+        if other := find_elsewhere(folder, settings):
+            yield Finding("server", Level.WARN, other.reason, f"go there: {status_command(other.owner)}")
+        elif folder.server_died():
             yield Finding("server", Level.FAIL, f"crashed or was killed (data folder {folder.path})", start)
         else:
             todo = f"{start}; or name another server's folder with --data-dir"

@@ -14,7 +14,8 @@ import msgspec
 
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
-from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, command
+from wingbeat.cli.elsewhere import server_elsewhere
+from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, command, status_command
 from wingbeat.cli.expiry import SERVED_CERTIFICATE, expiry_of
 from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
@@ -33,11 +34,16 @@ def status(output: str, **values: Any) -> None:
     folder = folder_of(values)
     info = folder.server()
     ready, why = readiness(info.endpoint) if info else (False, "")
-    if info is None:
+    facts: dict[str, Any]
+    if info is None and (other := server_elsewhere(folder, values)):
+        facts = {"state": "elsewhere", "host": other.owner.host, "data_dir": other.owner.folder}
+        text = f"Wingbeat is not running here: {other.reason}.\nGo there:\n  {status_command(other.owner)}"
+        code = EXIT_NOT_RUNNING
+    elif info is None:
         starting = folder.is_served()
         state = "starting" if starting else "stopped"
         here = data_dir_option(folder)
-        facts: dict[str, Any] = {"state": state, "data_dir": str(folder.path)}
+        facts = {"state": state, "data_dir": str(folder.path)}
         text = f"Wingbeat is {'starting' if starting else 'not running'} (data folder {folder.path})." + (
             "" if starting else f"\nStart it:\n  {command('wingbeat', 'up', '--detach', *here)}"
         )

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import folder_of, setting_options
@@ -26,11 +27,14 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
     info = folder.server()
     if info is None:
         if folder.is_served():
+            refuse_if_elsewhere(folder, values)
             raise CliError(
                 f"the server of {folder.path} is starting or shutting down",
                 command("wingbeat", "status", "--data-dir", folder.path),
             )
         ended = False if keep_tasks else _end_leftovers(folder)
+        if not ended:
+            refuse_if_elsewhere(folder, values)
         what = "; terminated the tasks left by a previous server" if ended else ""
         click.echo(f"Wingbeat is not running (data folder {folder.path}){what}.")
         sys.exit(EXIT_NOT_RUNNING)

@@ -21,7 +21,8 @@ from wingbeat import __version__
 from wingbeat.backup.locations import record_locations
 from wingbeat.cli.client_config import owner_login
 from wingbeat.cli.disk import check_disk
-from wingbeat.cli.errors import CliError, check_database_driver, command, explained
+from wingbeat.cli.elsewhere import refuse_if_served_elsewhere
+from wingbeat.cli.errors import EXIT_NOT_OWNER, CliError, check_database_driver, command, explained
 from wingbeat.cli.exposure import warn_of_passwords
 from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.named_projects import unknown_projects
@@ -70,6 +71,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
     check_disk(settings)
     check_database_driver(settings.database)
     folder.prepare()
+    refuse_if_served_elsewhere(folder)
     while isinstance(held := _lock_or_find(folder), ServerInfo):
         if _say_running(folder, held, arguments):
             return 0
@@ -112,6 +114,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             trust_boundary=_trust_boundary(settings) if settings.auth else "",
             isolation=settings.isolation,
             settings=configured,
+            host=socket.gethostname(),
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)
@@ -298,6 +301,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     check_disk(settings)
     check_database_driver(settings.database)
     folder.prepare()
+    refuse_if_served_elsewhere(folder)
     running = folder.server()
     if running is not None and _say_running(folder, running, arguments):
         return
@@ -336,7 +340,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
         ended = child.poll() is not None
         info = folder.server()
         if info is not None and (info.pid == child.pid or ended) and readiness(info.endpoint)[0]:
-            ready.append(info)
+            ready.append(folder.server() or info)  # It may have added warnings meanwhile.
         return bool(ready) or ended
 
     in_time = wait_until(check, READY_SECONDS)
@@ -351,6 +355,9 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     if not in_time:
         child.terminate()
         child.wait()
+    if child.returncode == EXIT_NOT_OWNER:
+        click.echo("".join(_tail(log, begin).rpartition("Error: ")[1:]), err=True)
+        sys.exit(EXIT_NOT_OWNER)
     click.echo(_tail(log, begin), err=True)
     raise CliError(
         f"the server {why}; the last lines of its log {log} are above",

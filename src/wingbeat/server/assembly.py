@@ -20,8 +20,10 @@ from wingbeat.catalog import OutputCatalog
 from wingbeat.control import Builder, ControlPlane, ControlSettings, LogSource, Retention, RetentionPolicy
 from wingbeat.control.data.images import Images
 from wingbeat.control.deployments.backfills import Backfills
+from wingbeat.control.pruning.neighbours import Tenure
 from wingbeat.control.pruning.retention import RunLogs
 from wingbeat.control.pruning.usage import UsageReport
+from wingbeat.control.rpc.errors import NotNow
 from wingbeat.control.tenancy.organizations import accept_any_organization
 from wingbeat.control.tenancy.secrets import SecretKeeper
 from wingbeat.control.workflow.pause_feed import PauseFeed
@@ -57,6 +59,9 @@ from wingbeat.server.console.samples import UsageProbe, record_usage
 from wingbeat.server.console.server_status import ReadCertificate, ServerMonitor, certificate_files
 from wingbeat.server.console.site import Pages
 from wingbeat.server.console.uploads import Uploads
+from wingbeat.server.ownership.claims import Home, Ownership
+from wingbeat.server.ownership.places import Place, storage_place
+from wingbeat.server.ownership.record import NotOwner
 from wingbeat.server.runtime import spare_cycle_collector
 from wingbeat.server.web.application import Application
 from wingbeat.server.web.bucket import INTERVAL, BucketHealth
@@ -111,6 +116,8 @@ class Assembly(ABC):
     """For the sweep of staged uploads. `open_backend` sets it."""
     expose_editor: Expose | None = None
     """Routes the ingress to a debug session. `build_apps` sets it."""
+    ownership: Ownership | None = None
+    """None for a server without a control plane, and for a subclass that does not call `open_ownership`."""
 
     def __init__(self, settings: Settings, endpoint: str, listener: socket.socket | None = None) -> None:
         self.settings, self.endpoint, self.listener = settings, endpoint, listener
@@ -121,6 +128,7 @@ class Assembly(ABC):
         """Those that are not files, by their name in the console's overview."""
         self._dependencies = Dependencies()
         self._reserve = Reserve(settings.data_dir)
+        self._storage_reachable = True
         self.tracing: Tracing | None = None
         self.access: Access | None = None
         # A back end's own arguments for DataServer, ControlPlane and Pages.
@@ -148,6 +156,34 @@ class Assembly(ABC):
         """Routes of the control plane that only this back end has."""
         return []
 
+    async def open_ownership(self) -> None:
+        """`open_data` calls it before anything uses the storage. Call `own`, and then `claim`."""
+        return
+
+    async def own(self, *others: Place) -> None:
+        """Prepare to claim the database, the storage and `others`."""
+        self._storage_place = storage_place(self.storage)
+        places = [self._storage_place, *(each for each in others if each.name != self._storage_place.name)]
+        self.ownership = Ownership(self.settings, self.database, places)
+        await self.ownership.open()
+        self._stack.push_async_callback(self.ownership.close)
+
+    async def claim(self, home: Home) -> None:
+        """Raises NotOwner."""
+        assert self.ownership is not None
+        await self.ownership.start(home, unavailable=() if self._storage_reachable else [self._storage_place])
+        for place in self.ownership.places:
+            self.background("owner check", partial(self.ownership.watch, place))
+
+    async def _tenure(self) -> Tenure:
+        if (ownership := self.ownership) is None:
+            return Tenure()
+        try:
+            record = await ownership.confirm_deletion(self._storage_place)
+        except NotOwner as error:
+            raise NotNow(str(error)) from None
+        return Tenure(ownership.sharing(self._storage_place, record), record.verified, ownership.advice(record))
+
     def keep_running(self) -> bool:
         """Whether tasks and apps outlive this stop of the server."""
         return True
@@ -160,7 +196,8 @@ class Assembly(ABC):
         """Run a started server until it should stop, then stop it."""
         async with self._stack:
             spare_cycle_collector()
-            await self.wait(stop)
+            async with self.ownership.held() if self.ownership else contextlib.nullcontext():
+                await self.wait(stop)
             log.info("stopping")
 
     async def start(self) -> None:
@@ -254,6 +291,7 @@ class Assembly(ABC):
         self.storage = open_storage(settings.storage_uri)
         await self._check_storage()
         if self.has_control_plane:
+            await self.open_ownership()
             options: dict[str, Any] = {"allow_hosts": settings.advertised_hosts(self.endpoint), **self.data_options}
             if settings.auth:
                 from wingbeat.server.access.service import Access
@@ -279,6 +317,7 @@ class Assembly(ABC):
         bucket = BucketHealth(self.storage)
         if self.has_control_plane:
             await bucket.verify_at_start(self.database)
+            self._storage_reachable = bucket.verified
         else:  # A rollout with wrong credentials must not replace a working controller.
             self.checks["storage"] = bucket.verify
         self.watch_dependency("storage", bucket.probe, interval=INTERVAL)
@@ -325,7 +364,14 @@ class Assembly(ABC):
     async def _start_control_plane(self) -> tuple[list[Any], list[Any]]:
         """Start the services, retention and apps. Returns the RPC services and the other routes."""
         settings, control = self.settings, self.control
-        retention = Retention(self.database, self.store, self.storage, self.run_logs, make_room=self._reserve.make_room)
+        retention = Retention(
+            self.database,
+            self.store,
+            self.storage,
+            self.run_logs,
+            make_room=self._reserve.make_room,
+            tenure=self._tenure,
+        )
         policy = RetentionPolicy(
             runs=settings.keep_runs, data=settings.keep_data, logs=settings.keep_logs, uploads=settings.keep_uploads
         )

@@ -112,6 +112,11 @@ class ControlPlaneFields:
     database: str = Field(
         "", description="A PostgreSQL URL, or the path of an SQLite file. Default: in the data folder."
     )
+    take_over: str = Field(
+        "",
+        description="Take the database and storage from the installation that owns them, which then stops. The value "
+        "is in the error that names the owner, and works once.",
+    )
     allow_remote: bool = Field(False, description="Accept remote clients without --auth. Any client can then run code.")
     auth: bool = Field(False, description="Require authentication, enable TLS and accept remote clients.")
     tls: str = Field(

@@ -18,7 +18,7 @@ from wingbeat.control.upstream.remote_cache import RemoteCatalog
 from wingbeat.control.upstream.reporting import EventsReceiver
 from wingbeat.database import Records
 from wingbeat.engine import utc_now
-from wingbeat.kubernetes import Client, ClusterSecrets, load_credentials
+from wingbeat.kubernetes import Client, ClusterSecrets, Unreachable, load_credentials
 from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.pod import Cluster
 from wingbeat.server.assembly import Assembly
@@ -29,6 +29,7 @@ from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseAct
 from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps
 from wingbeat.server.kubernetes.coexistence import serve_conflict
 from wingbeat.server.kubernetes.diagnosis import DOCTOR, Diagnosis
+from wingbeat.server.kubernetes.home import namespace_home, wait_for_home
 from wingbeat.server.kubernetes.image_builds import ImageBuilds
 from wingbeat.server.kubernetes.log_archive import LogArchive
 from wingbeat.server.kubernetes.pod_metrics import PodMetrics
@@ -174,6 +175,15 @@ class ClusterServer(_OnKubernetes):
             self.store = in_cluster = KubernetesStore(self.client, RecordReceiver(self.database), namespace=namespace)
             self._stack.push_async_callback(in_cluster.close)
 
+    async def open_ownership(self) -> None:
+        await self.own()
+        with contextlib.suppress(Unreachable):  # Then `wait` claims, before this replica can lead.
+            await self.claim(await namespace_home(self.client, self.settings.namespace))
+
+    async def _claim_after_outage(self) -> None:
+        if self.ownership and not self.ownership.started:
+            await self.claim(await wait_for_home(self.client, self.settings.namespace))
+
     async def start_engine(self) -> None:
         key = partial(editor_key, self.control.vault) if self.settings.apps_gateway_port else None
         await self._build_engine(
@@ -192,7 +202,8 @@ class ClusterServer(_OnKubernetes):
     async def wait(self, stop: asyncio.Event) -> None:
         """Services route to a pod for a moment after its deletion. A preStop hook would cover that too, but the pod
         would go on leading with its old settings after a rollout has finished."""
-        await super().wait(stop)
+        if await unless_stopped(stop, self._claim_after_outage()):
+            await super().wait(stop)
         await asyncio.sleep(self.settings.shutdown_delay)
 
     def backend_routes(self) -> list[Any]:

@@ -23,7 +23,7 @@ from wingbeat.apps.local.forward_auth import listening
 from wingbeat.apps.local.ports import free_port
 from wingbeat.apps.service import AppServing
 from wingbeat.control import Builder
-from wingbeat.database import Records
+from wingbeat.database import DatabaseUnavailable, Records
 from wingbeat.engine import read_state
 from wingbeat.engine.admission import Backend
 from wingbeat.execution import Contract
@@ -51,7 +51,8 @@ from wingbeat.server.engine import build_engine, collect_garbage, connector_plug
 from wingbeat.server.local.apps import app_serving, ingress, resolves
 from wingbeat.server.local.caches import Caches
 from wingbeat.server.local.confinement import confine
-from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.local.folder import DataFolder, FolderError
+from wingbeat.server.local.home import folder_home, slurm_place
 from wingbeat.server.local.image_access import build_access, confined_containers
 from wingbeat.server.local.images import care_for
 from wingbeat.server.local.log_rotation import keep_rotating
@@ -59,6 +60,8 @@ from wingbeat.server.local.process_metrics import ProcessMetrics
 from wingbeat.server.local.sandbox_credentials import task_storage_variables
 from wingbeat.server.local.sandboxes import sandboxes
 from wingbeat.server.local.staging import LaunchObserver
+from wingbeat.server.ownership.places import Place
+from wingbeat.server.ownership.record import NotOwner
 from wingbeat.server.runtime import (
     configure_logging as configure_logging,
 )
@@ -67,7 +70,7 @@ from wingbeat.server.runtime import (
 )
 from wingbeat.server.web.gate import seen_from_here
 from wingbeat.server.wiring import NAMESPACE, TaskSecrets, run_is_active
-from wingbeat.storage import COPYING_SCRIPT
+from wingbeat.storage import COPYING_SCRIPT, StorageUnavailable
 from wingbeat.stores import SqlStore
 
 if TYPE_CHECKING:
@@ -82,6 +85,7 @@ class Server(Assembly):
     command = "up"
     logs: LogFolder
     slurm: SlurmBackend | None = None
+    _slurm_place: Place | None = None
 
     def __init__(self, settings: Settings, listener: socket.socket) -> None:
         super().__init__(settings, f"http://{seen_from_here(settings.host)}:{settings.port}", listener)
@@ -153,6 +157,23 @@ class Server(Assembly):
             self.background("cache limit", partial(Caches(data).enforce, limit, self.machine.busy_projects))
         self._places, self._task_places = self._environments(self.folder.server())
         self.control_options = {"set_waiting": self._set_waiting, "images": self._task_places, "builder": self._builder}
+
+    async def open_ownership(self) -> None:
+        self._slurm_place = slurm_place(self.settings)
+        await self.own(*filter(None, [self._slurm_place]))
+        await self.claim(folder_home(self.folder))
+        if self.ownership and (warnings := self.ownership.warnings()) and (info := self.folder.server()):
+            with contextlib.suppress(FolderError):  # They are in the log too.
+                self.folder.announce(msgspec.structs.replace(info, warnings=tuple(warnings)))
+
+    async def _owns_images(self) -> bool:
+        """Whether no other installation may be using them."""
+        if self.ownership is None or self._slurm_place is None:
+            return True
+        try:
+            return len((await self.ownership.confirm_deletion(self._slurm_place)).owners) == 1
+        except (NotOwner, StorageUnavailable, DatabaseUnavailable):
+            return False
 
     def cache_size(self, project: str) -> int:
         return Caches(self.folder.path).size(project)
@@ -313,7 +334,7 @@ class Server(Assembly):
             memory_limit=str(memory),
         )
         collect = partial(care_for, images, ttl=settings.image_ttl, most=settings.image_disk, live=self._launch_tokens)
-        self.background("environment collector", partial(collect, warn=log.warning))
+        self.background("environment collector", partial(collect, warn=log.warning, allowed=self._owns_images))
         here = Here(
             interpreter=str(settings.python),
             python=".".join(info.python_version.split(".")[:2]) if info else "",

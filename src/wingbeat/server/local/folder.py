@@ -91,6 +91,9 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The mode that is active."""
     settings: dict[str, str | bool] = {}
     """Those that `wingbeat doctor` checks."""
+    host: str = ""
+    warnings: tuple[str, ...] = ()
+    """About its storage, as of its start."""
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""

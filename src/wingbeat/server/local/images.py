@@ -25,9 +25,16 @@ async def care_for(
     most: int,
     live: Callable[[], Awaitable[Sequence[str]]],
     warn: Callable[..., Any],
+    allowed: Callable[[], Awaitable[bool]] | None = None,
 ) -> None:
     """Clear what an earlier server left half built, then remove now and then what nothing has used for `ttl` seconds,
-    and the least recently used beyond `most` bytes. Never ends."""
+    and the least recently used beyond `most` bytes. Each pass waits until it is `allowed`. Never ends."""
+
+    async def permission() -> None:
+        while allowed and not await allowed():  # noqa: ASYNC110
+            await asyncio.sleep(COLLECT_SECONDS)
+
+    await permission()
     try:
         for problem in await asyncio.to_thread(store.verify):
             warn("an environment was removed; it will be rebuilt on demand", problem=problem)
@@ -45,3 +52,4 @@ async def care_for(
             for environment in removed:
                 log.info("environment removed", digest=environment.digest, layers=environment.layers)
         await asyncio.sleep(COLLECT_SECONDS)
+        await permission()

@@ -21,6 +21,10 @@ class BucketHealth:
         self._storage = storage
         self._verified = False
 
+    @property
+    def verified(self) -> bool:
+        return self._verified
+
     async def verify(self) -> None:
         """Check all permissions, unless that has succeeded before. Raises StorageUnavailable."""
         if not self._verified:

@@ -1,0 +1,34 @@
+"""What `wingbeat up` claims, and as whom."""
+
+from __future__ import annotations
+
+import socket
+import time
+
+from wingbeat.server.config.settings import Settings
+from wingbeat.server.local.folder import DataFolder
+from wingbeat.server.local.identity import identity_of, is_gone
+from wingbeat.server.ownership.claims import Home
+from wingbeat.server.ownership.places import FolderPlace, Place
+from wingbeat.server.ownership.record import Owner
+from wingbeat.storage import FolderStorage
+
+
+def folder_home(folder: DataFolder) -> Home:
+    path = folder.path
+    owner = Owner(
+        home=identity_of(path) or str(path),
+        host=socket.gethostname(),
+        folder=str(path),
+        started=time.time_ns() // 1000,
+    )
+    return Home(owner, is_gone, restored=not (path / "attempts").exists())  # No backup has that folder.
+
+
+def slurm_place(settings: Settings) -> Place | None:
+    """Raises SettingsError."""
+    if settings.slurm_folder is None:
+        return None
+    from wingbeat.server.local.slurm import prepare_site
+
+    return FolderPlace(FolderStorage(prepare_site(settings).folder), "the Slurm folder", ("jobs",))
