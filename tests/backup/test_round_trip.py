@@ -28,6 +28,7 @@ def columns_naming(database, text):
         return {
             f"{table}.{column}"
             for table, columns in columns_of(load()).items()
+            if table != "seen_owners"  # It is about the original's places.
             for column in columns
             if any(text in repr(row) for row in tables.session.query(f'SELECT "{column}" FROM {table}'))
         }

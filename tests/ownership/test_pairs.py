@@ -129,6 +129,15 @@ async def test_the_owner_repairs_its_record(site, storage, damage):
     assert await first.record() == before
 
 
+async def test_the_owner_repairs_its_record_after_a_purge_of_empty_folders_too(site, storage):
+    first = await site("first").start()
+    before = await first.record()
+    await purge(storage)
+    storage.incoming.rmdir()
+    await first.confirm()
+    assert await first.record() == before
+
+
 async def test_who_starts_while_the_record_is_missing_neither_locks_the_owner_out_nor_has_the_uploads(site, storage):
     first = await (await site("first").start()).stop()
     await storage.put(storage.join("uploads/local/default/development/abc/code.tar.gz"), b"code")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from wingbeat.database import Connection, Database
-from wingbeat.storage import FolderStorage, ObjectMissing, Storage
+from wingbeat.storage import FolderStorage, ObjectMissing, Storage, StorageUnavailable
 from wingbeat.storage.layout import OWNER_RECORD
 
 if TYPE_CHECKING:
@@ -96,6 +96,8 @@ class FolderPlace(_StoragePlace):
                         writer.write(data)
             except FileExistsError:
                 return False
+            except OSError as error:
+                raise StorageUnavailable(f"{self._uri} cannot be written: {error.strerror}") from error
             return True
 
         return await asyncio.to_thread(write)
