@@ -21,7 +21,7 @@ from . import official_python
 from .official_python import made
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("722d37e", "400dcbc")
+RELEASES = ("722d37e", "400dcbc", "41a2064")
 RELEASED_IMAGES = {release: f"registry.example.com:5000/wingbeat:{release}" for release in RELEASES}
 APP_IMAGE = "dev.local/apps:1"
 """The SDK's default image with `APP_PACKAGES`. The files in programs/ name it."""

@@ -13,20 +13,23 @@ from .user import PATIENCE
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
 RELEASE = "400dcbc"
+SECTIONS = ("2. Create the namespace and its Secrets", "3. Install the chart", "4. Connect and verify")
 APP = "https://front-default-development.apps.example.com/reserved"
 
 
 @pytest.fixture(scope="module")
-def app_key(cluster, user):
-    shell, checkout = cluster.shell, images.released_checkout(RELEASE)
+def app_key(cluster, user, request):
+    release, (secrets, chart, connect) = request.module.RELEASE, request.module.SECTIONS
+    shell, checkout = cluster.shell, images.released_checkout(release)
     for node in cluster.nodes:
-        node.load(images.released_image(RELEASE))
-    new_image, shell.env["IMAGE"] = shell.env["IMAGE"], images.RELEASED_IMAGES[RELEASE]
+        node.load(images.released_image(release))
+    new_image, shell.env["IMAGE"] = shell.env["IMAGE"], images.RELEASED_IMAGES[release]
     install, apps = (checkout / "docs/kubernetes" / page for page in ("install.md", "apps.md"))
     for block in (
-        *blocks(install, "2. Create the namespace and its Secrets"),
-        *blocks(install, "3. Install the chart"),
-        blocks(install, "4. Connect and verify")[0],
+        *blocks(install, secrets),
+        *blocks(install, chart),
+        blocks(install, connect)[0],
+        *(blocks(install, "3. Run a workflow")[0].splitlines()[:2] if release != RELEASE else ()),
         *blocks(apps, "1. Enable apps"),
     ):
         shell(block.replace("deploy/helm/", f"{checkout}/deploy/helm/"))

@@ -1,0 +1,24 @@
+"""From release 0.3.0, whose database and bucket have no owner record. The tests run in order."""
+
+import pytest
+
+from .shell import blocks
+from .test_upgrade_with_tls import app_key as app_key
+from .test_upgrade_with_tls import test_upgrade_with_a_run_in_flight as test_upgrade_with_a_run_in_flight
+
+pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
+RELEASE = "41a2064"
+SECTIONS = ("Create the namespace and its Secrets", "Install the chart", "Create the first user")
+
+
+def test_the_upgraded_release_owns_its_data(cluster, user, app_key):
+    shell = cluster.shell
+    second = f"mkdir second && cd second && {blocks('install.md', '2. Install')[0].strip()} --namespace second"
+    try:
+        with pytest.raises(AssertionError, match=r"(?s)belong.*namespace\s+wingbeat.*--take-over"):
+            shell(f'({second} --chart "$OLDPWD/deploy/helm/wingbeat")')
+    finally:
+        shell("helm uninstall wingbeat -n second --ignore-not-found; kubectl delete namespace second --wait=false")
+    assert user.result("before") == [8]
+    shell("flyte run --name after deployed-task deployed.token_length")
+    assert user.result("after") == [5]
