@@ -15,6 +15,7 @@ import pytest
 
 from wingbeat.storage import DataServer, FolderStorage, Signer
 from wingbeat.storage.keyfile import KeyDamaged
+from wingbeat.storage.layout import content_folder
 
 HOUR = dt.timedelta(hours=1)
 
@@ -78,6 +79,16 @@ async def test_uploading_the_same_again_is_fine_and_other_content_never_replaces
     assert answer.status_code == 409
     assert "different content" in answer.text
     assert await storage.get(uri) == b"one"
+
+
+async def test_an_upload_repairs_a_truncated_file_whose_path_has_its_digest(
+    server: DataServer, storage: FolderStorage, client: httpx.AsyncClient
+) -> None:
+    uri = storage.join("uploads/o/p/d", content_folder(md5(b"whole")), "a")
+    await storage.put(uri, b"who")
+    for content, status, stored in ((b"other", 409, b"who"), (b"whole", 200, b"whole")):
+        answer = await client.put(server.signer.upload_url(uri, md5(content), HOUR), content=content)
+        assert (answer.status_code, await storage.get(uri)) == (status, stored)
 
 
 async def test_what_is_sent_again_counts_as_new_so_that_retention_keeps_it(

@@ -11,6 +11,7 @@ import shlex
 import shutil
 import stat
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
@@ -73,10 +74,16 @@ class FolderStorage:
         self.base_uri = str(path)
         self._real = str(path.resolve())
         self.raw_data_prefix = self.join("raw")
+        self._listings = ThreadPoolExecutor(4, "listing")  # Long ones must not occupy the threads of other requests.
 
     async def check(self) -> None:
         if not os.access(self.base_uri, os.W_OK):
             raise StorageUnavailable(f"the storage folder {self.base_uri} is not writable")
+
+    async def check_mounted(self) -> None:
+        """Raise StorageUnavailable if the root itself is gone."""
+        if not await asyncio.to_thread(os.path.isdir, self._real):
+            raise StorageUnavailable(f"the storage folder {self.base_uri} does not exist. Mount its file system")
 
     def join(self, *parts: str) -> str:
         return "/".join([self.base_uri, *checked_elements(parts, of="/".join(parts))])
@@ -242,6 +249,33 @@ class FolderStorage:
             if len(uri) <= _MAX_PATH:
                 yield from (uri + entry.name for entry in folder.entries if _is_object(entry))
 
+    async def sizes(self, *uris: str) -> Sequence[dict[str, int]]:
+        return await asyncio.wrap_future(self._listings.submit(lambda: [self._sizes(uri) for uri in uris]))
+
+    def _sizes(self, uri: str) -> dict[str, int]:
+        """A link inside a folder counts as empty, and what another user keeps unreadable is left out."""
+        try:
+            return {"": self._head(uri).size}
+        except (OutsideStorage, EntryUnusable):
+            return {}
+        except ObjectMissing:
+            return {
+                folder.path + name: 0 if stat.S_ISLNK(seen.st_mode) else seen.st_size
+                for _, folder in self._walk(self.path(uri), _raise_unless_denied)
+                for name, seen in with_status(folder, _raise_unless_denied)
+                if not stat.S_ISDIR(seen.st_mode)
+            }
+
+    async def first_changed(self, folders: Sequence[str], since: dt.datetime) -> str:
+        """The URI of one of these folders or their subfolders that gained or lost an entry after `since`, or empty."""
+        changed = (
+            uri
+            for top in folders
+            for uri, folder in self._walk(self.path(top), _raise_unless_denied)
+            if _modified_at(os.fstat(folder.descriptor)) > since
+        )
+        return await asyncio.wrap_future(self._listings.submit(next, changed, ""))
+
     def _walk(self, path: Path, on_error: OnError) -> Iterator[tuple[str, Folder]]:
         """Each folder with its URI, which ends in a slash."""
         below = str(path)[len(self._real) :]
@@ -293,6 +327,11 @@ class FolderStorage:
         for below, error in errors:
             raise EntryUnusable(f"{printable(str(path / below))} cannot be removed: {error.strerror}") from error
         return removed
+
+
+def _raise_unless_denied(path: str, error: OSError) -> None:
+    if not isinstance(error, PermissionError):
+        raise error
 
 
 def _is_object(entry: os.DirEntry[str]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import itertools
 import re
 import string
@@ -16,6 +17,7 @@ OWNER_RECORD = "wingbeat-owner.json"
 """At the root: the installation that owns the storage."""
 SHARDS = tuple(map("".join, itertools.product(string.ascii_lowercase + string.digits, repeat=2)))
 SHARD = re.compile("[a-z0-9]{2}")
+CONTENT_FOLDER = re.compile("[a-z2-7]{26}")
 UPLOADED = ("uploads", "tracked-runs")
 """Top-level folders that only the server writes to."""
 _BY_ORG = ("runs", *UPLOADED)
@@ -54,6 +56,11 @@ def in_project_folders(path: str, org: str, project: str, domains: Collection[st
     if SHARD.fullmatch(top):
         return is_within(rest, [f"runs/{org}/{project}"])
     return is_within(path, project_folders(org, project, domains))
+
+
+def content_folder(md5: bytes) -> str:
+    """The name of the folder of an upload with this digest, unless its client has chosen one."""
+    return base64.b32encode(md5).decode().rstrip("=").lower()
 
 
 def is_within(path: str, folders: Collection[str]) -> bool:

@@ -8,10 +8,11 @@ import datetime as dt
 import importlib
 import os
 import re
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, PreconditionError
+from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, PermissionDeniedError, PreconditionError
 
 from wingbeat.storage.access import AZURE_KEYS, access_variables, aws_profile, store_config
 from wingbeat.storage.layout import MARKER as MARKER
@@ -21,6 +22,7 @@ from wingbeat.storage.protocol import (
     ObjectInfo,
     ObjectMissing,
     OutsideStorage,
+    RequestRefused,
     StorageUnavailable,
     StorageUnusable,
     answer_of,
@@ -42,6 +44,7 @@ _RETRIES = {
 """Not obstore's three minutes: people wait for the answer, and the engine tries again by itself."""
 _BASE = re.compile(r"[a-z0-9]+://[A-Za-z0-9][^/?#%\\\s]*(/[^/?#%\\\s]+)*/?")
 _AZURE_ACCOUNT = re.compile(r"abfss?://[^/@]+@([^/.]+)\.")
+_PARALLEL_REQUESTS = 32
 _LONGEST_PATH = 255
 """A longer value is taken for a key."""
 
@@ -174,6 +177,12 @@ class ObjectStorage:
             raise OutsideStorage(f"{uri!r} is outside {self.base_uri}, {ELSEWHERE}")
         return "/".join(checked_elements([uri.removeprefix(self.base_uri + "/").rstrip("/")], of=uri))
 
+    def relative(self, uri: str) -> str | None:
+        try:
+            return self.key(uri)
+        except OutsideStorage:
+            return None
+
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
         try:
             found = await obstore.get_async(self.store, self.key(uri))
@@ -250,6 +259,35 @@ class ObjectStorage:
             f"{self.base_uri}/{item['path']}" for item in found if not key or item["path"].startswith(key + "/")
         )
 
+    async def sizes(self, *uris: str) -> Sequence[dict[str, int]]:
+        found: dict[str, dict[str, int]] = {}
+        pending = iter(uris)
+
+        async def work() -> None:
+            for uri in pending:
+                found[uri] = await self._sizes(uri)
+
+        await asyncio.gather(*(work() for _ in uris[:_PARALLEL_REQUESTS]))
+        return [found[uri] for uri in uris]
+
+    async def _sizes(self, uri: str) -> dict[str, int]:
+        if (key := self.relative(uri)) is None:
+            return {}
+        try:
+            itself = {"": (await self.head(uri)).size}
+        except ObjectMissing:
+            itself = {}
+        if itself.get(""):  # An empty object may stand for a folder.
+            return itself
+        below: dict[str, int] = {}
+        try:
+            async for page in obstore.list(self.store, key, chunk_size=1000):
+                below |= {each["path"].removeprefix(key + "/"): each["size"] for each in page}
+        except (BaseError, OSError) as error:
+            raise self._problem(uri, error) from error
+        below.pop(key, None)
+        return below or itself
+
     async def stored(self) -> dict[str, ObjectInfo]:
         try:
             found = await obstore.list(self.store).collect_async()
@@ -280,4 +318,6 @@ class ObjectStorage:
     def _problem(self, uri: str, error: Exception) -> Exception:
         if isinstance(error, (NotFoundError, FileNotFoundError)):
             return ObjectMissing(f"object {uri} not found")
+        if isinstance(error, PermissionDeniedError):
+            return RequestRefused(*unreachable(uri, error).args)
         return unreachable(uri, error)

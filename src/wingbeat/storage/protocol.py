@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import datetime as dt
 import re
+from collections.abc import Sequence
 from typing import Protocol
 
 import msgspec
@@ -61,6 +62,15 @@ class StorageFull(StorageUnavailable):
     """No space is left (or the quota is used up); what was being written is not there."""
 
 
+class RequestRefused(StorageUnavailable):
+    """An object store has denied access to one object or prefix."""
+
+
+def is_outage(error: StorageUnavailable) -> bool:
+    """Whether the same request is likely to succeed later without anyone's help."""
+    return not isinstance(error, (EntryUnusable, StorageFull, RequestRefused))
+
+
 MAX_READ_BYTES = 256 * 1024 * 1024
 """Of one inputs.pb or outputs.pb. Larger values belong in files."""
 ELSEWHERE = "the server's only storage location. To use another: wingbeat up --storage URI"
@@ -81,6 +91,9 @@ class Storage(Protocol):
     def join(self, *parts: str) -> str:
         """Return a URI below `base_uri`. A part may contain slashes. Raises OutsideStorage for `..` or an empty path
         element."""
+
+    def relative(self, uri: str) -> str | None:
+        """The path below `base_uri`; None for a URI that is elsewhere."""
 
     async def get(self, uri: str, *, limit: int = 0) -> bytes:
         """Read a whole object. Raises ObjectMissing, OutsideStorage, or ValueError if it is larger than `limit` bytes
@@ -103,6 +116,10 @@ class Storage(Protocol):
 
     async def list(self, prefix: str) -> list[str]:
         """The URIs of all objects in the folder `prefix` and below it, sorted; empty where there is none."""
+
+    async def sizes(self, *uris: str) -> Sequence[dict[str, int]]:
+        """For each file or folder, the bytes of its objects by relative name. A file's own name is empty. The result
+        is empty for what is missing or outside the storage."""
 
     async def stored(self) -> dict[str, ObjectInfo]:
         """List all objects, by URI."""

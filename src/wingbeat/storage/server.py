@@ -30,10 +30,11 @@ from urllib.parse import SplitResult, quote, urlsplit
 from wingbeat.host_names import LOOPBACK as LOOPBACK
 from wingbeat.host_names import HostNames
 from wingbeat.storage.folder import FolderStorage
+from wingbeat.storage.layout import content_folder
 from wingbeat.storage.opening import open_storage
 from wingbeat.storage.protocol import ObjectMissing, OutsideStorage, Storage, StorageFull, StorageUnavailable
 from wingbeat.storage.signing import AGAIN, BadToken, Grant, Signer
-from wingbeat.storage.transfer import Interrupted, digest_of, open_file, reading, receive, renew, storing
+from wingbeat.storage.transfer import Interrupted, digest_of, open_file, reading, receive, renew, repair, storing
 from wingbeat.tls import HANDSHAKE, ServerCertificate
 
 _PROBED = ("/", "/healthz", "/readyz")
@@ -249,7 +250,11 @@ class DataHandler(BaseHTTPRequestHandler):
                         )
                         raise Refused(HTTPStatus.BAD_REQUEST, message)
             except FileExistsError:
-                if digest_of(storage, grant.uri) != digest:
+                if digest_of(storage, grant.uri) == digest:
+                    renew(storage, grant.uri, received)
+                elif content_folder(bytes.fromhex(digest)) in grant.uri.split("/"):  # Its name says what it must hold.
+                    repair(storage, grant.uri, received)
+                else:
                     message = (
                         f"{grant.uri} already exists with different content and cannot be overwritten. If it is in "
                         "a Dir that has this file name in several subfolders, install the client plugin "
@@ -257,7 +262,6 @@ class DataHandler(BaseHTTPRequestHandler):
                         "local-cache"
                     )
                     raise Refused(HTTPStatus.CONFLICT, message) from None
-                renew(storage, grant.uri, received)
         self._respond(HTTPStatus.OK, b"")
 
     def _get(self) -> None:

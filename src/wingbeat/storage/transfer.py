@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import queue
+import shutil
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -155,6 +156,22 @@ def storing(storage: Storage, uri: str, incoming: Path) -> Iterator[int]:
             obstore.put(cloud.store, key, Path(temporary.name))
         except Exception as error:
             raise unreachable(uri, error) from error
+
+
+def repair(storage: Storage, uri: str, received: BinaryIO) -> None:
+    """Replace a damaged object with the content that it had."""
+    received.seek(0)
+    if isinstance(storage, FolderStorage):
+        with storage.writing(storage.path(uri, write=True)) as file, open(file, "wb", closefd=False) as writer:
+            shutil.copyfileobj(received, writer, _BUFFER)
+        return
+    import obstore
+
+    cloud: Any = storage
+    try:
+        obstore.put(cloud.store, cloud.key(uri), received)
+    except Exception as error:
+        raise unreachable(uri, error) from error
 
 
 STALE = 12 * 3600

@@ -56,6 +56,13 @@ def offloaded_name(data: bytes) -> str:
     return f"/{OFFLOADED_INPUTS}/{hashlib.sha256(data).hexdigest()}/{INPUTS}"
 
 
+def matches_name(uri: str, inputs: Any) -> bool:
+    """False if `uri` contains the digest of other inputs."""
+    return f"/{OFFLOADED_INPUTS}/" not in uri or uri.endswith(
+        offloaded_name(inputs.SerializeToString(deterministic=True))
+    )
+
+
 async def put_inputs(storage: Storage, base: str, inputs: Any) -> str:
     """Keep `inputs` below `base` under the digest of all of them, so that no two runs overwrite each other's.
     Returns the full path."""
@@ -65,7 +72,7 @@ async def put_inputs(storage: Storage, base: str, inputs: Any) -> str:
         there = await storage.head(uri)
     except ObjectMissing:
         there = None
-    if there is None or (now() - there.modified_at).total_seconds() > RENEWED_AFTER:
+    if there is None or there.size != len(data) or (now() - there.modified_at).total_seconds() > RENEWED_AFTER:
         await storage.put(uri, data)
     return uri
 

@@ -21,6 +21,7 @@ from typing import Any
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import bundle_uri
+from wingbeat.control.data.uploads import first_damaged
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.transfer import reading
@@ -92,6 +93,8 @@ class Bundles:
         if problem is None:
             inspect = _inspect_pickle if "--pkl" in template.container.args else _inspect_archive
             problem = await asyncio.to_thread(inspect, self._storage, uri)
+            if not problem and await first_damaged(self._storage, uri):  # `tarfile` reads some cuts as the end.
+                problem = f"is truncated, or was changed after its upload. {_ANEW}"
             self._answers[key] = problem
             if len(self._answers) > KEPT_ANSWERS:
                 self._answers.popitem(last=False)

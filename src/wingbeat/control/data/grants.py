@@ -29,7 +29,7 @@ from wingbeat.storage import FolderStorage, OutsideStorage, Storage, layout
 
 MAX_PATHS = 1000
 """Each is a mount, and every action of the run stores the list."""
-_COPIES = (RelationType.RELATION_TYPE_RERUN, RelationType.RELATION_TYPE_RECOVER)
+COPIES = (RelationType.RELATION_TYPE_RERUN, RelationType.RELATION_TYPE_RECOVER)
 
 _IsChosen = Callable[[str, str], bool]
 """For a path and the project that owns it."""
@@ -63,7 +63,7 @@ class Grants:
             return
         if of_trigger is not None:
             sources = [(each, _within(of_trigger.read)) for each in (task_spec, inputs)]
-        elif run_spec.relation.relation_type in _COPIES:
+        elif run_spec.relation.relation_type in COPIES:
             # The client copied these from an earlier run, whose tasks write their children's inputs and specifications.
             earlier = await self._granted_to(run, run_spec.relation.related_to)
             sources = [(task_spec, earlier), (inputs, earlier)]

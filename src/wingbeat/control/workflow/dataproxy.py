@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import datetime as dt
 import os
 from collections.abc import AsyncIterator
@@ -34,7 +33,7 @@ from wingbeat.control.data.logs import in_batches, instead_of_log
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
-from wingbeat.control.rpc.errors import InvalidRequest, Missing
+from wingbeat.control.rpc.errors import InvalidRequest, Missing, NotNow
 from wingbeat.control.rpc.names import check_run_name, missing_action
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.projects import Projects
@@ -45,6 +44,7 @@ from wingbeat.database import RecordNotFound, Records
 from wingbeat.logs import LogLine, LogSource
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, normalize_org
 from wingbeat.storage import ObjectMissing, Storage, frames_for_clients, frames_for_tasks
+from wingbeat.storage.layout import content_folder
 
 MAX_FILE_NAME = 255
 """Bytes of one path component."""
@@ -108,7 +108,7 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
         if request.content_md5 and len(request.content_md5) != 16:
             raise InvalidRequest(f"an MD5 digest has 16 bytes, not {len(request.content_md5)}")
         await self._projects.check(org, request.project, request.domain)
-        folder = request.filename_root or base64.b32encode(request.content_md5).decode().rstrip("=").lower()
+        folder = request.filename_root or content_folder(request.content_md5)
         parts = [p for p in (folder, request.filename) if p]
         uri = await self._tracked.upload(org, request.project, request.domain, "/".join(parts))
         uri = uri or self._storage.join("uploads", org, request.project, request.domain, *parts)
@@ -181,11 +181,17 @@ class DataProxyApi(DataProxyService):  # type: ignore[misc]
 
     async def _inputs(self, record: ActionRecord) -> Any:
         try:
-            return await blobs.read_inputs(self._storage, record.input_uri)
+            inputs = await blobs.read_inputs(self._storage, record.input_uri)
         except Missing:
             if record.action_type == ActionType.TRACE:
                 return Inputs()  # Nobody promises to write those of a trace.
             raise
+        if record.action_type == ActionType.TASK and not blobs.matches_name(record.input_uri, inputs):
+            # A restore at another path changes them too, but keeps all values. A rerun would fill in defaults.
+            declared = TaskSpec.FromString(await self._specs.of(record)).task_template.interface.inputs.variables
+            if len(inputs.literals) < len(declared):
+                raise NotNow(f"the inputs at {record.input_uri} are truncated. Start a new run: flyte run ...")
+        return inputs
 
     async def create_download_link(self, request: Any, ctx: Any) -> Any:
         if request.artifact_type == ArtifactType.ARTIFACT_TYPE_REPORT:

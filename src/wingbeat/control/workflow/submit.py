@@ -15,8 +15,9 @@ from wingbeat.auth import caller, caller_name
 from wingbeat.control.data import blobs, images
 from wingbeat.control.data.bundles import Bundles
 from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
-from wingbeat.control.data.grants import Grants, take_grant
+from wingbeat.control.data.grants import COPIES, Grants, take_grant
 from wingbeat.control.data.inputs import as_the_task_sees_them, complete
+from wingbeat.control.data.uploads import check_copied_inputs
 from wingbeat.control.deployments.overlap import SERIAL, overlap_policy
 from wingbeat.control.deployments.tasks import find_spec, missing_task, task_short_name
 from wingbeat.control.deployments.triggers import find_trigger, missing_trigger, trigger_key
@@ -139,6 +140,8 @@ class Submission:
             raise InvalidRequest(problem)
         await self._check_raw_data(wanted.run_spec.raw_data_storage.raw_data_prefix)
         await self._bundles.check(template)
+        if wanted.run_spec.relation.relation_type in COPIES:
+            await check_copied_inputs(self._storage, inputs)
         await self._check_code(run, wanted)
         offloaded = wanted.offloaded.uri if wanted.offloaded is not None else ""
         await self._grants.for_run(run, wanted.run_spec, wanted.spec, given, offloaded, wanted.trigger_grant)

@@ -1,0 +1,53 @@
+"""Stored inputs and code that were truncated, and that the client does not send again."""
+
+import gzip
+import hashlib
+import os
+
+import pytest
+from connectrpc.errors import ConnectError
+from flyteidl2.common.run_pb2 import RelationType
+from flyteidl2.core.types_pb2 import LiteralType
+from flyteidl2.dataproxy.dataproxy_service_pb2 import GetActionDataRequest
+from flyteidl2.task.common_pb2 import Inputs
+from flyteidl2.task.run_pb2 import RunSpec
+
+from wingbeat.storage.layout import content_folder
+
+
+async def uploaded(plane, name, content):
+    uri = plane.storage.join("uploads/local/default/development", content_folder(hashlib.md5(content).digest()), name)
+    await plane.storage.put(uri, content)
+    return uri
+
+
+@pytest.mark.parametrize("option", ["--tgz", "--pkl"])
+async def test_a_bundle_that_lacks_its_last_byte_is_named(plane, make, option):
+    content = make.bundle("main.py") if option == "--tgz" else gzip.compress(b"pickle")
+    spec = make.task_spec(args=[option, uri := await uploaded(plane, "code.gz", content)])
+    await plane.create("first", task_spec=spec)
+    await plane.storage.put(uri, content[:-1])
+    with pytest.raises(ConnectError, match=f"{uri} is truncated.*flyte delete local-cache"):
+        await plane.create("second", task_spec=spec)
+
+
+async def test_truncated_inputs_are_not_given_to_a_rerun_and_a_new_run_writes_them_again(plane):
+    await plane.create("first")
+    os.truncate(uri := (await plane.control.records.get(plane.id("first"))).input_uri, 0)
+    request = GetActionDataRequest(action_id=plane.action_id("first"))
+    with pytest.raises(ConnectError, match=f"{uri} are truncated"):
+        await plane.data.get_action_data(request)
+    await plane.create("second")
+    assert [named.name for named in (await plane.data.get_action_data(request)).inputs.literals] == ["n"]
+
+
+async def test_a_rerun_names_an_input_file_that_was_truncated(plane, make):
+    uri = await uploaded(plane, "table.csv", b"1\n2\n")
+    inputs = Inputs(literals=[{"name": "table", "value": {"scalar": {"blob": {"uri": uri}}}}])
+    fields = {"task_spec": make.task_spec(takes=make.variables(table=LiteralType(blob={}))), "inputs": inputs}
+    rerun = RunSpec(relation={"relation_type": RelationType.RELATION_TYPE_RERUN, "related_to": plane.run_id("first")})
+    await plane.create("first", **fields)
+    await plane.create("second", run_spec=rerun, **fields)
+    await plane.storage.put(uri, b"1\n")
+    with pytest.raises(ConnectError, match=f"{uri} is truncated"):
+        await plane.create("third", run_spec=rerun, **fields)
