@@ -1,4 +1,4 @@
-"""The storage folder in a task, and the fan-out rate, beside the released version."""
+"""The storage folder in a task, the fan-out rate and cache hits, beside the released version."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import subprocess
 from pathlib import Path
 
+from benchmarks.cache_hits import cache_hit_rows
 from benchmarks.fanout import fan_out
 from benchmarks.released import RELEASED, installation
 from benchmarks.serving import BIN, Server, folder
@@ -50,7 +51,8 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         ("growth of the task's peak memory", "MiB", "constant"),
         (f"fan-out of {tasks}", "tasks/s", ">= 1"),
     ]
-    return [
+    rows = [
         Row(what, unit, [each[at] for each in ours], [each[at] for each in theirs], RELEASED, target)
         for at, (what, unit, target) in enumerate(measures)
-    ], []
+    ]
+    return [*rows, *cache_hit_rows(quick=quick)], []

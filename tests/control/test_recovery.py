@@ -7,14 +7,17 @@ from connectrpc.code import Code
 from connectrpc.errors import ConnectError
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.core.types_pb2 import LiteralType, SimpleType
-from flyteidl2.task.common_pb2 import OutputReferences
+from flyteidl2.task.common_pb2 import OutputReferences, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TraceAction
 from flyteidl2.workflow.run_service_pb2 import GetActionDetailsRequest
 
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
+from wingbeat.storage import StorageUnavailable
 from wingbeat.stores import NotFound
+
+OUTPUTS = Outputs(literals=[{"name": "o0"}]).SerializeToString()
 
 
 def recovers(plane, run: str, *forced: str) -> RunSpec:
@@ -30,7 +33,7 @@ async def done(plane, run: str, name: str, *, keep: bool = True) -> str:
     await plane.enqueue(run, name)
     prefix = plane.storage.join("runs", run, name, "1")
     if keep:
-        await plane.storage.put(f"{prefix}/outputs.pb", b"")
+        await plane.storage.put(f"{prefix}/outputs.pb", OUTPUTS)
     await plane.succeeds(run, name, output_uri=prefix, report_uri=f"{prefix}/report.html")
     return prefix
 
@@ -76,6 +79,53 @@ async def test_what_failed_or_never_ran_or_lost_its_outputs_or_is_forced_runs(pl
     for name in ("failed", "unfinished", "emptied", "forced", "new"):
         await plane.enqueue("second", name)
         assert await runs(plane, "second", name), name
+
+
+async def returns_file(plane, uri: str) -> str:
+    await plane.storage.put(file := plane.storage.join("raw", "file"), b"data")
+    outputs = Outputs(literals=[{"name": "o0", "value": {"scalar": {"blob": {"uri": file}}}}])
+    await plane.storage.put(uri, outputs.SerializeToString())
+    return file
+
+
+async def warnings(plane, run: str, name: str) -> list[str]:
+    return [event.message for event in (await details(plane, run, name)).attempts[0].cluster_events]
+
+
+async def test_a_child_whose_file_is_truncated_runs_and_says_why_but_not_in_an_outage(plane, monkeypatch):
+    await plane.create("first")
+    file = await returns_file(plane, uri := f"{await done(plane, 'first', 'child')}/outputs.pb")
+    await plane.control.inventories.record(uri)
+    await plane.storage.put(file, b"d")
+    await plane.create("second", run_spec=recovers(plane, "first"))
+
+    async def unavailable(*uris):
+        raise StorageUnavailable("connection refused")
+
+    with monkeypatch.context() as patch, pytest.raises(ConnectError, match="connection refused"):
+        patch.setattr(plane.storage, "sizes", unavailable)
+        await plane.enqueue("second", "child")
+    assert not await runs(plane, "second", "child")
+    await plane.enqueue("second", "child")
+    assert await runs(plane, "second", "child")
+    why = f"the outputs of run first are incomplete: {file} has 1 bytes instead of 4"
+    assert f"not recovered: {why}" in await warnings(plane, "second", "child")
+    assert f"recovery runs finished actions again: {why}" in await warnings(plane, "second", "a0")
+
+
+async def test_a_trace_is_recovered_only_while_its_file_is_complete(plane):
+    await plane.create("first")
+    file = await returns_file(plane, uri := plane.storage.join("runs", "first", "draw", "outputs.pb"))
+    trace = TraceAction(name="draw", phase=ActionPhase.SUCCEEDED, outputs=OutputReferences(output_uri=uri))
+    trace.spec.interface.outputs.variables.add(key="o0").value.type.blob.SetInParent()
+    await plane.enqueue("first", "draw", trace=trace)
+    await plane.control.inventories.close()
+    await plane.storage.put(file, b"d")
+    await plane.create("second", run_spec=recovers(plane, "first"))
+    assert await plane.control.records.children(plane.id("second")) == []
+    await plane.storage.put(file, b"data")
+    await plane.create("third", run_spec=recovers(plane, "first"))
+    assert len(await plane.control.records.children(plane.id("third"))) == 1
 
 
 async def test_without_a_recovery_nothing_is_taken_over(plane):

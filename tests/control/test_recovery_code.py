@@ -15,7 +15,7 @@ from flyteidl2.task.task_definition_pb2 import TaskIdentifier
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TaskAction, TraceAction
 from structlog.testing import capture_logs
-from tests.control.test_recovery import recovers, runs
+from tests.control.test_recovery import OUTPUTS, recovers, runs
 
 from wingbeat.control.data import bundles
 from wingbeat.control.data.blobs import bundle_uri
@@ -57,7 +57,7 @@ async def call(plane, run, name, spec, parent="a0"):
     await plane.enqueue(run, name, parent, task=TaskAction(spec=spec))
     if await runs(plane, run, name):
         prefix = plane.storage.join("runs", run, name)
-        await plane.storage.put(f"{prefix}/outputs.pb", b"")
+        await plane.storage.put(f"{prefix}/outputs.pb", OUTPUTS)
         await plane.succeeds(run, name, output_uri=prefix)
 
 
@@ -148,7 +148,7 @@ async def test_a_child_with_code_of_its_own_is_judged_by_that(plane, code):
 async def test_the_traces_of_a_child_follow_its_code(plane, code):
     await plane.create("first")
     await plane.enqueue("first", "child", task=TaskAction(spec=await code()))
-    await plane.storage.put(uri := plane.storage.join("runs", "outputs.pb"), b"")
+    await plane.storage.put(uri := plane.storage.join("runs", "outputs.pb"), OUTPUTS)
     await plane.enqueue("first", "draw", "child", trace=TraceAction(outputs=OutputReferences(output_uri=uri)))
     for run, files, kept in (("same", FILES, 1), ("edited", EDITED, 0)):
         await plane.create(run, run_spec=recovers(plane, "first"))

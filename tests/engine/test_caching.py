@@ -8,16 +8,18 @@ import random
 
 import pytest
 from engine_support import RUN, USER, Handmade, World, new_action
+from flyteidl2.core.tasks_pb2 import TaskTemplate
+from flyteidl2.task.common_pb2 import Outputs
 from google.protobuf.duration_pb2 import Duration
 from tests.support.databases import migrated
 
-from wingbeat.catalog import OutputCatalog
+from wingbeat.catalog import OutputCatalog, hits
 from wingbeat.database import open_database
 from wingbeat.engine import TaskFacts, caching
 from wingbeat.plugins import Transition
 from wingbeat.resources import ActionPhase, CacheStatus, PluginPhase
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_CACHE_SCOPE
-from wingbeat.storage import open_storage
+from wingbeat.storage import StorageUnavailable, open_storage
 
 
 class Catalog(OutputCatalog):
@@ -59,7 +61,9 @@ class CachedWorld(World):
     def new_controller(self):
         return super().new_controller(catalog=self.catalog, root=self.root)
 
-    async def task(self, name: str, *, key: str = "k", parent=None, notes=None, retries: int = 0, **metadata):
+    async def task(
+        self, name: str, *, key: str = "k", parent=None, notes=None, returns_folder=False, retries: int = 0, **metadata
+    ):
         action = new_action(
             name,
             parent=parent,
@@ -69,6 +73,10 @@ class CachedWorld(World):
             metadata={"discoverable": True, **metadata},
         )
         action.metadata.annotations = notes or {}
+        if returns_folder:
+            template = TaskTemplate.FromString(action.spec.task_template)
+            template.interface.outputs.variables.add(key="o0").value.type.blob.SetInParent()
+            action.spec.task_template = template.SerializeToString()
         return await self.create(action)
 
     async def ends(self, name: str, attempt: int = 1, *, text: bytes = b"out") -> None:
@@ -135,6 +143,64 @@ async def test_outputs_that_are_gone_from_the_storage_are_made_again_r5_15(world
     await world.storage.delete_prefix(first.output_uri)
     await world.task("second")
     assert (await world.phase("second", ActionPhase.RUNNING)).cache_status is CacheStatus.EVICTED
+
+
+async def cache_a_folder(world) -> str:
+    folder = world.storage.join("raw", "folder")
+    for name in "abc":
+        await world.storage.put(f"{folder}/{name}", b"data")
+    outputs = Outputs(literals=[{"name": "o0", "value": {"scalar": {"blob": {"uri": folder}}}}])
+    await world.task("first", returns_folder=True)
+    await world.ends("first", text=outputs.SerializeToString())
+    await world.phase("first", ActionPhase.SUCCEEDED)
+    return folder
+
+
+@pytest.mark.parametrize("serialized", [False, True])
+async def test_a_folder_that_has_lost_files_is_made_again_and_the_attempt_says_why(world, serialized):
+    folder = await cache_a_folder(world)
+    for name in "bc":
+        await world.storage.delete_prefix(f"{folder}/{name}")
+    await world.task("second", returns_folder=True, cache_serializable=serialized)
+    second = await world.phase("second", ActionPhase.RUNNING)
+    (attempt,) = await world.records.attempts(second.id)
+    assert second.cache_status is CacheStatus.EVICTED
+    assert attempt.reasons[0].message.startswith(
+        f"running again, because the cached outputs of p/d/r1/first are incomplete: {folder}/"
+    )
+    assert attempt.reasons[0].message.endswith("is missing (2 files are missing or changed)")
+
+
+async def test_a_lost_inventory_is_not_mistaken_for_an_entry_of_an_earlier_release(world):
+    await cache_a_folder(world)
+    await world.storage.delete_prefix(world.storage.join("out/first/outputs.inventory.json"))
+    await world.task("second", returns_folder=True)
+    assert (await world.phase("second", ActionPhase.RUNNING)).cache_status is CacheStatus.EVICTED
+    await world.catalog._database.write(lambda c: c.execute("UPDATE cached_outputs SET updated_at = 1"))
+    await world.task("third", returns_folder=True)
+    assert (await world.phase("third", ActionPhase.SUCCEEDED)).cache_status is CacheStatus.HIT
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_an_outage_of_the_storage_is_waited_out_and_is_no_miss(world, monkeypatch, hangs):
+    await cache_a_folder(world)
+    over, sizes = asyncio.Event(), world.storage.sizes
+
+    async def unavailable(*uris):
+        if not hangs and not over.is_set():
+            raise StorageUnavailable("connection refused")
+        await over.wait()
+        return await sizes(*uris)
+
+    monkeypatch.setattr(world.storage, "sizes", unavailable)
+    monkeypatch.setattr(hits, "WAIT_SECONDS", 0.05 if hangs else 5)
+    await world.task("second", returns_folder=True)
+    assert await world.waits("second") == "waiting for the storage, to check the cached outputs of p/d/r1/first"
+    monkeypatch.setattr(hits, "WAIT_SECONDS", 5)
+    over.set()
+    world.controller.requeue(RUN.action("second"))
+    assert (await world.phase("second", ActionPhase.SUCCEEDED)).cache_status is CacheStatus.HIT
+    assert not world.launched("second")
 
 
 async def test_overwriting_skips_the_lookup_and_replaces_what_is_there_r5_11_r5_13(world):

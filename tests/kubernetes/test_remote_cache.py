@@ -7,7 +7,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from flyteidl2.task.common_pb2 import Inputs
+from flyteidl2.core.tasks_pb2 import TaskTemplate
+from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.control.upstream import remote_cache
 from wingbeat.control.upstream.remote_cache import RemoteCatalog
@@ -48,6 +49,22 @@ async def test_outputs_are_found_by_whoever_computes_the_same(catalog: RemoteCat
     assert await storage.get(storage.join("to", "outputs.pb")) == b"made"
     await storage.delete_prefix(storage.join("from"))
     assert await status(catalog, same, storage) is CacheStatus.EVICTED
+
+
+async def test_outputs_whose_file_or_inventory_is_gone_are_evicted(catalog: RemoteCatalog, storage: Storage) -> None:
+    action = task_action(storage=storage, cache_key="k")
+    template = TaskTemplate.FromString(action.spec.task_template)
+    template.interface.outputs.variables.add(key="o0").value.type.blob.SetInParent()
+    action.spec.task_template = template.SerializeToString()
+    await storage.put(file := storage.join("raw", "file"), b"data")
+    outputs = Outputs(literals=[{"name": "o0", "value": {"scalar": {"blob": {"uri": file}}}}])
+    await storage.put(storage.join("from", "outputs.pb"), outputs.SerializeToString())
+    await catalog.put(action, storage.join("from"))
+    assert await status(catalog, action, storage) is CacheStatus.HIT
+    await storage.put(file, b"da")
+    assert await status(catalog, action, storage) is CacheStatus.EVICTED
+    await storage.delete_prefix(storage.join("from", "outputs.inventory.json"))
+    assert await status(catalog, action, storage) is CacheStatus.EVICTED
 
 
 async def test_the_root_of_a_run_with_other_inputs_is_not_the_same(catalog: RemoteCatalog, storage: Storage) -> None:

@@ -100,6 +100,12 @@ class Plan(msgspec.Struct):
 class NoObjects:
     """A storage that has whatever one asks for."""
 
+    async def get(self, uri: str, *, limit: int = 0) -> bytes:
+        return b""
+
+    async def put(self, uri: str, data: bytes) -> None:
+        return
+
     async def copy(self, source: str, target: str) -> None:
         return
 

@@ -86,7 +86,7 @@ async def test_the_newest_outputs_within_the_scope_are_found(catalog, time, tmp_
     for number, project in enumerate(("p", "p2", "p2x")):
         time.seconds = number
         prefix = str(tmp_path / project)
-        await catalog._storage.put(prefix + "/outputs.pb", project.encode())
+        await open_storage(str(tmp_path)).put(prefix + "/outputs.pb", project.encode())
         await catalog.put(action("a", project=project), prefix)
 
     async def found(project: str, scope: str = "") -> str:

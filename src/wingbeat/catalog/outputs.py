@@ -9,15 +9,19 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from flyteidl2.task import run_pb2
 
+from wingbeat.catalog.hits import Entry, Hits
+from wingbeat.catalog.inventory import Inventories, expects_inventory
 from wingbeat.database import Connection, Database
+from wingbeat.database.times import from_micros
 from wingbeat.engine import CatalogAnswer, TaskFacts
 from wingbeat.engine.caching import ANNOTATION_SDK_KEY
 from wingbeat.resources import ActionId, CacheStatus, TaskAction
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_CACHE_SCOPE
-from wingbeat.storage import ObjectMissing, Storage
+from wingbeat.storage import Storage
 
 FORGOTTEN = 86400.0
 """Seconds after its end at which a reservation is removed."""
@@ -44,12 +48,18 @@ class OutputCatalog:
     """The engine's `Catalog` in the database."""
 
     def __init__(
-        self, database: Database, storage: Storage, clock: Callable[[], dt.datetime], *, across_projects: bool = True
+        self,
+        database: Database,
+        storage: Storage,
+        clock: Callable[[], dt.datetime],
+        *,
+        across_projects: bool = True,
+        inventories: Inventories | None = None,
     ) -> None:
         """Without `across_projects`, a global lookup covers only the domains of the action's project."""
         self._across_projects = across_projects
         self._database = database
-        self._storage = storage
+        self._hits = Hits(storage, inventories)
         self._clock = clock
 
     def _micros(self, seconds: float = 0) -> int:
@@ -60,7 +70,7 @@ class OutputCatalog:
         return f"{scope}/{action.id.project}" if scope == action.id.org and not self._across_projects else scope
 
     async def lookup(self, action: TaskAction, facts: TaskFacts, prefix: str) -> CatalogAnswer:
-        """HIT when outputs of the key are there, young enough, and were copied below `prefix`."""
+        """HIT when outputs of the key are complete, young enough, and were copied below `prefix`."""
         if action.metadata.annotations.get(ANNOTATION_CACHE_OVERWRITE) == "true":
             return CatalogAnswer(CacheStatus.SKIPPED)
         scope, key = self._scope(action), action.spec.cache_key
@@ -80,18 +90,8 @@ class OutputCatalog:
         output_uri, report_uri, source, updated_at = (str(value) for value in rows[0])
         if facts.cache_max_age and self._micros(-facts.cache_max_age) > int(updated_at):
             return CatalogAnswer(CacheStatus.MISS)
-        try:
-            await self._storage.copy(output_uri + "/outputs.pb", prefix + "/outputs.pb")
-        except ObjectMissing:
-            return CatalogAnswer(CacheStatus.EVICTED)
-        report = ""
-        if report_uri:
-            try:
-                await self._storage.copy(report_uri, prefix + "/report.html")
-                report = prefix + "/report.html"
-            except ObjectMissing:
-                pass
-        return CatalogAnswer(CacheStatus.HIT, output_uri=prefix, report_uri=report, source=source)
+        expected = partial(expects_inventory, self._database, from_micros(int(updated_at)))
+        return await self._hits.reuse(action, Entry(output_uri + "/outputs.pb", report_uri, source, expected), prefix)
 
     async def _rekey(self, old: str, new: str, prefix: str) -> None:
         """Move the entries of scopes with that prefix to another key. Where both have one, the newer stays."""
@@ -114,6 +114,7 @@ class OutputCatalog:
 
     async def put(self, action: TaskAction, output_uri: str) -> None:
         """Remember the outputs of a success; the newest execution of a key is the one that is kept."""
+        await self._hits.prepare(action, output_uri)
         row = (
             _home(action.id),
             action.spec.cache_key,

@@ -25,6 +25,7 @@ from flyteidl2.workflow.state_service_connect import StateServiceASGIApplication
 from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceASGIApplication
 from flyteidl2.workflow.translator_service_connect import TranslatorServiceASGIApplication
 
+from wingbeat.catalog.inventory import Inventories
 from wingbeat.control.artifacts import ArtifactApi, Publisher
 from wingbeat.control.data.grants import Grants
 from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
@@ -114,7 +115,8 @@ class ControlPlane:
             self.signals, records, self.vault.derive("answers to conditions"), settings.public_url or settings.endpoint
         )
         self.webhooks = Webhooks(self.callbacks)
-        recovery = Recovery(records, storage, db)
+        self.inventories = Inventories(storage)
+        recovery = Recovery(records, storage, db, self.inventories)
         self.notifier = Notifier(
             db,
             endpoint=settings.public_url or settings.endpoint,
@@ -201,3 +203,4 @@ class ControlPlane:
         await self.notifier.close()
         await self.publisher.close()
         await self.feed.close()
+        await self.inventories.close()

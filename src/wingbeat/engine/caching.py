@@ -3,6 +3,7 @@
 The catalog is a help, not a part of the work: when it fails or hangs, attempts run as if it had nothing, and say so.
 The exception is a task whose cache is serialized. It runs only with the reservation of its key, which makes everyone
 else with that key wait for its outputs. A reservation lives by its heartbeat and can be taken over after three missed.
+An attempt also waits while its entry cannot be checked: an outage of the storage must not repeat the work.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from wingbeat.engine.facts import InvalidTemplate, TaskFacts, task_facts
 from wingbeat.engine.state import EngineState
 from wingbeat.plugins import Transition
 from wingbeat.resources import ActionId, CacheStatus, PluginPhase, Reason, TaskAction
+from wingbeat.resources.event_data import CacheEviction
 
 log = structlog.get_logger("wingbeat.engine")
 
@@ -33,6 +35,8 @@ TIMEOUT_SECONDS = 10.0
 """Seconds that an attempt waits for the catalog to answer."""
 LEFT_ALONE = 30.0
 """Seconds for which a catalog that hung is not asked again."""
+RECHECK_SECONDS = 2.0
+"""Between lookups of an entry whose check is pending."""
 ANNOTATION_SDK_KEY = "wingbeat.dev/sdk-cache-key"
 """The SDK's order-dependent cache key, where it differs from the action's. Version 0.1.0 stored outputs under it."""
 
@@ -45,13 +49,17 @@ class CatalogAnswer(msgspec.Struct, frozen=True):
     report_uri: str = ""
     source: str = ""
     """The action that made the outputs, for people."""
+    problem: str = ""
+    """What is missing from an evicted entry, or why a check is pending."""
+    pending: bool = False
+    """There is an entry, but the storage has not yet shown whether its data is complete."""
 
 
 class Catalog(Protocol):
     """Any exception means that it cannot serve now."""
 
     async def lookup(self, action: TaskAction, facts: TaskFacts, prefix: str) -> CatalogAnswer:
-        """HIT with outputs that now are below `prefix`, MISS, EVICTED (the outputs are gone from the storage), or
+        """HIT with outputs that now are below `prefix`, MISS, EVICTED (their data is missing or damaged), or
         SKIPPED (the run wants it overwritten)."""
 
     async def put(self, action: TaskAction, output_uri: str) -> None:
@@ -74,6 +82,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     status: CacheStatus
     hit: CatalogAnswer | None = None
     wait: Transition | None = None
+    events: tuple[Reason, ...] = ()
+    """Why it is launched although it has an entry."""
 
 
 class _Unavailable(Exception):
@@ -128,16 +138,18 @@ class Caching:
 
     async def before(self, action: TaskAction, facts: TaskFacts, prefix: str) -> Verdict:
         """To be asked before an attempt is launched, and never after."""
-        status = CacheStatus.LOOKUP_FAILURE
+        answer = CatalogAnswer(CacheStatus.LOOKUP_FAILURE)
         try:
             answer = await self._ask(lambda: self._catalog.lookup(action, facts, prefix))
-            if answer.status is CacheStatus.HIT:
-                return Verdict(status=answer.status, hit=answer)
-            status = answer.status
         except _Unavailable as error:
             log.warning("cache lookup failed", run=action.id.run, action=action.id.action, error=str(error))
+        status = answer.status
+        if status is CacheStatus.HIT:
+            return Verdict(status=status, hit=answer)
+        if answer.pending:
+            return Verdict(status=status, wait=_wait_for_storage(action, answer))
         if not reserves(action):
-            return Verdict(status=status)
+            return Verdict(status=status, events=self._eviction(action, answer))
         try:
             holder = await self._ask(lambda: self._catalog.reserve(action, HEARTBEAT * MISSED))
         except _Unavailable as error:
@@ -145,7 +157,7 @@ class Caching:
             return Verdict(status=status, wait=_waits(reason))
         if holder is None or self._descends(action, holder):
             self.hold(action)
-            return Verdict(status=status)
+            return Verdict(status=status, events=self._eviction(action, answer))
         self._waiting.setdefault(holder, {})[action.id] = None
         reason = f"waiting for the outputs of action {holder.action} in run {holder.run}, which has the same cache key"
         return Verdict(status=status, wait=_waits(reason))
@@ -163,6 +175,15 @@ class Caching:
             told = Reason(message=words, occurred_at=self._clock(), warning=True)
             return CacheStatus.PUT_FAILURE, msgspec.structs.replace(success, reasons=(*success.reasons, told))
         return CacheStatus.POPULATED, success
+
+    def _eviction(self, action: TaskAction, answer: CatalogAnswer) -> tuple[Reason, ...]:
+        if not answer.problem:
+            return ()
+        log.warning("cached outputs are incomplete", run=action.id.run, action=action.id.action, problem=answer.problem)
+        message = f"running again, because the cached outputs of {answer.source or 'an earlier run'} are incomplete"
+        return (
+            Reason(f"{message}: {answer.problem}", self._clock(), warning=True, data=CacheEviction(answer.problem)),
+        )
 
     # -- reservations ------------------------------------------------------------------------------------------------
 
@@ -227,6 +248,15 @@ class Caching:
             raise _Unavailable(f"the request timed out after {TIMEOUT_SECONDS:g} s") from None
         except Exception as error:
             raise _Unavailable(f"{type(error).__name__}: {error}") from error
+
+
+def _wait_for_storage(action: TaskAction, answer: CatalogAnswer) -> Transition:
+    """Only the log gets the error, because its text may differ each time and would add an event for each try."""
+    if answer.problem:
+        log.warning("cannot check cached outputs", run=action.id.run, action=action.id.action, error=answer.problem)
+    reason = f"waiting for the storage, to check the cached outputs of {answer.source or 'an earlier run'}"
+    seconds = HEARTBEAT if answer.problem else RECHECK_SECONDS
+    return Transition(phase=PluginPhase.WAITING_FOR_CACHE, reason=reason, check_after=seconds)
 
 
 def _waits(reason: str) -> Transition:

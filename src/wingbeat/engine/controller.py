@@ -11,6 +11,7 @@ import contextlib
 import datetime as dt
 import time
 from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 import msgspec
 import structlog
@@ -56,6 +57,8 @@ log = structlog.get_logger("wingbeat.engine")
 
 Trace = Callable[[TaskAction], contextlib.AbstractContextManager[None]]
 """Entered for the duration of one reconcile."""
+OnSuccess = Callable[[str, Any], None]
+"""Gets the URI of the outputs and the interface of each attempt that succeeds without being cached. Must not block."""
 
 
 class _Reconcile(msgspec.Struct):
@@ -91,12 +94,13 @@ class Controller:
         review: Mode | None = None,
         run_limits: Mapping[str, int] | None = None,
         backend: Backend | None = None,
+        on_success: OnSuccess | None = None,
     ) -> None:
         """A plugin has `plugin_timeout` seconds for `handle`, and `kill_timeout` for `abort`. Checkpoints are looked up
         in `storage`; without it, a retry gets the path of the previous attempt's. `review` is for actions from a
         control plane that does not check their fields against Wingbeat's rules. `run_limits` are by queue."""
         self._store, self._storage, self._review, self._trace = store, storage, review, trace
-        self._policy = policy or Policy()
+        self._policy, self._on_success = policy or Policy(), on_success
         self._clock = clock = clock or Clock(steady=time.monotonic)
         self._queue = queue = ReconcileQueue(self._reconcile_until_done)
         self._tracker = Tracker(store, registry, queue)
@@ -235,6 +239,7 @@ class Controller:
             return decide_cache_hit(r.action, r.state, verdict.hit, now=r.now)
         if verdict.wait is not None:
             return self._decide(r, verdict.wait)
+        r.events += verdict.events
         r.state = msgspec.structs.replace(r.state, cache_checked=True)
         return None
 
@@ -311,6 +316,8 @@ class Controller:
         await workload.protect_raw_data(transition)
         if transition.phase is PluginPhase.SUCCESS and self._caching is not None:
             r.cache, transition = await self._caching.after(r.action, r.facts, transition)
+        if transition.phase is PluginPhase.SUCCESS and self._on_success and r.cache is not CacheStatus.POPULATED:
+            self._on_success(f"{transition.output_uri}/outputs.pb", workload.context.template.interface)
         return self._decide(r, transition, took)
 
     def _decide(self, r: _Reconcile, transition: Transition, took: float = 0.0) -> Decision:

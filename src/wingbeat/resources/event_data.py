@@ -31,6 +31,12 @@ class CacheHit(_Kind, frozen=True, tag="cache-hit"):
     """PROJECT/DOMAIN/RUN/ACTION of the action that made the outputs. Other forms come from a remote catalog."""
 
 
+class CacheEviction(_Kind, frozen=True, tag="cache-eviction"):
+    """The action runs although it has a cache entry, because data of that entry is missing or damaged."""
+
+    problem: str
+
+
 class Usage(_Kind, frozen=True, tag="usage"):
     memory: int
     """The peak resident bytes of the attempt's largest process."""
@@ -51,4 +57,4 @@ class ReplayDifference(_Kind, frozen=True, tag="replay-difference"):
     """A relaunch of the action, or of one in its run, has not done what the earlier launch did."""
 
 
-EventData = Retry | SystemFailure | CacheHit | Usage | Editor | ReplayDifference
+EventData = Retry | SystemFailure | CacheHit | CacheEviction | Usage | Editor | ReplayDifference

@@ -328,7 +328,11 @@ class Assembly(ABC):
         if self.tracing:
             options["trace"] = self.tracing.reconcile
         if self.has_control_plane:
-            options["catalog"] = OutputCatalog(self.database, self.storage, utc_now, across_projects=not self.access)
+            inventories = self.control.inventories
+            options["catalog"] = OutputCatalog(
+                self.database, self.storage, utc_now, across_projects=not self.access, inventories=inventories
+            )
+            options["on_success"] = inventories.record_later
             options["announce"] = self.control.webhooks.announce
         return options
 

@@ -18,16 +18,18 @@ from flyteidl2.cacheservice import cacheservice_pb2 as cache
 from flyteidl2.cacheservice.v2 import cacheservice_pb2 as scoped
 from flyteidl2.cacheservice.v2.cacheservice_connect import CacheServiceClient
 
+from wingbeat.catalog.hits import Entry, Hits
 from wingbeat.control.data.blobs import read_inputs
 from wingbeat.control.data.cachekeys import root_cache_key
 from wingbeat.engine import CatalogAnswer, TaskFacts, parse_template
 from wingbeat.resources import ActionId, CacheStatus, TaskAction
-from wingbeat.storage import ObjectMissing, Storage
+from wingbeat.storage import Storage
 
 TIMEOUT_MS = 10_000
 EXPIRES_AFTER = 3
 """Heartbeats after which the service lets another one have a reservation."""
 MADE_BY = "made-by"
+HAS_INVENTORY = "has-inventory"
 MAX_ROOT_KEYS = 16_384
 """Keys of root actions kept in memory. The least recently used one is evicted, and recomputed if needed."""
 
@@ -38,6 +40,7 @@ class RemoteCatalog:
     def __init__(self, address: str, storage: Storage, clock: Callable[[], dt.datetime]) -> None:
         self._client = CacheServiceClient(address)
         self._storage = storage
+        self._hits = Hits(storage)
         self._clock = clock
         self._root_keys: OrderedDict[str, str] = OrderedDict()
 
@@ -57,20 +60,17 @@ class RemoteCatalog:
         age = self._clock() - found.metadata.last_updated_at.ToDatetime(dt.UTC)
         if facts.cache_max_age and age.total_seconds() > facts.cache_max_age:
             return CatalogAnswer(CacheStatus.MISS)
-        try:
-            await self._storage.copy(found.output_uri, f"{prefix}/outputs.pb")
-        except ObjectMissing:
-            return CatalogAnswer(CacheStatus.EVICTED)
-        report = f"{prefix}/report.html"
-        try:
-            await self._storage.copy(f"{found.output_uri.rpartition('/')[0]}/report.html", report)
-        except ObjectMissing:
-            report = ""
-        source = found.metadata.key_map.values.get(MADE_BY, "")
-        return CatalogAnswer(CacheStatus.HIT, output_uri=prefix, report_uri=report, source=source)
+        about, report = found.metadata.key_map.values, f"{found.output_uri.rpartition('/')[0]}/report.html"
+
+        async def has_inventory() -> bool:
+            return HAS_INVENTORY in about
+
+        entry = Entry(found.output_uri, report, about.get(MADE_BY, ""), has_inventory)
+        return await self._hits.reuse(action, entry, prefix)
 
     async def put(self, action: TaskAction, output_uri: str) -> None:
-        about = cache.Metadata(key_map=cache.KeyMapMetadata(values={MADE_BY: str(action.id)}))
+        await self._hits.prepare(action, output_uri)
+        about = cache.Metadata(key_map=cache.KeyMapMetadata(values={MADE_BY: str(action.id), HAS_INVENTORY: "true"}))
         about.source_identifier.CopyFrom(parse_template(action.spec.task_template).id)
         request = cache.PutCacheRequest(
             key=await self._key(action),

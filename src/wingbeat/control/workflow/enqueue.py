@@ -233,6 +233,8 @@ class Enqueuer:
             insert_record(c, record, spec)
 
         await self._db.write(job)
+        if phase in wire.SUCCESS_PHASES and record.output_uri:
+            self._recovery.inventories.record_later(record.output_uri, trace.spec.interface)
 
     async def _trace_error(self, record: ActionRecord) -> ErrorInfo:
         """The SDK writes it beside the outputs, and wants it back to raise it again."""

@@ -2,8 +2,8 @@
 
 The SDK names the children of an action by what they are (task, code, inputs, place among its siblings), so the same
 work has the same name in every run. A child whose namesake succeeded is recorded as RECOVERED with the outputs of that
-one, and never runs, unless its code has changed (see `staleness`). The root action always runs: it is what decides
-which children there are.
+one, and never runs, unless its code has changed (see `staleness`) or its data is incomplete (see `catalog.inventory`).
+The root action always runs: it is what decides which children there are.
 
 Where to look is an annotation of each parent, the name of the run in which its namesake ran itself. That need not be
 the run that is recovered: what this one had taken over has its children in the run before.
@@ -13,13 +13,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
+from functools import partial
 from typing import Any
 
 import msgspec
 import structlog
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
+from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 
+from wingbeat.catalog.inventory import Checked, DataLost, Inventories, expects_inventory
+from wingbeat.catalog.operations import Operations
+from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
@@ -38,7 +43,8 @@ from wingbeat.resources import (
     TaskAction,
 )
 from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+from wingbeat.storage import OutsideStorage, Storage
+from wingbeat.storage.protocol import EntryUnusable
 
 log = structlog.get_logger("wingbeat.control")
 
@@ -58,11 +64,16 @@ class Taken(msgspec.Struct):
 
 
 class Recovery:
-    def __init__(self, records: Records, storage: Storage, db: Database | None = None) -> None:
+    def __init__(
+        self, records: Records, storage: Storage, db: Database | None = None, inventories: Inventories | None = None
+    ) -> None:
+        self.inventories = inventories or Inventories(storage)
+        self._checks: Operations[Checked | None] = Operations()
+        self._db = db
+        self._specs = Specs(records)
         self._reported: OrderedDict[tuple[RunId, str], None] = OrderedDict()
         self._staleness = Staleness(db, records, storage)
         self._records = records
-        self._storage = storage
         self._forced_by_run: OrderedDict[RunId, frozenset[str]] = OrderedDict()
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -105,8 +116,8 @@ class Recovery:
             return again
         report = ""
         if record.action_type == ActionType.TASK:
-            if not await self._is_there(f"{old.output_uri.rstrip('/')}/outputs.pb"):
-                return again
+            if loss := await self._loss(old):
+                return Taken(source=again.source, stale=loss)
             report = next((a.report_uri for a in reversed(await self._records.attempts(old.id)) if a.report_uri), "")
         record.recovered_from = _origin(old)
         at = now()
@@ -138,13 +149,6 @@ class Recovery:
             and record.output_uri
             and record.id.action not in forced
         ]
-        slots = asyncio.Semaphore(CHECKS_AT_ONCE)
-
-        async def there(record: ActionRecord) -> bool:
-            async with slots:
-                return await self._is_there(record.output_uri)
-
-        found = await asyncio.gather(*map(there, old))
         at = now()
         return [
             msgspec.structs.replace(
@@ -157,8 +161,7 @@ class Recovery:
                 ended_at=at,
                 updated_at=at,
             )
-            for record, is_there in zip(old, found, strict=True)
-            if is_there
+            for record in old
         ]
 
     async def verify(self, taken: Taken, record: ActionRecord, spec: bytes) -> Taken:
@@ -169,10 +172,18 @@ class Recovery:
         return Taken(source=source, stale=reason)
 
     async def verify_traces(self, traces: list[ActionRecord], spec: bytes) -> tuple[list[ActionRecord], str]:
-        """Those of one task's `traces` that its code `spec` computed, and why the others run again."""
+        """Those of one task's `traces` that its code `spec` computed and whose data is complete, and why the others
+        run again."""
         by_run = {origin_of(trace).run: trace for trace in traces}
         stale = {run: await self._staleness.of_code(trace, spec) for run, trace in by_run.items()}
-        return [trace for trace in traces if not stale[origin_of(trace).run]], max(stale.values(), default="")
+        slots = asyncio.Semaphore(CHECKS_AT_ONCE)
+
+        async def why_not(trace: ActionRecord) -> str:
+            async with slots:
+                return stale[origin_of(trace).run] or await self._loss(trace)
+
+        reasons = await asyncio.gather(*map(why_not, traces))
+        return [trace for trace, reason in zip(traces, reasons, strict=True) if not reason], max(reasons, default="")
 
     async def report(self, record: ActionRecord, reason: str) -> None:
         """Record why the stored action, or its traces, run again: on it, and once on its run and in the log."""
@@ -198,12 +209,27 @@ class Recovery:
                 self._forced_by_run.popitem(last=False)
         return forced
 
-    async def _is_there(self, uri: str) -> bool:
+    async def _loss(self, record: ActionRecord) -> str:
+        """Why the outputs of a task or trace cannot be reused, or empty. Raises StorageUnavailable in an outage, and
+        the client then repeats its request."""
+        spec, expected = await self._specs.of(record), partial(self._has_inventory, record)
+        if record.action_type == ActionType.TRACE:
+            uri, interface = record.output_uri, TraceSpec.FromString(spec).interface
+        else:
+            uri = f"{record.output_uri.rstrip('/')}/outputs.pb"
+            interface = TaskSpec.FromString(spec).task_template.interface
         try:
-            await self._storage.head(uri)
-        except (ObjectMissing, OutsideStorage):
+            await self._checks.run(uri, partial(self.inventories.check, uri, interface, expected))
+        except (DataLost, OutsideStorage, EntryUnusable) as error:
+            return f"the outputs of run {_ran_in(record)} are incomplete: {error}"
+        return ""
+
+    async def _has_inventory(self, record: ActionRecord) -> bool:
+        try:
+            made = await self._records.get(origin_of(record)) if record.recovered_from else record
+        except RecordNotFound:
             return False
-        return True
+        return self._db is not None and await expects_inventory(self._db, made.ended_at or made.created_at)
 
 
 def _warning(record: ActionRecord, message: str) -> ActionEvent:

@@ -13,6 +13,7 @@ from wingbeat.control.data.inputs import describe_type
 from wingbeat.database import Database, Records, rows
 from wingbeat.database.times import to_micros
 from wingbeat.resources import ROOT_ACTION, ActionRecord, CacheStatus
+from wingbeat.resources.event_data import CacheEviction
 from wingbeat.server.console.compare import Difference, differences, template_of, value_differences
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.runs import Summary, summary
@@ -39,6 +40,10 @@ async def explain_miss(db: Database, storage: Storage, query: ActionQuery) -> Ca
     record = await Records(db).get(query.action_id)
     if record.task is None or record.cache_status in (CacheStatus.DISABLED, CacheStatus.HIT):
         return _only("")
+    for attempt in await Records(db).attempts(record.id):
+        for event in attempt.reasons:
+            if isinstance(event.data, CacheEviction):
+                return _only(f"The cached outputs were incomplete: {event.data.problem}.")
     spec = RunSpec.FromString((await Records(db).get(record.id.run_id.action(ROOT_ACTION))).run_spec)
     if spec.overwrite_cache or spec.cache_config.overwrite_cache:
         return _only("This run was started with the option to overwrite cached outputs.")

@@ -1,0 +1,257 @@
+"""Whether the data that stored outputs name is still complete. Cache hits and recoveries both ask here.
+
+When a task or trace succeeds, the name and size of each of its files are stored beside its outputs, as its
+*inventory*. Paths in it are relative to the storage, so it survives a restore at another path.
+See docs/decisions/0035-inventories.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime as dt
+import json
+import os
+import pickle
+from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property, partial
+from typing import Any, NamedTuple
+
+import msgspec
+import structlog
+from flyteidl2.core.literals_pb2 import Literal
+from flyteidl2.task.common_pb2 import Outputs
+from google.protobuf.message import DecodeError
+
+from wingbeat.catalog.locations import Location, in_literals, in_pickle, may_name_data
+from wingbeat.database import Database
+from wingbeat.database.times import to_micros
+from wingbeat.sdk.walker import printable
+from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.storage.layout import owner_of
+from wingbeat.storage.protocol import MAX_READ_BYTES
+
+log = structlog.get_logger("wingbeat.catalog")
+
+FIRST_MIGRATION = 24
+"""Of the first release that records inventories."""
+MAX_NESTED_BYTES = 16 << 20
+"""A larger pickle or offloaded literal is checked, but not searched for further files."""
+INLINE_BYTES = 64 << 10
+"""Larger outputs are parsed in a thread."""
+PARALLEL_RECORDS = 16
+CLOSE_SECONDS = 5.0
+CLOCK_SKEW = dt.timedelta(minutes=1)
+
+Inventory = dict[str, dict[str, int]]
+"""For each location, relative to the storage, the result of `Storage.sizes`."""
+Expected = Callable[[], Awaitable[bool]]
+"""Whether outputs were given an inventory, so that a lost one is not mistaken for an earlier release."""
+
+
+class DataLost(Exception):
+    """Outputs must not be reused. The message names a file that is missing or damaged."""
+
+
+class Checked(NamedTuple):
+    """The content of complete outputs and of their inventory. The latter is empty if they name no stored data."""
+
+    outputs: bytes
+    inventory: bytes = b""
+
+
+def inventory_uri(outputs_uri: str) -> str:
+    return outputs_uri.removesuffix(".pb") + ".inventory.json"
+
+
+async def expects_inventory(database: Database, made_at: dt.datetime) -> bool:
+    """Whether outputs of that time are from a release that records inventories."""
+    query = "SELECT 1 FROM schema_migrations WHERE number = ? AND applied_at <= ?"
+    return bool(await database.read(lambda c: c.query(query, (FIRST_MIGRATION, to_micros(made_at)))))
+
+
+class Inventories:
+    """Records and checks the inventories of one storage. A check waits for a pending record of the same outputs.
+
+    Every `uri` is that of an `outputs.pb`, and every `interface` is the `TypedInterface` of its task or trace."""
+
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+        self._recording: dict[str, asyncio.Task[None]] = {}
+        self._slots = asyncio.Semaphore(PARALLEL_RECORDS)
+
+    def record_later(self, uri: str, interface: Any) -> None:
+        """Costs no request if the outputs are plain values."""
+        if may_name_data(interface):
+            self.record(uri)
+
+    def record(self, uri: str) -> asyncio.Task[None]:
+        """Record in the background. A failure is logged, and later prevents the reuse of the outputs."""
+        if (task := self._recording.get(uri)) is None:
+            task = self._recording[uri] = asyncio.create_task(self._record(uri))
+            task.add_done_callback(lambda _: self._recording.pop(uri))
+        return task
+
+    async def close(self) -> None:
+        if self._recording:
+            _, unfinished = await asyncio.wait(list(self._recording.values()), timeout=CLOSE_SECONDS)
+            for task in unfinished:
+                task.cancel()
+
+    async def check(self, uri: str, interface: Any, expected: Expected) -> Checked | None:
+        """None for outputs that are too large to read. Raises DataLost, OutsideStorage and StorageUnavailable."""
+        try:
+            return await self._check(uri, interface, expected)
+        except DataLost:
+            if isinstance(self._storage, FolderStorage):  # In an unmounted folder, every file looks deleted.
+                await self._storage.check_mounted()
+            raise
+
+    async def _record(self, uri: str) -> None:
+        try:
+            async with self._slots:
+                data = await self._storage.get(uri, limit=MAX_READ_BYTES)
+                if self._mentions_storage(data):
+                    named = await asyncio.to_thread(self._named, uri, Outputs.FromString, data)
+                    if inventory := await self._take(uri, named):
+                        await self._storage.put(inventory_uri(uri), await asyncio.to_thread(_encode, inventory))
+        except (ObjectMissing, OutsideStorage, DecodeError):
+            pass  # A task need not write outputs, nor to this storage.
+        except Exception as error:
+            log.warning("cannot record the files of outputs", outputs=uri, error=str(error))
+
+    async def _check(self, uri: str, interface: Any, expected: Expected) -> Checked | None:
+        try:
+            data = await self._storage.get(uri, limit=MAX_READ_BYTES)
+        except ObjectMissing:
+            raise DataLost(f"{uri} is missing") from None
+        except ValueError:
+            return None
+        if not interface.outputs.variables:
+            return Checked(data)
+        parse = partial(_parse_outputs, uri, interface)
+        if not self._mentions_storage(data):
+            parse(data) if len(data) <= INLINE_BYTES else await asyncio.to_thread(parse, data)
+            return Checked(data)
+        if not (named := await asyncio.to_thread(self._named, uri, parse, data)):
+            return Checked(data)
+        if recording := self._recording.get(uri):
+            await asyncio.wait([recording])
+        try:
+            stored = await self._storage.get(inventory_uri(uri), limit=MAX_READ_BYTES)
+        except ObjectMissing:
+            if may_name_data(interface) and await expected():
+                raise DataLost(f"{inventory_uri(uri)} is missing") from None
+            return Checked(data, await self._adopt(uri, named))
+        except ValueError:
+            return None
+        recorded = await asyncio.to_thread(self._decode, uri, stored, named)
+        found = await self._sizes(list(recorded))
+        if problem := await asyncio.to_thread(_difference, self._storage.base_uri, recorded, found):
+            raise DataLost(problem)
+        return Checked(data, stored)
+
+    async def _adopt(self, uri: str, named: dict[str, Location]) -> bytes:
+        """Check outputs of an earlier release as far as possible, and give them an inventory. Raises DataLost."""
+        storage, inventory = self._storage, await self._take(uri, named)
+        for path, files in inventory.items():
+            if not files:
+                raise DataLost(f"{printable(storage.join(path))} is missing or empty")
+            if path in named and named[path].pickled and not await self._ends_as_pickle(path, files.get("", 0)):
+                raise DataLost(f"{printable(storage.join(path))} is truncated")
+        folders = [storage.join(path) for path, files in inventory.items() if "" not in files]
+        if folders and isinstance(storage, FolderStorage):
+            ended = (await storage.head(uri)).modified_at
+            if changed := await storage.first_changed(folders, ended + CLOCK_SKEW):
+                raise DataLost(f"files were removed from or added to {printable(changed)} after the task had ended")
+        encoded = await asyncio.to_thread(_encode, inventory)
+        with contextlib.suppress(StorageUnavailable, OutsideStorage):  # Only later checks need it.
+            await storage.put(inventory_uri(uri), encoded)
+        return encoded
+
+    async def _ends_as_pickle(self, path: str, size: int) -> bool:
+        return size > 0 and await self._storage.get_range(self._storage.join(path), size - 1, 1) == pickle.STOP
+
+    async def _take(self, uri: str, named: dict[str, Location]) -> Inventory:
+        """The files at these locations now, and at those that their content names."""
+        inventory: Inventory = {}
+        while named:
+            inventory |= await self._sizes(list(named))
+            nested: dict[str, Location] = {}
+            for path, location in named.items():
+                if (location.offloaded or location.pickled) and 0 < inventory[path].get("", 0) <= MAX_NESTED_BYTES:
+                    data = await self._storage.get(self._storage.join(path), limit=MAX_NESTED_BYTES)
+                    if self._mentions_storage(data):
+                        nested |= await asyncio.to_thread(self._nested, uri, location, data)
+            named = {path: location for path, location in nested.items() if path not in inventory}
+        return inventory
+
+    async def _sizes(self, paths: list[str]) -> Inventory:
+        found = await self._storage.sizes(*(f"{self._storage.base_uri}/{path}" for path in paths))
+        return dict(zip(paths, found, strict=True))
+
+    def _named(self, uri: str, parse: Callable[[bytes], Any], data: bytes) -> dict[str, Location]:
+        return self._checkable(uri, in_literals(each.value for each in parse(data).literals))
+
+    def _nested(self, uri: str, location: Location, data: bytes) -> dict[str, Location]:
+        try:
+            return self._checkable(
+                uri, in_pickle(data) if location.pickled else in_literals([Literal.FromString(data)])
+            )
+        except DecodeError:
+            raise DataLost(f"{printable(location.uri)} is damaged") from None
+
+    def _decode(self, uri: str, stored: bytes, named: dict[str, Location]) -> Inventory:
+        with contextlib.suppress(ValueError, RecursionError, msgspec.MsgspecError):
+            escaped = b"\\udc" in stored  # msgspec is faster, but refuses the escapes of `_encode`.
+            recorded = (
+                msgspec.convert(json.loads(stored), Inventory)
+                if escaped
+                else msgspec.json.decode(stored, type=Inventory)
+            )
+            if recorded.keys() >= named.keys():  # A task can write this file, so its paths are not trusted.
+                paths = self._checkable(uri, (Location(f"{self._storage.base_uri}/{path}") for path in recorded))
+                return {path: files for path, files in recorded.items() if path in paths}
+        raise DataLost(f"{inventory_uri(uri)} is damaged")
+
+    def _checkable(self, uri: str, locations: Iterable[Location]) -> dict[str, Location]:
+        """Those in the storage, by relative path. A sandboxed task must not learn the files of another project."""
+        storage = self._storage
+        inside = {path: each for each in locations if (path := storage.relative(each.uri))}
+        if not (isinstance(storage, FolderStorage) and (domains := storage.isolated_domains)):
+            return inside
+        project = owner_of(storage.relative(uri) or "", domains)
+        return {path: each for path, each in inside.items() if owner_of(path, domains) == project}
+
+    def _mentions_storage(self, data: bytes) -> bool:
+        return any(root in data for root in self._roots)
+
+    @cached_property
+    def _roots(self) -> set[bytes]:
+        base = self._storage.base_uri
+        return {os.fsencode(root) for root in (base, os.path.realpath(base) if base.startswith("/") else base)}
+
+
+def _parse_outputs(uri: str, interface: Any, data: bytes) -> Any:
+    """A message that was cut between two values still parses."""
+    with contextlib.suppress(DecodeError):
+        outputs = Outputs.FromString(data)
+        if len(outputs.literals) >= len(interface.outputs.variables):
+            return outputs
+    raise DataLost(f"{uri} is truncated or damaged")
+
+
+def _encode(inventory: Inventory) -> bytes:
+    """The standard library escapes file names that are not UTF-8."""
+    return json.dumps(inventory, separators=(",", ":")).encode()
+
+
+def _difference(base_uri: str, recorded: Inventory, found: Inventory) -> str:
+    """Added files are no loss."""
+    first, count = "", 0
+    for path, files in recorded.items():
+        for name, size in files.items() if files != found[path] else ():
+            if (now := found[path].get(name)) != size:
+                problem = "is missing" if now is None else f"has {now} bytes instead of {size}"
+                first, count = first or f"{printable(f'{base_uri}/{path}/{name}'.rstrip('/'))} {problem}", count + 1
+    return f"{first} ({count} files are missing or changed)" if count > 1 else first
