@@ -20,6 +20,7 @@ import secrets
 import shlex
 import shutil
 import sys
+import threading
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
@@ -51,6 +52,12 @@ class JobFiles:
     def __init__(self, shared: Path, mark: str) -> None:
         self.mark = mark
         self.folder = shared / "jobs" / mark
+        self._server = b""
+        self._repairing = threading.Lock()
+        self._create()
+
+    def _create(self) -> None:
+        self.folder.parents[1].mkdir(mode=0o700, exist_ok=True)
         for folder in (self.folder.parent, self.folder):
             folder.mkdir(mode=0o700, exist_ok=True)
             folder.chmod(0o700)
@@ -86,7 +93,23 @@ class JobFiles:
         return (*options, *([f"--array=0-{count - 1}"] if count > 1 else ())), "\n".join(lines) + "\n"
 
     def announce(self, server: dict[str, Any]) -> None:
-        write_durably(self.folder / protocol.SERVER_FILE, json.dumps(server).encode(), mode=0o600)
+        self._server = json.dumps(server).encode()
+        write_durably(self.folder / protocol.SERVER_FILE, self._server, mode=0o600)
+
+    def repair(self) -> None:
+        """Recreate the folder and the server's file, which a purge of the shared file system may have removed."""
+        path = self.folder / protocol.SERVER_FILE
+        with self._repairing:
+            with contextlib.suppress(OSError):
+                if not self._server or path.read_bytes() == self._server:
+                    return
+            try:
+                self._create()
+                write_durably(path, self._server, mode=0o600)
+            except OSError as error:
+                log.warning("cannot recreate the file that jobs need to start", file=str(path), error=str(error))
+            else:
+                log.warning("recreated a missing or damaged file", file=str(path))
 
     def listing(self) -> set[str]:
         """Readers consult it first, because a network file system would remember a failed lookup."""

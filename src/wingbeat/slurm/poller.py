@@ -115,6 +115,7 @@ class Poller:
     async def _read_results(self) -> bool:
         """False if a result may have been missed."""
         try:
+            await asyncio.to_thread(self._files.repair)  # for jobs that are still pending
             listing = await asyncio.to_thread(self._files.listing)
             for (name, index), job in list(self._table.submitted.items()):
                 if (file := f"{name}.{index}{protocol.RESULT}") in listing and job.record.end is None:

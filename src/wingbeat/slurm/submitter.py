@@ -85,6 +85,7 @@ class Submitter:
         table, name = self._table, self._files.new_name(kind.name)
         try:
             await table.name(jobs, name)
+            await asyncio.to_thread(self._files.repair)
             crash_point("slurm.before-sbatch")
             id = await self._commands.submit(*self._files.submission(kind, name, len(jobs)))
             crash_point("slurm.after-sbatch")
