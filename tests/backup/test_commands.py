@@ -29,10 +29,10 @@ def data(tmp_path):
     return tmp_path / "data"
 
 
-def repacked(*extra, edit=lambda name, content: content):
+def repacked(*extra, source=FIXTURE, edit=lambda name, content: content):
     """The fixture with further members, each (name, type, link target). `edit` returns None to drop a member."""
     buffer = io.BytesIO()
-    with tarfile.open(FIXTURE) as source, tarfile.open(fileobj=buffer, mode="w:gz") as target:
+    with tarfile.open(source) as source, tarfile.open(fileobj=buffer, mode="w:gz") as target:
         for member in source:
             for name, kind, link in extra if member.name == "end" else ():
                 added = tarfile.TarInfo(name)
@@ -60,7 +60,7 @@ BAD = {
     "last byte": (lambda: GOOD[:-1], "truncated"),
     "checksum": (lambda: gzip.compress(gzip.decompress(GOOD), 0).replace(b"balancing", b"Balancing"), "CRC"),
     "no end": (lambda: repacked(edit=lambda name, content: None if name == "end" else content), "end is missing"),
-    "format": (lambda: replaced(b'"format":1', b'"format":2'), "Upgrade"),
+    "format": (lambda: replaced(b'"format":1', b'"format":3'), "Upgrade"),
     "schema": (lambda: replaced(b'"migrations":[', b'"migrations":[9999,'), "Upgrade"),
     "column": (lambda: replaced(b"spec_digest", b"spec;digest"), "does not match"),
     "parent": (lambda: repacked(("data/../../out", tarfile.REGTYPE, "")), "not allowed"),

@@ -3,7 +3,7 @@
 manifest.json         a `Manifest`
 database/TABLE/N      a `Batch` of rows, in msgpack
 data/...              the data folder
-storage/...           the storage folder, unless storage is a bucket
+storage/...           the storage folder, unless storage is a bucket or was left out
 end                   empty; proves that nothing was cut off
 
 A directory follows its content, so that it can be made read-only. Gzip's checksum covers everything.
@@ -20,6 +20,7 @@ import stat
 import tarfile
 import time
 import zlib
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any
@@ -30,6 +31,8 @@ from wingbeat.backup import BackupError
 from wingbeat.sdk.walker import OnError, open_file, raise_errors, reporting
 
 FORMAT = 1
+FORMAT_WITHOUT_STORAGE = 2
+"""The same without the storage folder, which earlier releases would restore as empty."""
 MANIFEST, END = "manifest.json", "end"
 CHUNK = 1 << 20
 HOLE = bytes(CHUNK)
@@ -47,10 +50,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     data_dir: str
     storage: str
     """An absolute path or the URI of a bucket."""
+    slurm: bool | None = None
+    """Whether jobs need the storage where it is. None in backups of earlier releases."""
 
     @property
     def has_storage(self) -> bool:
-        return self.storage.startswith("/")
+        return self.storage.startswith("/") and self.format != FORMAT_WITHOUT_STORAGE
 
 
 class Batch(msgspec.Struct, frozen=True):
@@ -162,16 +167,22 @@ def _check_member(member: tarfile.TarInfo) -> None:
 
 def verify(path: Path) -> tuple[Manifest, int]:
     """Read the whole backup. Returns its manifest and unpacked size."""
+    manifest, sizes = measure(path)
+    return manifest, sizes.total()
+
+
+def measure(path: Path) -> tuple[Manifest, Counter[str]]:
+    """As `verify`, with the size of each section."""
     with _damage(path):
         found = members(path)
         data = next(found)[1].read()
-        if (number := msgspec.json.decode(data, type=_Format).format) != FORMAT:
+        if (number := msgspec.json.decode(data, type=_Format).format) not in (FORMAT, FORMAT_WITHOUT_STORAGE):
             raise BackupError(f"{path} has backup format {number}, which needs a newer version. Upgrade Wingbeat")
-        size = 0
+        sizes: Counter[str] = Counter()
         for member, content in found:
-            if member.name.startswith("database/"):
-                size += member.size
+            if (section := member.name.partition("/")[0]) == "database":
+                sizes[section] += member.size
                 msgspec.msgpack.decode(content.read(), type=Batch)
             while chunk := content.read(CHUNK):
-                size += len(chunk) * (chunk != HOLE)
-        return msgspec.json.decode(data, type=Manifest), size
+                sizes[section] += len(chunk) * (chunk != HOLE)
+        return msgspec.json.decode(data, type=Manifest), sizes

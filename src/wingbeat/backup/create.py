@@ -18,7 +18,7 @@ import msgspec
 
 from wingbeat import __version__
 from wingbeat.backup import BackupError
-from wingbeat.backup.archive import MANIFEST, Manifest, Writer
+from wingbeat.backup.archive import FORMAT, FORMAT_WITHOUT_STORAGE, MANIFEST, Manifest, Writer
 from wingbeat.backup.files import is_excluded
 from wingbeat.backup.tables import columns_of, connect, migrations_of, sqlite_path
 from wingbeat.sdk.trees import MOUNT_STAGING
@@ -29,7 +29,12 @@ from wingbeat.storage.layout import SHARD
 
 
 def create_backup(
-    settings: Settings, target: Path, *, compression: int = 1, on_unreadable: OnError = raise_errors
+    settings: Settings,
+    target: Path,
+    *,
+    compression: int = 1,
+    on_unreadable: OnError = raise_errors,
+    with_storage: bool = True,
 ) -> Manifest:
     """`target` appears complete or not at all, with mode 0600. Raises BackupError, OSError.
 
@@ -41,6 +46,7 @@ def create_backup(
         folders["storage"] = Path(storage)
         storage = str(Path(storage))
     database = sqlite_path(settings.database_location)
+    left_out = None if with_storage else folders.pop("storage", None)
     for option, path in (("data-dir", settings.data_dir), ("database", database), ("storage", folders.get("storage"))):
         if path and not path.exists():
             raise BackupError(f"{path} does not exist. Pass the server's --{option}")
@@ -52,8 +58,8 @@ def create_backup(
         with open(handle, "wb") as file:
             with gzip.GzipFile("", "wb", compression, file) as stream:
                 writer = Writer(stream)
-                manifest = _add_database(writer, settings, storage)
-                _add_files(writer, folders, database, on_unreadable)
+                manifest = _add_database(writer, settings, storage, FORMAT_WITHOUT_STORAGE if left_out else FORMAT)
+                _add_files(writer, folders, database, on_unreadable, left_out)
                 writer.finish()
             file.flush()
             os.fsync(handle)
@@ -63,18 +69,20 @@ def create_backup(
     return manifest
 
 
-def _add_database(writer: Writer, settings: Settings, storage: str) -> Manifest:
+def _add_database(writer: Writer, settings: Settings, storage: str, format: int = FORMAT) -> Manifest:
     what = f"the database {settings.shown()['database']}"
     layout = settings.data_dir / "layout"
     with connect(settings.database_location) as tables:
         tables.session.begin_read()
         manifest = Manifest(
+            format=format,
             version=__version__,
             created_at=dt.datetime.now(dt.UTC),
             migrations=tables.applied(),
             layout=int(layout.read_text()) if layout.exists() else 0,
             data_dir=str(settings.data_dir),
             storage=storage,
+            slurm=settings.slurm_folder is not None or (settings.data_dir / "slurm").is_dir(),
         )
         if not manifest.migrations:
             raise BackupError(f"{what} has no Wingbeat tables. Pass the server's --database")
@@ -86,12 +94,16 @@ def _add_database(writer: Writer, settings: Settings, storage: str) -> Manifest:
 
 
 def _add_files(
-    writer: Writer, folders: dict[str, Path], database: Path | None, on_unreadable: OnError = raise_errors
+    writer: Writer,
+    folders: dict[str, Path],
+    database: Path | None,
+    on_unreadable: OnError = raise_errors,
+    left_out: Path | None = None,
 ) -> None:
     separate = {*folders.values(), *(Path(f"{database}{suffix}") for suffix in ("", "-wal", "-shm") if database)}
     separate_names = set(map(str, separate))
     skips = {
-        "data": lambda name: is_excluded(name) or folders["data"] / name in separate,
+        "data": lambda name: is_excluded(name) or folders["data"] / name in (*separate, left_out),
         "storage": lambda name: (
             name in (INCOMING, "lost+found")
             or name.endswith(f"/{MOUNT_STAGING}")

@@ -9,16 +9,18 @@ import os
 import secrets
 import shutil
 import tarfile
+from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 import msgspec
 import yaml  # type: ignore[import-untyped]
 
 from wingbeat.backup import BackupError
-from wingbeat.backup.archive import CHUNK, HOLE, Batch, Manifest, members, verify
+from wingbeat.backup.archive import CHUNK, HOLE, Batch, Manifest, measure, members
+from wingbeat.backup.external_storage import filling, is_from_slurm
 from wingbeat.backup.files import STAGING, is_excluded
 from wingbeat.backup.relocation import message_type, rekey_cache, relocate_records, rewritten, update_rows
 from wingbeat.backup.tables import Tables, columns_of, connect, migrations_of
@@ -27,7 +29,7 @@ from wingbeat.engine import read_state
 from wingbeat.resources import TaskAction
 from wingbeat.sdk.client.uris import Rewriter
 from wingbeat.sdk.removal import remove_tree
-from wingbeat.sdk.walker import READ, Cursor, change_mode
+from wingbeat.sdk.walker import READ, WRITE, Cursor, change_mode
 from wingbeat.server.config.quantities import format_size
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.config.settings_yaml import load_yaml
@@ -35,40 +37,86 @@ from wingbeat.server.local.folder import LAYOUT, DataFolder
 from wingbeat.stores.sql.rows import decode_status, encode_status
 from wingbeat.text import read_text
 
+_PARTIAL = ".restoring-file"
+
+
+class Restored(NamedTuple):
+    """A finished restore."""
+
+    manifest: Manifest
+    storage: str
+    """What the restored records point at."""
+
 
 def check_backup(source: Path) -> tuple[Manifest, int]:
     """As `verify`, and check that this version can restore it."""
-    manifest, size = verify(source)
+    manifest, sizes = _check(source)
+    return manifest, sizes.total()
+
+
+def _check(source: Path) -> tuple[Manifest, Counter[str]]:
+    manifest, sizes = measure(source)
     migrations_of(manifest.migrations, str(source))
     if manifest.layout > LAYOUT:
         raise BackupError(f"{source} was created by the newer version {manifest.version}. Upgrade Wingbeat")
-    return manifest, size
+    return manifest, sizes
 
 
 def restore_backup(source: Path, data_dir: Path, postgresql: str = "") -> Manifest:
     """Restore into a new or empty folder, and into SQLite or an empty PostgreSQL database. Raises BackupError."""
+    return restore_to(source, data_dir, postgresql).manifest
+
+
+def restore_to(
+    source: Path, data_dir: Path, postgresql: str = "", *, storage: Path | None = None, slurm: bool = False
+) -> Restored:
+    """As `restore_backup`, with a new or empty folder for the `storage`. `slurm` says that the restored server is
+    configured for Slurm."""
     _check_empty(data_dir)
-    manifest, size = check_backup(source)
-    with _staging(data_dir) as staging, connect(postgresql or str(staging / "wingbeat.db")) as tables:
+    manifest, sizes = _check(source)
+    slurm = is_from_slurm(source, manifest, slurm)
+    target = _storage_target(manifest, data_dir, storage, slurm)
+    inside = target == str(data_dir / "storage")
+    external = Path(target) if manifest.has_storage and not inside else None
+    with (
+        _staging(data_dir) as staging,
+        connect(postgresql or str(staging / "wingbeat.db")) as tables,
+        filling(external, manifest, sizes["storage"]) if external else contextlib.nullcontext(),
+    ):
+        size = sizes.total() - (sizes["storage"] if external else 0)
         if size > shutil.disk_usage(staging).free:
             raise BackupError(f"{data_dir} needs {format_size(size)}. Free some space, or choose another --data-dir")
         tables.session.execute("BEGIN")
         if tables.applied():
             raise BackupError("the PostgreSQL database already has Wingbeat tables. Create an empty one for --database")
-        storage = str(data_dir / "storage")
-        rewriter = Rewriter(manifest.storage, storage) if manifest.has_storage and manifest.storage != storage else None
-        _unpack(source, manifest, tables, staging, rewriter)
+        rewriter = Rewriter(manifest.storage, target) if manifest.storage != target else None
+        _unpack(source, manifest, tables, staging, rewriter, external)
         tables.migrate(load())
         if rewriter:
             relocate_records(tables, rewriter)
-            rekey_cache(tables, rewriter, staging / "storage")
+            rekey_cache(tables, rewriter, external or staging / "storage")
         if manifest.layout:
             update_rows(tables, "taskactions", "org project domain run name", status=_without_process)
             DataFolder(staging).prepare()
-        _update_settings(staging / CONFIG_NAME, manifest, data_dir, postgresql)
+        _update_settings(staging / CONFIG_NAME, manifest, data_dir, postgresql, "" if inside and not slurm else target)
         os.sync()
         tables.session.commit()
-    return manifest
+    return Restored(manifest, target)
+
+
+def _storage_target(manifest: Manifest, data_dir: Path, given: Path | None, slurm: bool) -> str:
+    if not manifest.has_storage:
+        if given and str(given) != manifest.storage:
+            raise BackupError(
+                f"the backup does not include the storage, so that must stay at {manifest.storage}. Leave out --storage"
+            )
+        return manifest.storage
+    default = data_dir / "storage"
+    stays = slurm and not Path(manifest.storage).is_relative_to(manifest.data_dir)
+    target = given or (Path(manifest.storage) if stays else default)
+    if target != default and (target.is_relative_to(data_dir) or data_dir.is_relative_to(target)):
+        raise BackupError(f"the storage folder {target} overlaps the data folder {data_dir}. Choose another --storage")
+    return str(target)
 
 
 def _check_empty(data_dir: Path) -> None:
@@ -105,15 +153,22 @@ def _staging(data_dir: Path) -> Iterator[Path]:
         os.sync()
 
 
-def _unpack(source: Path, manifest: Manifest, tables: Tables, staging: Path, rewriter: Rewriter | None) -> None:
+def _unpack(
+    source: Path,
+    manifest: Manifest,
+    tables: Tables,
+    staging: Path,
+    rewriter: Rewriter | None,
+    external: Path | None = None,
+) -> None:
     migrations = migrations_of(manifest.migrations, str(source))
     tables.migrate(migrations)
     columns = columns_of(migrations)
     for table in columns:
         tables.session.execute(f"DELETE FROM {table}")  # initial rows
-    if manifest.has_storage:
+    if manifest.has_storage and not external:
         (staging / "storage").mkdir(mode=0o700)
-    with Cursor(staging) as cursor:
+    with Cursor(staging) as cursor, Cursor((external or staging).resolve(), access=WRITE) as outside:
         for member, content in members(source):
             section, _, name = member.name.partition("/")
             if section == "database":
@@ -123,15 +178,40 @@ def _unpack(source: Path, manifest: Manifest, tables: Tables, staging: Path, rew
                 tables.insert(batch)
             elif section == "storage":
                 member.mode |= READ if member.isdir() else 0o400
-                _extract(member, content, cursor, member.name, rewriter)
+                if external:
+                    _add_if_missing(member, content, outside, name, rewriter)
+                else:
+                    _extract(member, content, cursor, member.name, rewriter)
             elif section == "data" and not is_excluded(name):
                 member.mode |= 0o700 if member.isdir() else 0o600
                 _extract(member, content, cursor, name, None)
 
 
+def _add_if_missing(
+    member: tarfile.TarInfo, content: IO[bytes], cursor: Cursor, path: str, rewriter: Rewriter | None
+) -> None:
+    """For a storage folder that may be in use: a file appears whole, and replaces nothing."""
+    if member.isdir():
+        return _extract(member, content, cursor, path, rewriter)
+    *parents, name = path.split("/")
+    with _through_no_link(member):
+        cursor.go_to(parents)
+    if os.access(name, os.F_OK, dir_fd=cursor.descriptor, follow_symlinks=False):
+        return None
+    with contextlib.suppress(FileNotFoundError):  # of a restore that was killed
+        os.unlink(_PARTIAL, dir_fd=cursor.descriptor)
+    try:
+        _extract(member, content, cursor, "/".join([*parents, _PARTIAL]), rewriter)
+        os.rename(_PARTIAL, name, src_dir_fd=cursor.descriptor, dst_dir_fd=cursor.descriptor)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            os.unlink(_PARTIAL, dir_fd=cursor.descriptor)
+        raise
+
+
 def _extract(member: tarfile.TarInfo, content: IO[bytes], cursor: Cursor, path: str, rewriter: Rewriter | None) -> None:
     *parents, name = path.split("/")
-    try:
+    with _through_no_link(member):
         cursor.go_to([*parents, name] if member.isdir() else parents)
         if member.issym():
             os.symlink(rewriter.text(member.linkname) if rewriter else member.linkname, name, dir_fd=cursor.descriptor)
@@ -148,14 +228,20 @@ def _extract(member: tarfile.TarInfo, content: IO[bytes], cursor: Cursor, path: 
                     for chunk in iter(partial(content.read, CHUNK), b""):
                         file.seek(CHUNK, os.SEEK_CUR) if chunk == HOLE else file.write(chunk)
                     file.truncate()
+    change_mode(cursor.descriptor, name, lambda _: member.mode & 0o777)
+    os.utime(name, (member.mtime, member.mtime), dir_fd=cursor.descriptor)  # retention goes by age
+
+
+@contextlib.contextmanager
+def _through_no_link(member: tarfile.TarInfo) -> Iterator[None]:
+    try:
+        yield
     except OSError as error:
         if error.errno not in (errno.ENOTDIR, errno.ELOOP, errno.EEXIST):
             raise
         raise BackupError(
             f"the member {member.name[:200]!r} is not allowed: it is behind a link, or repeated. Use another backup"
         ) from error
-    change_mode(cursor.descriptor, name, lambda _: member.mode & 0o777)
-    os.utime(name, (member.mtime, member.mtime), dir_fd=cursor.descriptor)  # retention goes by age
 
 
 def _without_process(encoded: bytes) -> bytes:
@@ -174,14 +260,14 @@ def _without_process(encoded: bytes) -> bytes:
     return encode_status(status)
 
 
-def _update_settings(path: Path, manifest: Manifest, data_dir: Path, postgresql: str) -> None:
-    """The restored settings must not name the original database or folders."""
+def _update_settings(path: Path, manifest: Manifest, data_dir: Path, postgresql: str, storage: str) -> None:
+    """The restored settings name the restored database and folders. `storage` is empty for the default."""
     try:
         old = dict(load_yaml(read_text(path)) or {}) if path.exists() else {}
     except (yaml.YAMLError, ValueError, TypeError):
         old = None  # a typo in this file must not make the backup useless
     new = Rewriter(manifest.data_dir, str(data_dir)).value(old or {})
-    for name, value in (("database", postgresql), ("storage", "" if manifest.has_storage else manifest.storage)):
+    for name, value in (("database", postgresql), ("storage", storage)):
         new.pop(name, None)
         if value:
             new[name] = value

@@ -27,7 +27,10 @@ _MAX_LISTED = 100
 @setting_options("data_dir", "database", "storage")
 @click.option("--force", is_flag=True, help="Replace FILE once the new backup is complete.")
 @click.option("--compression", type=click.IntRange(0, 9), default=1, help="Gzip level; 0 is fastest. Default: 1.")
-def backup(file: Path, force: bool, compression: int, **values: Any) -> None:
+@click.option(
+    "--without-storage", is_flag=True, help="Leave out the storage folder: the code, inputs and outputs of runs."
+)
+def backup(file: Path, force: bool, compression: int, without_storage: bool = False, **values: Any) -> None:
     """Write the database, data, logs and keys to FILE. The server may keep running."""
     from wingbeat.backup.create import create_backup
 
@@ -43,7 +46,9 @@ def backup(file: Path, force: bool, compression: int, **values: Any) -> None:
             raise BackupError("it already exists. Choose another name, or pass --force to replace a regular file")
         settings = last_used(settings)
         check_database_driver(settings.database)
-        manifest = create_backup(settings, file.resolve(), compression=compression, on_unreadable=leave_out)
+        manifest = create_backup(
+            settings, file.resolve(), compression=compression, on_unreadable=leave_out, with_storage=not without_storage
+        )
     click.echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
     click.echo("The backup holds the server's keys: keep it private.")
     warn_of_keys(file, "Copy it to another machine, then delete it here.")

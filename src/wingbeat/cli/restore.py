@@ -10,7 +10,7 @@ import click
 from wingbeat.cli.backup import reported
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
 from wingbeat.cli.exposure import warn_of_keys
-from wingbeat.cli.options import folder_of, setting_options
+from wingbeat.cli.options import folder_of, setting_options, settings_of
 from wingbeat.server.config.quantities import format_size
 
 
@@ -24,10 +24,17 @@ from wingbeat.server.config.quantities import format_size
     metavar="URL",
     help="An empty PostgreSQL database. Default: SQLite in the data folder.",
 )
+@click.option(
+    "--storage",
+    "storage_folder",
+    type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
+    metavar="FOLDER",
+    help="A new or empty folder for the storage. Default: in the data folder; for a Slurm server, where it was.",
+)
 @click.option("--check", is_flag=True, help="Only verify FILE.")
-def restore(file: Path, database: str, check: bool, **values: Any) -> None:
+def restore(file: Path, database: str, check: bool, storage_folder: Path | None = None, **values: Any) -> None:
     """Restore a backup into a new or empty data folder."""
-    from wingbeat.backup.restore import check_backup, restore_backup
+    from wingbeat.backup.restore import check_backup, restore_to
     from wingbeat.backup.tables import sqlite_path
 
     folder = folder_of(values).path
@@ -40,14 +47,28 @@ def restore(file: Path, database: str, check: bool, **values: Any) -> None:
             message = "--database and WINGBEAT_DATABASE take a postgresql:// URL here; leave them out for SQLite"
             raise CliError(message, "wingbeat restore --help", EXIT_USAGE)
         check_database_driver(database)
-        manifest = restore_backup(file, folder, database)
+        manifest, storage = restore_to(file, folder, database, storage=storage_folder, slurm=_uses_slurm(values))
     engine = "PostgreSQL" if database else "SQLite"
     click.echo(f"Restored the backup of {manifest.created_at:%Y-%m-%d %H:%M} UTC to {folder}, with {engine}.")
-    if not manifest.has_storage:
+    elsewhere = manifest.has_storage and storage != str(folder / "storage")
+    if elsewhere:
+        click.echo(f"The storage is in {storage}. Files that were still there are unchanged.")
+    elif not manifest.has_storage and storage.startswith("/") and not Path(storage).exists():
+        click.echo(f"Warning: the backup has no storage. Put yours at {storage} before you start the server.", err=True)
+    elif not manifest.has_storage:
         click.echo(f"Warning: data is still in {manifest.storage}. Only one server may use it.", err=True)
     warn_of_keys(file, "It holds the server's keys, as does an old data folder: move both off this machine first.")
     click.echo("Unfinished runs, triggers and apps resume when the server starts.")
     click.echo("In each client project, run: flyte delete local-cache")
     if manifest.layout:
         auth = ["--auth"] if (folder / "auth").is_dir() else []
-        click.echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder, *auth)}")
+        moved = ["--storage", storage] if elsewhere and storage != manifest.storage else []
+        click.echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder, *auth, *moved)}")
+
+
+def _uses_slurm(values: dict[str, Any]) -> bool:
+    """A mistake in the settings must not prevent a restore."""
+    try:
+        return settings_of(values).slurm_folder is not None
+    except CliError:
+        return False

@@ -1,0 +1,102 @@
+"""Backups of a Slurm server, whose storage is outside its data folder, and backups without the storage."""
+
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+from tests.backup.conftest import FIXTURE
+from tests.backup.test_commands import repacked, through_a_link
+
+from wingbeat.backup import BackupError
+from wingbeat.backup.archive import members
+from wingbeat.backup.create import create_backup
+from wingbeat.backup.restore import restore_backup, restore_to
+from wingbeat.server.config.settings import load_settings
+
+
+def files(folder):
+    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def settings_of(data):
+    settings = load_settings({"data_dir": data})
+    settings.check_slurm()
+    return settings
+
+
+def recorded_storage(data):
+    with closing(sqlite3.connect(data / "wingbeat.db")) as database:
+        (base,) = {uri.partition("/runs/")[0] for (uri,) in database.execute("SELECT run_output_base FROM actions")}
+    return base
+
+
+@pytest.fixture
+def slurm(tmp_path):
+    restore_to(FIXTURE, tmp_path / "data", storage=tmp_path / "shared/storage")
+    (tmp_path / "data/wingbeat.yaml").write_text(f"slurm_folder: {tmp_path}/shared")
+    return settings_of(tmp_path / "data")
+
+
+@pytest.mark.parametrize("lost", ["nothing", "runs", "all"])
+def test_the_storage_of_a_slurm_server_stays_in_or_returns_to_its_folder(slurm, tmp_path, lost):
+    storage = slurm.storage_folder
+    create_backup(slurm, tmp_path / "backup")
+    before = files(storage)
+    if lost == "all":
+        storage.parent.rename(tmp_path / "gone")
+    else:
+        (storage / (name := min(name for name in before if name.startswith("runs/")))).write_bytes(b"newer")
+        if lost == "runs":
+            shutil.rmtree(storage / "runs")
+        else:
+            before[name] = b"newer"
+    restore_backup(tmp_path / "backup", tmp_path / "new")
+    assert settings_of(tmp_path / "new").storage_uri == recorded_storage(tmp_path / "new") == str(storage)
+    assert files(storage) == before and not (tmp_path / "new/storage").exists()
+
+
+@pytest.mark.parametrize("known_from", ["its settings", "the new settings"])
+def test_so_does_that_in_a_backup_of_an_earlier_release(slurm, tmp_path, known_from):
+    if known_from == "the new settings":
+        (slurm.data_dir / "wingbeat.yaml").unlink()
+    create_backup(slurm, tmp_path / "backup")
+    old = repacked(source=tmp_path / "backup", edit=lambda name, content: content.replace(b',"slurm":true', b""))
+    (tmp_path / "backup").write_bytes(old)
+    restored = restore_to(tmp_path / "backup", tmp_path / "new", slurm=known_from == "the new settings")
+    assert (restored.manifest.slurm, restored.storage) == (None, slurm.storage_uri)
+
+
+def test_a_copy_gets_a_storage_of_its_own_only_in_an_empty_folder(slurm, tmp_path):
+    create_backup(slurm, tmp_path / "backup")
+    for storage, message in (("shared", "is not empty"), ("new/inside", "overlaps")):
+        with pytest.raises(BackupError, match=message):
+            restore_to(tmp_path / "backup", tmp_path / "new", storage=tmp_path / storage)
+    restore_to(tmp_path / "backup", tmp_path / "new", storage=(copy := tmp_path / "copy"))
+    assert settings_of(tmp_path / "new").storage_uri == recorded_storage(tmp_path / "new") == str(copy)
+    assert files(copy).keys() == files(slurm.storage_folder).keys()
+    assert not any(slurm.storage_uri.encode() in content for content in files(copy).values())
+
+
+def test_a_failed_restore_leaves_a_new_storage_folder_empty(tmp_path):
+    (tmp_path / "bad").write_bytes(through_a_link())
+    with pytest.raises(BackupError, match="behind a link"):
+        restore_to(tmp_path / "bad", tmp_path / "data", storage=tmp_path / "storage")
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["bad", "storage"]
+
+
+def test_a_backup_without_the_storage_keeps_pointing_at_it(slurm, tmp_path):
+    create_backup(slurm, tmp_path / "backup", with_storage=False)
+    assert not [member for member, _ in members(tmp_path / "backup") if member.name.startswith("storage/")]
+    with pytest.raises(BackupError, match="must stay at"):
+        restore_to(tmp_path / "backup", tmp_path / "new", storage=tmp_path / "copy")
+    restore_backup(tmp_path / "backup", tmp_path / "new")
+    assert settings_of(tmp_path / "new").storage_uri == recorded_storage(tmp_path / "new") == slurm.storage_uri
+
+
+def test_the_commands_say_where_a_storage_that_was_left_out_belongs(cli, tmp_path):
+    restore_backup(FIXTURE, cli.data)
+    assert "are not included" in cli("backup", tmp_path / "backup", "--without-storage").err
+    cli.data.rename(tmp_path / "old")
+    assert f"Put yours at {cli.data}/storage" in cli("restore", tmp_path / "backup").err
+    assert recorded_storage(cli.data) == f"{cli.data}/storage"
