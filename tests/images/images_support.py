@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import io
 import os
 import subprocess
@@ -11,7 +13,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from flyteidl2.imagebuilder.definition_pb2 import ImageSpec, Layer
+from flyteidl2.imagebuilder.definition_pb2 import Commands, ImageSpec, Layer, PipOptions, PipPackages
 
 from wingbeat.images.builder import Builder, this_platform
 from wingbeat.images.context import Context
@@ -19,27 +21,43 @@ from wingbeat.images.limits import DEFAULTS, Limits
 from wingbeat.images.recipe import handed_in, read_spec
 from wingbeat.images.running import Log
 from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.images.trees import writable
 
 SDK = version("flyte")
 PYTHON = "3.11"
 TOOLS = ("PATH", "HOME", "LANG", "TMPDIR")
 
 
-def wheel(folder: Path, name: str, number: str, code: str = "", needs: tuple[str, ...] = ()) -> Path:
-    """A package with one module, whose VERSION is its version."""
+def record(files: dict[str, str]) -> str:
+    """The lines of RECORD for files with these texts."""
+    hashes = {place: base64.urlsafe_b64encode(hashlib.sha256(text.encode()).digest()) for place, text in files.items()}
+    return "".join(f"{place},sha256={hashes[place].decode().rstrip('=')},{len(files[place])}\n" for place in files)
+
+
+def wheel(
+    folder: Path,
+    name: str,
+    number: str,
+    code: str = "",
+    needs: tuple[str, ...] = (),
+    listed: dict[str, str] | None = None,
+) -> Path:
+    """A package with one module, whose VERSION is its version. RECORD has the `listed` texts instead of the true ones."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / f"{name}-{number}-py3-none-any.whl"
     about = f"Metadata-Version: 2.1\nName: {name}\nVersion: {number}\n" + "".join(
         f"Requires-Dist: {n}\n" for n in needs
     )
     info = f"{name}-{number}.dist-info"
+    files = {
+        f"{name}.py": f"VERSION = {number!r}\n{code}",
+        f"{info}/METADATA": about,
+        f"{info}/WHEEL": "Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+    }
     with zipfile.ZipFile(path, "w") as archive:
-        archive.writestr(f"{name}.py", f"VERSION = {number!r}\n{code}")
-        archive.writestr(f"{info}/METADATA", about)
-        archive.writestr(
-            f"{info}/WHEEL", "Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-        )
-        archive.writestr(f"{info}/RECORD", f"{name}.py,,\n{info}/METADATA,,\n{info}/WHEEL,,\n{info}/RECORD,,\n")
+        for place, text in files.items():
+            archive.writestr(place, text)
+        archive.writestr(f"{info}/RECORD", record({**files, **(listed or {})}) + f"{info}/RECORD,,\n")
     return path
 
 
@@ -51,6 +69,31 @@ def spec(*layers: Layer, **fields: Any) -> bytes:
 
 def layer(**kind: Any) -> Layer:
     return Layer(**kind)
+
+
+def pip(index: Path, *packages: str, extra: str = "") -> Layer:
+    options = PipOptions(extra_args=f"--no-index --find-links {index} {extra}")
+    return Layer(pip_packages=PipPackages(packages=packages, options=options))
+
+
+def commands(*lines: str) -> Layer:
+    return Layer(commands=Commands(cmd=lines))
+
+
+def installed(environment: Environment, name: str) -> Path:
+    return Path(environment.interpreter).parents[1] / f"lib/python{PYTHON}/site-packages" / name
+
+
+def edit(path: Path, text: str | None) -> None:
+    """Change a write-protected file in place, as its owner can. None deletes it."""
+    if text is None:
+        with writable(path.parent):
+            path.unlink()
+        return
+    mode = path.stat().st_mode
+    path.chmod(0o644)
+    path.write_text(text)
+    path.chmod(mode)
 
 
 class Builds:

@@ -17,16 +17,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from flyteidl2.imagebuilder.definition_pb2 import (
-    Commands,
-    Env,
-    Layer,
-    PipOptions,
-    PipPackages,
-    PoetryProject,
-    UVProject,
-)
-from images_support import Builds, run, spec, until, wheel
+from flyteidl2.imagebuilder.definition_pb2 import Env, Layer, PoetryProject, UVProject
+from images_support import Builds, commands, installed, pip, run, spec, until, wheel
 
 from wingbeat.images import copy_on_write, protection, running
 from wingbeat.images.failures import BuildFailed
@@ -59,19 +51,6 @@ def index(tmp_path_factory):
 @pytest.fixture
 def fresh(tmp_path):
     return Builds(tmp_path / "images")
-
-
-def pip(index, *packages, extra=""):
-    options = PipOptions(extra_args=f"--no-index --find-links {index} {extra}")
-    return Layer(pip_packages=PipPackages(packages=packages, options=options))
-
-
-def commands(*lines):
-    return Layer(commands=Commands(cmd=lines))
-
-
-def installed(environment, name):
-    return Path(environment.interpreter).parents[1] / "lib/python3.11/site-packages" / name
 
 
 def weights(environment):

@@ -9,26 +9,26 @@ import errno
 import platform
 import tempfile
 import time
-from collections.abc import Mapping, Sequence, Set
-from itertools import count
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
-from wingbeat.images import bytecode, protection, sandbox, trees
+from wingbeat.images import bytecode, intake, integrity, manifest, sandbox, trees
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BuildFailed, DiskFull
-from wingbeat.images.file_store import FileStore
 from wingbeat.images.isolation import StepIsolation
-from wingbeat.images.limits import DEFAULTS, Limits, size_text
+from wingbeat.images.limits import DEFAULTS, Limits
 from wingbeat.images.pythons import Python, choose, installation
 from wingbeat.images.recipe import AnyLayer, Commands, Recipe, base_digest, digest_of, layer_digest
 from wingbeat.images.running import Log
-from wingbeat.images.site import Site, sdk_version, size_problem
+from wingbeat.images.site import Site, sdk_version
 from wingbeat.images.steps import Steps
-from wingbeat.images.store import READY, SETTLED, Environment, EnvironmentStore, Stage
+from wingbeat.images.store import OWN_FILES, Environment, EnvironmentStore, Stage
 from wingbeat.images.tools import Tools
+from wingbeat.images.wheels import Mismatch
 from wingbeat.sdk.removal import remove_tree
+from wingbeat.sdk.walker import printable
 
 _MACHINES = {"x86_64": "amd64", "aarch64": "arm64"}
 
@@ -81,6 +81,24 @@ def nodes_of(recipe: Recipe, context: Context | None, python: Python, project: s
     if pending:
         nodes.append(Node(digest=digest, layers=tuple(pending)))
     return nodes
+
+
+class _Plan(msgspec.Struct, frozen=True):
+    """What all nodes of one build share."""
+
+    nodes: list[Node]
+    recipe: Recipe
+    python: Python
+    context: Context | None
+    tools: Tools
+    steps: Steps
+
+
+class _Attempt(msgspec.Struct, frozen=True):
+    """What earlier attempts at a node have shown. A field is set at most once, so the attempts end."""
+
+    damaged: Sequence[Mismatch] = ()
+    """Files in uv's cache."""
 
 
 class Builder:
@@ -146,7 +164,7 @@ class Builder:
         )
         steps = Steps(tools, scratch, self._hidden, pass_env=self._pass_env, provided=self._provided)
         try:
-            return self._ready(nodes, len(nodes) - 1, recipe, python, context, steps)
+            return self._ready(_Plan(nodes, recipe, python, context, tools, steps), len(nodes) - 1)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise DiskFull from error
@@ -154,10 +172,8 @@ class Builder:
         finally:
             remove_tree(scratch)
 
-    def _ready(
-        self, nodes: list[Node], index: int, recipe: Recipe, python: Python, context: Context | None, steps: Steps
-    ) -> Environment:
-        node = nodes[index]
+    def _ready(self, plan: _Plan, index: int) -> Environment:
+        node = plan.nodes[index]
         found = self._store.get(node.digest)
         if found is not None:
             self._log.say(f"environment {node.digest[:12]} already exists")
@@ -167,61 +183,79 @@ class Builder:
         def waiting() -> None:
             self._log.say(f"environment {node.digest[:12]} is being built by another build; waiting for it")
 
-        with self._store.build(node.digest, waiting) as stage:
-            if stage is None:
-                ready = self._store.get(node.digest)
-                assert ready is not None
-                return ready
-            if index:
-                self._ready(nodes, index - 1, recipe, python, context, steps)
-            begin = time.monotonic()
-            site, parent, inherited = self._begin(nodes, index, recipe, python, context, steps, stage)
-            project = self._project if parent else ""
-            files = self._store.files(project)
-            if node.runs_commands:
-                bytecode.link_stored(site.directory, files)
-            for layer in node.layers:
-                try:
-                    steps.apply(site, layer, context)
-                except BuildFailed as error:
-                    if layer.title() not in error.message:
-                        error.message = f"{layer.title()}: {error.message}"
-                    raise
-            size = self._store_files(site, node, files, inherited)
-            # Intermediate environments get theirs if they are ever used.
-            if node is nodes[-1] and (missing := bytecode.link_stored(site.directory, files)):
-                self._log.say(f"{len(missing):,} modules will be compiled in the background")
-            environment = self._commit(stage, site, node, parent, size)
-            self._log.say(f"environment {node.digest[:12]} is ready ({time.monotonic() - begin:.1f} s)")
-            return environment
+        outcome: Environment | _Attempt = _Attempt()
+        while isinstance(outcome, _Attempt):
+            with self._store.build(node.digest, waiting) as stage:
+                if stage is None:
+                    outcome = self._store.get(node.digest) or outcome
+                    continue
+                if index:
+                    self._ready(plan, index - 1)
+                outcome = self._attempt(plan, index, stage, outcome)
+        return outcome
 
-    def _begin(
-        self,
-        nodes: list[Node],
-        index: int,
-        recipe: Recipe,
-        python: Python,
-        context: Context | None,
-        steps: Steps,
-        stage: Stage,
-    ) -> tuple[Site, str, Set[trees.Identity]]:
-        """The environment before a node's layers, its parent, and the files that it has from that."""
+    def _attempt(self, plan: _Plan, index: int, stage: Stage, attempt: _Attempt) -> Environment | _Attempt:
+        """The committed environment, or how to try again."""
+        node, begin = plan.nodes[index], time.monotonic()
+        site, parent = self._begin(plan, index, stage)
+        files = self._store.files(self._project if parent else "")
+        if node.runs_commands:
+            bytecode.link_stored(site.directory, files)
+        plan.tools.uncached = sorted({each.wheel.name for each in attempt.damaged})
+        try:
+            self._apply(plan, node, site)
+        except BuildFailed as error:
+            if attempt.damaged:
+                error.message = f"{_in_cache(attempt.damaged)}, and it could not be fetched again: {error.message}"
+            raise
+        taken = intake.take_in(
+            site.directory,
+            parent,
+            files,
+            by_uv=not node.layers or (node.installs and not node.runs_commands),
+            cache=self._isolation.cache(base=not node.layers) if self._isolation else None,
+            limits=self._limits,
+            log=self._log,
+        )
+        if taken.mismatches and not attempt.damaged:
+            self._log.say(f"{_in_cache(taken.mismatches)}; installing it again without the cache")
+            return msgspec.structs.replace(attempt, damaged=taken.mismatches)
+        if changed := [each for each in taken.mismatches if each.wheel.name not in plan.tools.uncached]:
+            raise BuildFailed(f"{_in_cache(changed)}; run again: flyte run ...")
+        intake.accept(files, taken.mismatches)
+        manifest.write(site.directory, taken.manifest)
+        # Intermediate environments get theirs if they are ever used.
+        if node is plan.nodes[-1] and (missing := bytecode.link_stored(site.directory, files)):
+            self._log.say(f"{len(missing):,} modules will be compiled in the background")
+        environment = self._commit(stage, site, node, plan.nodes[index - 1].digest if index else "", taken.size)
+        self._log.say(f"environment {node.digest[:12]} is ready ({time.monotonic() - begin:.1f} s)")
+        return environment
+
+    def _apply(self, plan: _Plan, node: Node, site: Site) -> None:
+        if not node.layers:
+            plan.steps.make_base(site, plan.python.path)
+        for layer in node.layers:
+            try:
+                plan.steps.apply(site, layer, plan.context)
+            except BuildFailed as error:
+                if layer.title() not in error.message:
+                    error.message = f"{layer.title()}: {error.message}"
+                raise
+
+    def _begin(self, plan: _Plan, index: int, stage: Stage) -> tuple[Site, intake.Parent | None]:
+        """The environment before a node's layers, and what it has from its parent."""
+        nodes, recipe = plan.nodes, plan.recipe
         heading = f"step {index + 1} of {len(nodes)}: environment {nodes[index].digest[:12]}"
         if index == 0:
             self._log.say(heading)
-            site = Site(directory=stage.directory, sdk=recipe.sdk, python_version=python.version)
-            steps.make_base(site, python.path)
-            return site, "", set()
+            return Site(directory=stage.directory, sdk=recipe.sdk, python_version=plan.python.version), None
         before = nodes[index - 1].digest
         while True:
             with self._store.hold(before) as parent:
-                if parent is not None:
+                if parent is not None and (inherited := self._clone(parent, stage.directory)):
                     self._log.say(f"{heading}, from {before[:12]}")
-                    if not self._isolation:
-                        self._store.protect(before)  # If an earlier release built it.
-                    inherited = trees.clone(self._store.directory(before), stage.directory, _is_not_inherited)
                     break
-            self._ready(nodes, index - 1, recipe, python, context, steps)  # It was pruned meanwhile.
+            self._ready(plan, index - 1)  # It is damaged, or was pruned meanwhile.
         site = Site(
             directory=stage.directory,
             sdk=parent.sdk_version or recipe.sdk,
@@ -232,31 +266,18 @@ class Builder:
             titles=parent.layers,
             work=stage.work,
         )
-        return site, before, inherited
+        return site, inherited
 
-    def _store_files(self, site: Site, node: Node, files: FileStore, inherited: Set[trees.Identity]) -> int:
-        """Returns the bytes that the environment adds to the disk."""
-        cache = self._isolation.cache(base=not node.layers) if self._isolation else None
-        by_uv = not node.layers or (node.installs and not node.runs_commands)
-        found = protection.scan(site.directory, inherited, read_only=not self._isolation, follow=by_uv, within=cache)
-        if why := size_problem(found.size, self._limits):
-            raise BuildFailed(why, "EnvironmentTooLarge")
-        if not found.new:
-            return found.folder_size
-        total = sum(file.info.st_blocks * 512 for file in found.new)
-        self._log.say(f"storing {len(found.new):,} files, {size_text(total)}")
-        stored = count(1)
-
-        def done() -> None:
-            number = next(stored)
-            self._log.progress(lambda: f"stored {number:,} of {len(found.new):,} files")
-
-        def waiting() -> None:
-            self._log.say("  waiting for another build to store its files")
-
-        added = files.add(site.directory, found.new, within=cache, waiting=waiting, done=done)
-        self._log.say(f"  {size_text(added)} of them were new")
-        return added + found.folder_size
+    def _clone(self, parent: Environment, target: Path) -> intake.Parent | None:
+        """None if it is damaged."""
+        if not self._isolation:
+            self._store.protect(parent.digest)  # If an earlier release built it.
+        found, source = integrity.inspect(self._store, parent), self._store.directory(parent.digest)
+        if damage := found.comparison.damage:
+            self._log.say(f"environment {parent.digest[:12]} is built again, because its {damage}")
+            return None
+        cloned = trees.clone(source, target, _is_not_inherited, only=found.manifest.has)
+        return intake.Parent(source, found.manifest, cloned)
 
     def _commit(self, stage: Stage, site: Site, node: Node, parent: str, size: int) -> Environment:
         tree = site.tree
@@ -265,7 +286,7 @@ class Builder:
         environment = Environment(
             digest=node.digest,
             parent=parent,
-            interpreter=str(site.python),
+            interpreter=str(self._store.directory(node.digest) / site.python.relative_to(site.directory)),
             python_version=site.python_version,
             sdk_version=sdk_version(site.directory) or site.sdk,
             variables=site.variables,
@@ -278,9 +299,15 @@ class Builder:
             build_run=self._build_run,
             project=self._project if parent else "",
             sandboxed=self._isolation is not None,
+            has_manifest=True,
         )
         stage.commit(environment, read_only=not self._isolation)
         return environment
+
+
+def _in_cache(mismatches: Sequence[Mismatch]) -> str:
+    first, name = mismatches[0], printable(mismatches[0].place.rpartition("/site-packages/")[2])
+    return f"the package {first.wheel.name} {first.wheel.version} is damaged in uv's cache ({name} {first.problem})"
 
 
 def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
@@ -291,4 +318,4 @@ def clone_tree(source: Path, target: Path, *, copy: bool) -> None:
 
 
 def _is_not_inherited(folder: str, name: str) -> bool:
-    return bytecode.is_bytecode(folder, name) if folder else name in (READY, SETTLED)
+    return bytecode.is_bytecode(folder, name) if folder else name in OWN_FILES

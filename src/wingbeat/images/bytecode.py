@@ -10,6 +10,7 @@ import os
 import re
 import stat
 import struct
+import time
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -31,6 +32,12 @@ class Module(msgspec.Struct, frozen=True):
     """Where the file store has it, or will."""
     stamp: bytes
     """The source's time and size, as in the header of bytecode."""
+    source_mtime_ns: int = 0
+
+
+def is_intact(info: os.stat_result, source_mtime_ns: int) -> bool:
+    """Bytecode is stored with the modification time of its source, so any later write shows."""
+    return info.st_mtime_ns == source_mtime_ns
 
 
 def is_bytecode(folder: str, name: str) -> bool:
@@ -61,7 +68,8 @@ def link_stored(directory: Path, files: FileStore, check: Callable[[], None] = l
                 info = entry.stat(follow_symlinks=False)
                 stamp = struct.pack("<II", int(info.st_mtime) & 0xFFFFFFFF, info.st_size & 0xFFFFFFFF)
                 stored = f"{files.bytecode}/{name_of(folder + name, identity(info))}"
-                modules.append(Module(f"{directory}/{folder}{entry.name}", f"{cache}/{name}", stored, stamp))
+                source = f"{directory}/{folder}{entry.name}"
+                modules.append(Module(source, f"{cache}/{name}", stored, stamp, info.st_mtime_ns))
         if modules:
             with writable(cache):
                 missing += [module for module in modules if not _link(module.stored, module)]
@@ -90,8 +98,10 @@ def link(module: Module) -> bool:
 
 def _link(stored: str, module: Module) -> bool:
     try:
+        if not is_intact(os.lstat(stored), module.source_mtime_ns):
+            return False
         if not try_link(stored, module.cached):
-            _copy(stored, module.cached)
+            _copy(stored, module)
         return True
     except FileExistsError:
         return True
@@ -99,20 +109,21 @@ def _link(stored: str, module: Module) -> bool:
         return False
 
 
-def _copy(stored: str, cached: str) -> None:
+def _copy(stored: str, module: Module) -> None:
     """For file systems without hard links between folders."""
-    with _staged(cached, Path(stored).read_bytes()) as part:
-        part.replace(cached)
+    with _staged(module.cached, Path(stored).read_bytes(), module) as part:
+        part.replace(module.cached)
 
 
 @contextlib.contextmanager
-def _staged(beside: str, content: bytes) -> Iterator[Path]:
+def _staged(beside: str, content: bytes, module: Module) -> Iterator[Path]:
     part = Path(beside).with_name(f".{uuid.uuid4().hex}")
     try:
         with open(part, "wb") as file:
             file.write(content)
             file.flush()
             os.fchmod(file.fileno(), 0o444)
+            os.utime(file.fileno(), ns=(time.time_ns(), module.source_mtime_ns))
             os.fsync(file.fileno())  # Truncated bytecode fails every import of its module.
         yield part
     finally:
@@ -121,7 +132,7 @@ def _staged(beside: str, content: bytes) -> Iterator[Path]:
 
 def save(module: Module, magic: bytes, code: bytes, check: Callable[[], None]) -> None:
     """Store a module's bytecode, and link it into its environment."""
-    with _staged(module.stored, magic + bytes(4) + module.stamp + code) as part:
+    with _staged(module.stored, magic + bytes(4) + module.stamp + code, module) as part:
         check()
         with writable(os.path.dirname(module.cached)):
             _link(str(part), module)

@@ -61,6 +61,11 @@ class Compiler:
                 self._thread = threading.Thread(target=self._run, name="bytecode compiler", daemon=True)
                 self._thread.start()
 
+    def forget(self, environment: Environment) -> None:
+        """Have the next request check it again."""
+        with self._lock:
+            self._requested.pop(environment.digest, None)
+
     def wait(self, timeout: float | None = None) -> None:
         """Until there is no work left."""
         if thread := self._thread:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.site import Site, inside_tree
-from wingbeat.images.store import READY, SETTLED
+from wingbeat.images.store import OWN_FILES
 from wingbeat.sdk.removal import remove_tree
 
 _LIBRARY = re.compile(r"python(3\.\d+)t?")
@@ -35,7 +35,7 @@ def adopt(site: Site, interpreter: str) -> bool:
         if entry != site.tree:
             remove_tree(entry)
     for entry in [*source.iterdir()]:
-        if entry.name not in (site.tree.name, READY, SETTLED, "pyvenv.cfg"):
+        if entry.name not in (site.tree.name, *OWN_FILES, "pyvenv.cfg"):
             entry.rename(site.directory / entry.name)
     (site.directory / "pyvenv.cfg").write_text(_SETTINGS)
     site.conda_prefix, site.python_version = prefix, versions[0]

@@ -26,6 +26,7 @@ from wingbeat.images.compiler import Compiler
 from wingbeat.images.containers import Containers
 from wingbeat.images.failures import BadSpec
 from wingbeat.images.home import MergedHome, cache_folders, home_folders, relocated, writes_home
+from wingbeat.images.integrity import Checks
 from wingbeat.images.isolation import BuildIsolation, is_builder
 from wingbeat.images.layout import files_and_view
 from wingbeat.images.ondemand import Job, OnDemand
@@ -123,6 +124,7 @@ class Environments:
         self._private = private
         self._isolation = isolation
         self._per_project = isolation is not None and isolation.per_project
+        self._checks = Checks(store, self._recompile)
 
     # -- for the control plane ---------------------------------------------------------------------------------------
 
@@ -144,7 +146,7 @@ class Environments:
             return ""
         if await asyncio.to_thread(self._jobs.again, rule, rule.digest) is not None:
             return ""
-        return _unknown(template, rule)
+        return await asyncio.to_thread(self._not_found, template, rule)
 
     async def built(self, name: str, project: str = "") -> Environment | None:
         """The environment of that name, if it is ready."""
@@ -187,7 +189,7 @@ class Environments:
         if isinstance(rule, Foreign):
             assert self._containers is not None
             return self._containers.place(image, f"image {image}: in a {self._engine} container")
-        if found := await asyncio.to_thread(self._take, rule, token):
+        if found := await self._take_intact(rule, id, token):
             if self._containers is not None:
                 what = f"Python {found.python_version}, flyte {found.sdk_version}"
                 return self._containers.place(found.container, f"image {found.container}: in a container, {what}")
@@ -197,11 +199,22 @@ class Environments:
         job = await asyncio.to_thread(self._job, rule)
         if job is None:
             assert isinstance(rule, Named)
-            raise PermanentPluginError("ImageNotFound", _unknown(template, rule))
+            raise PermanentPluginError("ImageNotFound", await asyncio.to_thread(self._not_found, template, rule))
         self._builds.check(job, id)
         if isinstance(rule, Base) and (problem := await asyncio.to_thread(self._jobs.python_problem, rule)):
             raise PermanentPluginError("PythonNotFound", problem)
         return self._builds.pending(job, id)
+
+    async def _take_intact(self, rule: Named | Base | Overlay, id: ActionId, token: str) -> Environment | None:
+        found = await asyncio.to_thread(self._take, rule, token)
+        if found is None:
+            return None
+        if not await self._checks.is_intact(found, id.run_id):
+            await asyncio.to_thread(self._store.release, token, found.digest)
+            return None
+        if self._compiler is not None:
+            self._compiler.request(found)
+        return found
 
     def _needs_only_sdk(self, rule: Rule) -> bool:
         """Whether it is a default image that would run in the server's own Python, but for its SDK."""
@@ -215,7 +228,7 @@ class Environments:
         if same_minor(wanted, has):
             return place
         overlay = Overlay(place.interpreter, python, wanted)
-        if found := await asyncio.to_thread(self._take, overlay, token):
+        if found := await self._take_intact(overlay, id, token):
             return msgspec.structs.replace(
                 place,
                 interpreter=found.interpreter,
@@ -296,8 +309,6 @@ class Environments:
             return None  # removed since
         if found is not None and not found.engine and self._isolation is None:
             self._store.protect(found.digest)  # If an earlier release built it.
-        if found is not None:
-            self._compile(found)
         return found
 
     def _compile(self, environment: Environment) -> None:
@@ -305,8 +316,32 @@ class Environments:
         if self._compiler is not None and (self._isolation or self._store.is_protected(environment.digest)):
             self._compiler.request(environment)
 
+    def _recompile(self, environment: Environment) -> None:
+        if self._compiler is not None:
+            self._compiler.forget(environment)
+
     def _job(self, rule: Named | Base) -> Job | None:
-        return self._jobs.base(rule) if isinstance(rule, Base) else self._jobs.again(rule, rule.digest)
+        job = self._jobs.base(rule) if isinstance(rule, Base) else self._jobs.again(rule, rule.digest)
+        if job is not None and (damage := self._damage(rule)):
+            return msgspec.structs.replace(job, title=f"{job.title}, whose {damage},")
+        return job
+
+    def _damage(self, rule: Named | Base) -> str:
+        if isinstance(rule, Base):
+            digest = self._store.digest_of(base_name(rule))
+        else:
+            digest = self._store.digest_of(stored_name(self._engine, rule.name, rule.project))
+            digest = digest or ("" if rule.project else rule.digest)
+        return digest and self._store.damage(digest)
+
+    def _not_found(self, template: Any, rule: Named) -> str:
+        if not (damage := self._damage(rule)):
+            return _unknown(template, rule)
+        return (
+            f"the image {rule.name} of task {template.id.name} is damaged: its {damage}, and its recipe is missing "
+            f"from {self._store.root / 'recipes' / rule.digest}. Clear the client's cache, then run or deploy again: "
+            "flyte delete local-cache"
+        )
 
 
 def _may_use(rule: Named, environment: Environment) -> bool:

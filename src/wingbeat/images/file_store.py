@@ -3,6 +3,7 @@
     objects/<name>   a file of a package or an image, named by its place in an environment, its mode and its content
     bytecode/<name>  the bytecode of one of them; see bytecode.py
     index            the object that each file of uv's cache was stored as, so that it is read only once
+    accepted/<name>  a file that was released with another hash than its wheel lists; see intake.py
 
 The store is a cache: deleting any of it costs time and space, and damages no environment. An entry without another
 link is garbage. Names are only hints. An object is reused if it compares equal, or if the index says that it did and
@@ -29,6 +30,7 @@ import msgspec
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.locks import locked
 from wingbeat.images.trees import Identity, identity, try_link
+from wingbeat.images.wheels import hash_file
 
 LARGE = 1 << 20
 _SAMPLE = 1 << 16
@@ -37,8 +39,8 @@ _UNLINK_THREADS = 16
 _PYTHON_FOLDER = re.compile(r"^lib/python[^/]*/")
 _ABANDONED_SECONDS = 3600
 
-_Index = dict[str, tuple[str, Identity | None]]
-"""By source file: the object's name and identity."""
+_Index = dict[str, tuple[str, Identity | None, str]]
+"""By source file: the object's name, identity and hash."""
 
 
 class NewFile(msgspec.Struct, frozen=True):
@@ -88,17 +90,18 @@ class FileStore:
         within: Path | None = None,
         waiting: Callable[[], None] | None = None,
         done: Callable[[], None] = lambda: None,
+        hashes: dict[str, str] | None = None,
     ) -> int:
         """Replace these files of an environment with links to the store, and return the bytes that this added to the
         disk. If it is `in_use`, no regular file is missing at any time. With `within`, symbolic links must lead there.
-        `done` is called after each file."""
+        `done` is called after each file, and `hashes` gets the hash of each by its place."""
         self.create()
         added = 0
         _unlink_all([f"{directory}/{file.place}" for file in files if file.target])
         with locked(self.root / "lock", waiting):
             index = self._read_index()
             before = dict(index)
-            add = _Addition(directory, self.objects, index, in_use, within).add
+            add = _Addition(directory, self.objects, index, in_use, within, {} if hashes is None else hashes).add
             # Threads help with large files, and only contend for the interpreter with small ones.
             threads = ThreadPoolExecutor(_THREADS)
             try:
@@ -133,7 +136,10 @@ class FileStore:
 
 
 class _Addition:
-    def __init__(self, directory: Path, objects: Path, index: _Index, in_use: bool, within: Path | None) -> None:
+    def __init__(
+        self, directory: Path, objects: Path, index: _Index, in_use: bool, within: Path | None, hashes: dict[str, str]
+    ) -> None:
+        self._hashes = hashes
         self._directory = str(directory)
         self._objects = str(objects)
         self._index = index
@@ -151,8 +157,10 @@ class _Addition:
         if known := self._index.get(key):
             stored = f"{self._objects}/{known[0]}"
             if _identity_of(stored) == known[1] and self._link(stored, path, file):
+                self._hashes[file.place] = known[2]
                 return 0
         with self._open(path, file) as source:
+            self._hashes[file.place] = hash_file(source)
             if not file.is_shareable:
                 self._own(source, path, file)
                 return file.info.st_blocks * 512
@@ -170,7 +178,7 @@ class _Addition:
                 with contextlib.suppress(FileExistsError):
                     try_link(path, stored)
         if file.is_cached:
-            self._index[key] = name, _identity_of(path)
+            self._index[key] = name, _identity_of(path), self._hashes[file.place]
         return 0 if reused else file.info.st_blocks * 512
 
     @contextlib.contextmanager

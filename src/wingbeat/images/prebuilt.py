@@ -43,13 +43,21 @@ class PrebuiltImages:
         if not (source := apptainer.source_of(image)).startswith("/"):
             digest = digest_of_source(source)
             try:
-                await asyncio.to_thread(self._store.acquire, digest, token)
+                await asyncio.to_thread(self._acquire, digest, token)
             except EnvironmentMissing:
                 job = await asyncio.to_thread(self._jobs.pull, source, digest, apptainer.program())
                 self._builds.check(job, id)
                 return self._builds.pending(job, id)
         within = partial(self._within, self.path(image), json.loads(template.config.get(apptainer.OPTIONS, "[]")))
         return Place(interpreter=self._interpreter, reason=f"image {image}: in an Apptainer container", within=within)
+
+    def _acquire(self, digest: str, token: str) -> None:
+        """Raises EnvironmentMissing, also for an image whose file was purged or truncated."""
+        pulled, file = self._store.acquire(digest, token), self._store.directory(digest) / SIF
+        if not file.is_file() or file.stat().st_size != pulled.size:
+            self._store.invalidate(pulled, f"file {file} is missing or has changed")
+            self._store.release(token, digest)
+            raise EnvironmentMissing(f"pulled image {digest} is damaged")
 
     def _within(self, file: str, options: list[str], spec: LaunchSpec) -> LaunchSpec:
         """Its processes stay below the launch and in its cgroup, so limits and usage are those of any task."""

@@ -51,8 +51,8 @@ def inventory(directory: Path, saved: Path, recorded: int, records: Container[st
     info = directory.stat()
     version = struct.pack("<Qq", info.st_ino, info.st_ctime_ns)
     with contextlib.suppress(OSError, ValueError):
-        if (data := saved.read_bytes()).startswith(version):
-            numbers = array("Q", data[len(version) :])
+        if (data := saved.read_bytes()).endswith(version):  # At the end, so that a truncated file has none.
+            numbers = array("Q", data[: -len(version)])
             return numbers[: len(numbers) // 2], numbers[len(numbers) // 2 :]
     sizes, files = {info.st_ino: info.st_blocks * 512}, 0
     for path, found in statuses(directory):
@@ -64,5 +64,5 @@ def inventory(directory: Path, saved: Path, recorded: int, records: Container[st
     if os.geteuid() == info.st_uid:  # Not as root in another user's data folder.
         with contextlib.suppress(OSError):
             saved.parent.mkdir(mode=0o700, exist_ok=True)
-            write_durably(saved, version + inodes.tobytes() + blocks.tobytes())
+            write_durably(saved, inodes.tobytes() + blocks.tobytes() + version)
     return inodes, blocks

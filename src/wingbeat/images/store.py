@@ -1,11 +1,13 @@
 """The environments on disk: content addressed, shared by layers, committed at once or not at all.
 
     envs/<digest>/        an environment; ready.json is written last, so a folder without it is half built
+    envs/.new-<digest>/, envs/.old-<digest>-*/  the successor and predecessor of one that was damaged while in use
     recipes/<digest>/     what it was made of, kept when it is removed
     names/<hash of name>  digest and name
     leases/<digest>/<token>  one file a launch that uses it; the folder's time is that of the last use
     locks/<digest>        held by the one that builds it
     locks/<digest>.open   there until it is committed, because an image's code could write ready.json itself
+    locks/<digest>.damage why it has to be built again; see integrity.py
     files/<project>/      the files that environments link to; see file_store.py
     work/<digest>/        the changes of a build step; see copy_on_write.py
     homes/<digest>/       HOME of its tasks; see home.py
@@ -41,11 +43,17 @@ from wingbeat.sdk.removal import remove_tree
 READY = "ready.json"
 SETTLED = "settled"
 """A file beside it: all that it vouches for is on the disk, not only on its way there."""
+MANIFEST = "wingbeat-manifest"
+"""See manifest.py."""
+OWN_FILES = (READY, SETTLED, MANIFEST)
+"""The store's files in an environment's folder."""
 APPTAINER, SIF = "apptainer", "image.sif"
 """The engine of a pulled image, and its file beside ready.json."""
 _DIGEST = re.compile(r"[0-9a-f]{24}")
 _TRASH = ".trash-"
+_BESIDE = re.compile(r"\.(?P<kind>new|old)-(?P<digest>[0-9a-f]{24}).*")
 _FRESH_SECONDS = 600.0
+_FOLDERS = ("envs", "recipes", "names", "leases", "locks")
 
 
 class EnvironmentMissing(Exception):
@@ -87,6 +95,8 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     """The only project that may use it on a server that separates them; empty if all may."""
     sandboxed: bool = False
     """Built under `--isolation sandbox`, so that none of its code has run on the host."""
+    has_manifest: bool = False
+    """False if an earlier release built it."""
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,10 +115,11 @@ class Recipe(msgspec.Struct, frozen=True):
 
 
 class Stage:
-    """An environment in the making, at its final path."""
+    """An environment in the making: at its final path, or `beside` a damaged one that launches still use."""
 
-    def __init__(self, store: EnvironmentStore, digest: str) -> None:
-        self.directory = store.directory(digest)
+    def __init__(self, store: EnvironmentStore, digest: str, *, beside: bool = False) -> None:
+        self._final = store.directory(digest)
+        self.directory = self._final.with_name(f".new-{digest}") if beside else self._final
         self.work = store.root / "work" / digest
         self.committed = False
         self._open = store.root / "locks" / f"{digest}.open"
@@ -119,18 +130,29 @@ class Stage:
         environment = msgspec.structs.replace(environment, boot=boot_id())
         (self.directory / SETTLED).unlink(missing_ok=True)
         write_durably(self.directory / READY, msgspec.json.encode(environment))
+        if self.directory != self._final:
+            # Mounts follow the old folder, so it stays until its launches have ended.
+            with contextlib.suppress(FileNotFoundError):
+                _discard(self._final, self._final.with_name(f".old-{self._final.name}-{uuid.uuid4().hex}"))
+            self.directory = self.directory.rename(self._final)
         if read_only:
             (self.directory / READY).chmod(0o400)
             protection.protect_folders(self.directory)
-        self._open.unlink()
+        self._open.with_suffix(".damage").unlink(missing_ok=True)
+        self._open.unlink(missing_ok=True)
         self.committed = True
 
 
 class EnvironmentStore:
     def __init__(self, root: Path) -> None:
         self.root = root
-        for name in ("envs", "recipes", "names", "leases", "locks"):
-            (root / name).mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._create_folders()
+
+    def _create_folders(self) -> None:
+        """A purge of the file system also removes empty folders."""
+        for name in _FOLDERS:
+            if not os.path.isdir(f"{self.root}/{name}"):  # noqa: PTH112 (every launch comes here)
+                (self.root / name).mkdir(mode=0o700, parents=True, exist_ok=True)
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
@@ -150,12 +172,25 @@ class EnvironmentStore:
         except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
             return None
 
-    def by_name(self, name: str) -> Environment | None:
+    def damage(self, digest: str) -> str:
+        """Why an environment that was built is not ready, such as `file /path is missing`; empty if that is unknown."""
+        with contextlib.suppress(FileNotFoundError):
+            if damage := (self.root / "locks" / f"{_checked(digest)}.damage").read_text(errors="replace"):
+                return damage
+        folder, building = self.directory(digest), (self.root / "locks" / f"{digest}.open").exists()
+        lost = folder.exists() and not building and self.get(digest) is None
+        return f"file {folder / READY} is missing or has changed" if lost else ""
+
+    def digest_of(self, name: str) -> str:
+        """Of the last environment of that name, even if it was removed; empty if there was none."""
         try:
-            digest, _, written = (self.root / "names" / _file_name(name)).read_text().partition(" ")
+            digest, _, written = (self.root / "names" / _file_name(name)).read_text(errors="replace").partition(" ")
         except FileNotFoundError:
-            return None
-        return self.get(digest) if _DIGEST.fullmatch(digest) and written == name else None
+            return ""
+        return digest if _DIGEST.fullmatch(digest) and written == name else ""
+
+    def by_name(self, name: str) -> Environment | None:
+        return self.get(digest) if (digest := self.digest_of(name)) else None
 
     def set_name(self, name: str, digest: str) -> None:
         write_durably(self.root / "names" / _file_name(name), f"{_checked(digest)} {name}".encode())
@@ -165,10 +200,11 @@ class EnvironmentStore:
         folder.mkdir(mode=0o700, exist_ok=True)
         if project:
             write_durably(folder / "project", project.encode())
-        if context is not None and not (folder / "context.tar.gz").exists():
+        saved = folder / "context.tar.gz"
+        if context is not None and not (saved.exists() and saved.stat().st_size == context.stat().st_size):
             part = folder / f"context.{uuid.uuid4().hex}"
             shutil.copyfile(context, part)
-            part.replace(folder / "context.tar.gz")
+            part.replace(saved)
         write_durably(folder / "spec.pb", spec)
 
     def recipe(self, digest: str) -> Recipe | None:
@@ -184,6 +220,7 @@ class EnvironmentStore:
         if measure:
             infos, usage = self.measure()
             return [_with_sizes(info, usage) for info in infos]
+        self._create_folders()
         names: dict[str, list[str]] = {}
         for path in sorted((self.root / "names").iterdir()):
             with contextlib.suppress(OSError):
@@ -210,7 +247,7 @@ class EnvironmentStore:
             digest, recorded = info.environment.digest, info.environment.size
             with contextlib.suppress(FileNotFoundError):  # It was removed meanwhile.
                 saved = self.root / "sizes" / digest
-                inventories[digest] = inventory(self.directory(digest), saved, recorded, (READY, SETTLED))
+                inventories[digest] = inventory(self.directory(digest), saved, recorded, OWN_FILES)
                 infos.append(info)
         return infos, DiskUsage(inventories)
 
@@ -231,26 +268,42 @@ class EnvironmentStore:
 
     @contextlib.contextmanager
     def build(self, digest: str, waiting: Callable[[], None]) -> Iterator[Stage | None]:
-        """Be the one that builds it: an empty folder at the final path. None where somebody else has made it ready
+        """Be the one that builds it: an empty folder. None where somebody else has made it ready
         meanwhile; `waiting` is called before waiting for such a one. What is not committed is removed."""
         with locked(self.root / "locks" / _checked(digest), waiting):
             if self.get(digest) is not None:
                 yield None
                 return
-            self._clear(digest)
-            stage = Stage(self, digest)
+            in_use = bool(self._leases(digest)) and self.directory(digest).exists()
+            stage = Stage(self, digest, beside=in_use)
+
+            def clear() -> None:
+                if in_use:
+                    remove_tree(stage.directory)
+                    remove_tree(stage.work)
+                else:
+                    self._clear(digest)
+
+            clear()
             stage.directory.mkdir(mode=0o700)
             try:
                 yield stage
             finally:
                 if not stage.committed:
-                    self._clear(digest)
+                    clear()
 
     @contextlib.contextmanager
     def hold(self, digest: str) -> Iterator[Environment | None]:
         """Keep a ready environment from removal for a moment; None where there is none."""
         with locked(self.root / "locks" / _checked(digest)):
             yield self.get(digest)
+
+    def invalidate(self, environment: Environment, damage: str) -> None:
+        """It is no longer ready, unless it was built again meanwhile. Launches that hold it keep its files."""
+        with locked(self.root / "locks" / "leases"):
+            if (found := self.get(environment.digest)) and found.created_at == environment.created_at:
+                (self.root / "locks" / f"{found.digest}.damage").write_text(damage, errors="replace")
+                (self.root / "locks" / f"{found.digest}.open").touch()
 
     def is_protected(self, digest: str) -> bool:
         with contextlib.suppress(FileNotFoundError):
@@ -290,6 +343,7 @@ class EnvironmentStore:
 
     def acquire(self, digest: str, token: str) -> Environment:
         """Hold a ready environment for a launch: it is not removed before `release`. Raises EnvironmentMissing."""
+        self._create_folders()
         with locked(self.root / "locks" / "leases"):
             environment = self.get(digest)
             if environment is None:
@@ -303,16 +357,23 @@ class EnvironmentStore:
     @property
     def leased(self) -> bool:
         """Whether there may be anything to release. Most servers have never made an environment."""
-        return any((self.root / "leases").iterdir())
+        return bool(self._ever_leased())
 
-    def release(self, token: str) -> None:
-        for folder in (self.root / "leases").iterdir():
-            with contextlib.suppress(FileNotFoundError):
-                (folder / token).unlink()
+    def _ever_leased(self) -> Sequence[Path]:
+        try:
+            return [*(self.root / "leases").iterdir()]
+        except FileNotFoundError:
+            return []
+
+    def release(self, token: str, digest: str = "") -> None:
+        """With `digest`, only that environment."""
+        for folder in self._ever_leased():
+            if digest in ("", folder.name):
+                (folder / token).unlink(missing_ok=True)
 
     def held_by(self, token: str) -> Sequence[str]:
         """The digests that a launch holds."""
-        return [folder.name for folder in (self.root / "leases").iterdir() if (folder / token).exists()]
+        return [folder.name for folder in self._ever_leased() if (folder / token).exists()]
 
     def holders(self) -> builtins.list[str]:
         """The tokens of all leases."""
@@ -353,17 +414,21 @@ class EnvironmentStore:
             if dry_run or self._remove(environment.digest, live):
                 removed.append(msgspec.structs.replace(environment, size=usage.remove(environment.digest)))
         if not dry_run:
-            self._collect()
+            self._collect(live)
         return removed
 
-    def _collect(self) -> None:
+    def _collect(self, live: set[str] | None = None) -> None:
         """Remove what killed builds and removals have left, then the files that no environment links to."""
         for folder in sorted((self.root / "envs").iterdir()):
             if folder.name.startswith(_TRASH):
                 remove_tree(folder)
+            elif beside := _BESIDE.fullmatch(folder.name):
+                with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / beside["digest"], block=False):
+                    if beside["kind"] == "new" or not self._held(beside["digest"], live):
+                        remove_tree(folder)
             elif _DIGEST.fullmatch(folder.name) and self.get(folder.name) is None:
                 with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / folder.name, block=False):
-                    if self.get(folder.name) is None:
+                    if self.get(folder.name) is None and not self._held(folder.name, live):
                         self._clear(folder.name)
         for folder in (self.root / "files").glob("*"):
             FileStore(folder).collect()
@@ -401,6 +466,7 @@ class EnvironmentStore:
 
     def settle(self) -> None:
         """Have the disk hold what was made since the last call. A build does not wait for this: it can take long."""
+        self._create_folders()
         new = [
             folder
             for folder in (self.root / "envs").iterdir()

@@ -55,6 +55,8 @@ class Tools:
         self.deadline = deadline
         self.environ = dict(environ)
         self.isolation = isolation
+        self.uncached: Sequence[str] = ()
+        """Packages that are damaged in uv's cache. Each installation is repeated for them without it."""
         self._secrets = secrets
 
     def value(self, name: str, key: str) -> str:
@@ -77,6 +79,21 @@ class Tools:
         *,
         cwd: Path | str = "/",
         more: Mapping[str, str] | None = None,
+    ) -> None:
+        self._uv(what, arguments, layer, site, cwd, more)
+        if self.uncached and _installs(arguments):
+            options = [f"--reinstall-package={name}" for name in self.uncached]
+            options += [] if _WITHOUT_CACHE & {*arguments} else ["--no-cache"]
+            self._uv(what, _with_options(arguments, options), layer, site, cwd, more)
+
+    def _uv(
+        self,
+        what: str,
+        arguments: Sequence[str],
+        layer: Layer | None,
+        site: Site | None,
+        cwd: Path | str,
+        more: Mapping[str, str] | None,
     ) -> None:
         ended = self.run(arguments, layer=layer, site=site, cwd=cwd, more=more)
         if ended.code and _NO_CACHE in ended.said:
@@ -153,6 +170,15 @@ class Tools:
             return size_problem(sum(disk_size(folder, shared=True) for folder in folders), self.limits)
 
         return check
+
+
+def _installs(arguments: Sequence[str]) -> bool:
+    return arguments[0] == "sync" or tuple(arguments[:2]) == ("pip", "install")
+
+
+def _with_options(arguments: Sequence[str], options: Sequence[str]) -> list[str]:
+    command = 1 if arguments[0] == "sync" else 2
+    return [*arguments[:command], *options, *arguments[command:]]
 
 
 def code_text(code: int) -> str:

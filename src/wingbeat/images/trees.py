@@ -23,9 +23,11 @@ def identity(info: os.stat_result) -> Identity:
     return info.st_ino, info.st_size, info.st_mtime_ns, info.st_mode
 
 
-def clone(source: Path, target: Path, skip: Callable[[str, str], bool]) -> set[Identity]:
+def clone(
+    source: Path, target: Path, skip: Callable[[str, str], bool], only: Callable[[str], bool] = lambda place: True
+) -> set[Identity]:
     """Fill the empty folder `target` with writable folders and hard links, and return the identities of its files.
-    `skip` gets a file's folder and name."""
+    `skip` gets a file's folder and name, and `only` its path."""
     cloned = set()
     for folder, descriptor, entries in walk(source, on_error=raise_errors):
         entries[:] = [entry for entry in entries if not skip(folder, entry.name)]
@@ -33,7 +35,7 @@ def clone(source: Path, target: Path, skip: Callable[[str, str], bool]) -> set[I
             with contextlib.suppress(FileExistsError):
                 os.mkdir(f"{target}/{folder}", stat.S_IMODE(os.fstat(descriptor).st_mode) | stat.S_IRWXU)
         for entry in entries:
-            if entry.is_dir(follow_symlinks=False):
+            if entry.is_dir(follow_symlinks=False) or not only(folder + entry.name):
                 continue
             old, path = f"{source}/{folder}{entry.name}", f"{target}/{folder}{entry.name}"
             info = entry.stat(follow_symlinks=False)
