@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from wingbeat.images.lockfile import Lockfile, Step
+from wingbeat.images.packages import Package
 from wingbeat.images.store import Environment, EnvironmentStore
 from wingbeat.resources import ActionId
 from wingbeat.server.local.slurm import STATE
@@ -82,6 +84,22 @@ def test_prune_keeps_the_environment_of_a_slurm_job(cli: Cli, store: Environment
     records.remove("a.job")
     cli("images", "prune", "--older-than", "0s", "--yes")
     assert not store.get(NEW)
+
+
+def test_freeze_prints_the_packages_of_an_image_also_after_its_removal(cli: Cli, store: EnvironmentStore) -> None:
+    git = "git+https://example.com/owl@0a1b"
+    packages = (Package("owl", "2", git), Package("wren", "1.0", sha256="ab"), Package("zlib", "1.3-h0", "conda"))
+    store.save_lockfile(OLD, Lockfile(sdk="2.12.1", layers=1, steps=(Step(packages),)))
+    assert json.loads(cli("images", "freeze", "aaaa", "--output", "json").out)[1]["sha256"] == "ab"
+    assert store.remove(OLD)
+    assert cli("images", "freeze", "flyte:old").out == f"owl @ {git}\nwren==1.0\n# zlib 1.3-h0 (conda)\n"
+    assert "no record of its packages" in cli("images", "freeze", "flyte:new").err
+
+
+def test_prune_warns_if_it_cannot_read_the_database(cli: Cli, store: EnvironmentStore) -> None:
+    (cli.data / "wingbeat.db").write_text("This is not a database." * 100)
+    pruned = cli("images", "prune", "--yes")
+    assert "Removed 1" in pruned.out and "waiting runs may lose their images" in pruned.err
 
 
 def test_without_any_the_command_says_how_one_comes_to_be(cli: Cli) -> None:

@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import sys
 
 import pytest
@@ -26,6 +27,23 @@ def boxes(server_with, tmp_path):
 def containers(server):
     done = server.run("podman", "ps", "--all", "--format", "{{.Names}}")
     return done.out.split()
+
+
+def test_a_removed_image_is_rebuilt_with_its_recorded_versions_or_not_at_all(boxes):
+    """The record is edited, because no test can publish a release to the index."""
+
+    def prune_and_record(old, new):
+        boxes.wingbeat("images", "prune", "--older-than", "0s", "--yes")
+        (record,) = (boxes.data / "images/recipes").glob("*/lock.json")
+        record.write_text(
+            re.sub(rf'"tabulate","version":"{old}"[^}}]*', f'"tabulate","version":"{new}"', record.read_text())
+        )
+
+    (newest,) = boxes.go("unpinned", "version", timeout=200)["outputs"]
+    prune_and_record(newest, "0.8.7")
+    assert boxes.go("unpinned", "version", timeout=200)["outputs"] == ["0.8.7"]
+    prune_and_record("0.8.7", "0.8.99")
+    assert "tabulate 0.8.99 became tabulate" in boxes.flyte("run", "unpinned.py", "version", check=False).flat
 
 
 def test_tasks_run_in_containers_of_the_image_that_was_built_and_outlive_the_server(boxes, tmp_path):

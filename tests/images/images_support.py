@@ -42,7 +42,7 @@ def wheel(
     needs: tuple[str, ...] = (),
     listed: dict[str, str] | None = None,
 ) -> Path:
-    """A package with one module, whose VERSION is its version. RECORD has the `listed` texts instead of the true ones."""
+    """A package with one module, whose VERSION is its version. `listed` replaces texts in its RECORD."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / f"{name}-{number}-py3-none-any.whl"
     about = f"Metadata-Version: 2.1\nName: {name}\nVersion: {number}\n" + "".join(
@@ -144,8 +144,9 @@ def run(environment: Environment, code: str) -> str:
     return done.stdout.strip()
 
 
-def until(condition: Any, seconds: float = 60) -> None:
+def until(condition: Any, seconds: float = 60) -> Any:
     deadline = time.monotonic() + seconds
-    while not condition():
+    while not (result := condition()):
         assert time.monotonic() < deadline, "it did not come true in time"
         time.sleep(0.02)
+    return result

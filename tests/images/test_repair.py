@@ -13,6 +13,7 @@ from flyteidl2.imagebuilder.definition_pb2 import Env, Layer
 from images_support import PYTHON, commands, edit, installed, pip, run, spec, until, wheel
 from uv import find_uv_bin
 
+from wingbeat.images import trees
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.store import EnvironmentStore
@@ -80,7 +81,10 @@ def test_a_file_that_a_task_added_is_not_inherited(own_builds, index):
 
 
 @pytest.mark.needs("bubblewrap")
-def test_an_edit_by_the_images_own_command_stays(own_builds, index):
+@pytest.mark.parametrize("links", [True, False], ids=["links", "copies"])
+def test_an_edit_by_the_images_own_command_stays(own_builds, index, monkeypatch, links):
+    if not links:
+        monkeypatch.setattr(trees, "try_link", lambda source, target: False)
     layers = pip(index, "wren"), commands("echo 'VERSION = 7' >> $(ls /opt/venv/lib/*/site-packages/wren.py)")
     assert run(own_builds.build(spec(*layers, pip(index, "finch"))), VERSION) == "7"
     assert "damaged" not in own_builds.log and "built again" not in own_builds.log

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import datetime as dt
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import click
+import msgspec
 
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.elsewhere import refuse_images_of_others
-from wingbeat.cli.errors import EXIT_USAGE, CliError, command
+from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.images import EnvironmentInfo, EnvironmentStore
 from wingbeat.images.limits import size_text
+from wingbeat.images.packages import requirements
 from wingbeat.server.config.quantities import parse_seconds, parse_size
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.config.slurm import JOB_RECORDS
@@ -99,6 +101,30 @@ def show_image(image: str, output: str, **values: Any) -> None:
         click.echo(f"{name + ':':<11} {value}")
 
 
+@images.command("freeze")
+@click.argument("image")
+@setting_options("data_dir")
+@output_option
+def freeze_image(image: str, output: str, **values: Any) -> None:
+    """Print the packages of an image as a requirements file. JSON output also has their hashes.
+
+    An image that was removed needs its full name.
+    """
+    settings = settings_of(values)
+    store, name = _store(settings), image.removeprefix("env:").partition("@")[0]
+    found = store.list(measure=False) if store else []
+    digest = (store and store.digest_of(name)) or _one(found, image, settings).environment.digest
+    if store is None or (locked := store.lockfile(digest)) is None:
+        here = command("wingbeat", "images", "list", "--data-dir", settings.data_dir)
+        raise CliError(
+            f"image {image!r} has no record of its packages: it was pulled, or built by an earlier release", here
+        )
+    if output == "json":
+        click.echo(json.dumps([msgspec.structs.asdict(package) for package in locked.packages], indent=2))
+    else:
+        click.echo(requirements(locked.packages), nl=False)
+
+
 @images.command("prune")
 @click.option(
     "--older-than", default="30d", metavar="TIME", help="Remove environments unused for this long, e.g. 12h, 30d."
@@ -111,7 +137,7 @@ def show_image(image: str, output: str, **values: Any) -> None:
 @setting_options("data_dir")
 @output_option
 def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, output: str, **values: Any) -> None:
-    """Remove unused environments. Those of running tasks are kept; a removed one is rebuilt on demand."""
+    """Remove unused environments. Those of unfinished runs are kept; a removed one is rebuilt on demand."""
     settings = settings_of(values)
     try:
         age = dt.timedelta(seconds=parse_seconds(older_than))
@@ -125,7 +151,8 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
         return
 
     def prune(dry: bool) -> Sequence[Any]:
-        return store.prune(older_than=age, keep_bytes=most, dry_run=dry, live_tokens=_live(settings))
+        needed = _needed(settings)
+        return store.prune(older_than=age, keep_bytes=most, dry_run=dry, live_tokens=_live(settings), needed=needed)
 
     planned = prune(True)
     if output == "text":
@@ -185,6 +212,27 @@ def _live(settings: Settings) -> list[str]:
     attempts = settings.data_dir / "attempts"
     jobs = [record.stem for record in settings.data_dir.glob(JOB_RECORDS)]
     return [*jobs, *(all_tokens(attempts) if attempts.is_dir() else ())]
+
+
+def _needed(settings: Settings) -> Callable[[EnvironmentInfo], bool]:
+    """By unfinished runs. It reads the database, because they outlast the server."""
+    from wingbeat.backup import BackupError
+    from wingbeat.backup.locations import last_used
+    from wingbeat.backup.tables import connect, sqlite_path
+    from wingbeat.control.data.needed_images import needed_images
+    from wingbeat.database import DatabaseUnavailable
+    from wingbeat.images.references import named_by
+
+    try:
+        settings = last_used(settings)
+        check_database_driver(settings.database)
+        if (file := sqlite_path(settings.database_location)) and not file.exists():
+            return named_by(())
+        with connect(settings.database_location) as tables:
+            return named_by(needed_images(tables.session) if tables.applied() else ())
+    except (BackupError, CliError, DatabaseUnavailable) as error:
+        click.echo(f"Warning: cannot read the database, so waiting runs may lose their images: {error}", err=True)
+        return named_by(())
 
 
 def _facts(info: EnvironmentInfo) -> dict[str, Any]:

@@ -31,7 +31,7 @@ from wingbeat.images.builder import Builder, this_platform
 from wingbeat.images.containers import ContainerBuilder
 from wingbeat.images.context import Context, unpack
 from wingbeat.images.environments import stored_name
-from wingbeat.images.failures import BuildFailed
+from wingbeat.images.failures import BadSpec, BuildFailed
 from wingbeat.images.inherited import for_tools
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits
@@ -117,20 +117,25 @@ class Session:
         )
 
     def of_spec(self, spec: bytes, context: Path | None, name: str, *, force: bool = False) -> Environment:
-        recipe = read_spec(spec, sdk=self.given.sdk, platform=this_platform(), limits=self.limits)
+        recipe = self._read(spec)
+        name = stored_name(self.given.engine, name, self._isolation.project if self._isolation else "")
+        earlier = [self.store.digest_of(name), getattr(self.given, "digest", "")]
         with tempfile.TemporaryDirectory(prefix="wingbeat-context-") as folder:
             unpacked: Context | None = None
             if context is not None:
                 with context.open("rb") as archive:
                     unpacked = unpack(archive, Path(folder), self.limits)
-            environment = self.builder.build(recipe, unpacked, force=force)
+            environment = self.builder.build(recipe, unpacked, force=force, earlier=earlier)
         self.store.save_recipe(environment.digest, spec, context, environment.project)
-        project = self._isolation.project if self._isolation else ""
-        self.store.set_name(stored_name(self.given.engine, name, project), environment.digest)
+        self.store.set_name(name, environment.digest)
         return environment
 
+    def _read(self, spec: bytes) -> Recipe:
+        return read_spec(spec, sdk=self.given.sdk, platform=this_platform(), limits=self.limits)
+
     def base(self) -> Environment:
-        environment = self.builder.build(Recipe(python=self.given.python, sdk=self.given.sdk), None)
+        recipe, earlier = Recipe(python=self.given.python, sdk=self.given.sdk), [self.store.digest_of(self.given.name)]
+        environment = self.builder.build(recipe, None, earlier=earlier)
         self.store.set_name(self.given.name, environment.digest)
         return environment
 
@@ -161,7 +166,16 @@ class Session:
         recipe = self.store.recipe(self.given.digest)
         if recipe is None:
             raise BuildFailed(f"no build recipe found for environment {self.given.digest}")
-        return self.of_spec(recipe.spec.read_bytes(), recipe.context, self.given.name)
+        spec, locked = recipe.spec.read_bytes(), self.store.lockfile(self.given.digest)
+        try:
+            if locked and len(self._read(spec).layers) != locked.layers:  # Half of a message can still be decoded.
+                raise BadSpec(f"{recipe.spec} has lost layers")
+            return self.of_spec(spec, recipe.context, self.given.name)
+        except BadSpec as error:
+            raise BuildFailed(
+                f"its recipe in {recipe.spec.parent} is damaged or outdated ({error.message}); clear the client's "
+                "cache, then run or deploy again: flyte delete local-cache"
+            ) from error
 
     async def build(self) -> Environment:
         storage = open_storage(self.given.storage)

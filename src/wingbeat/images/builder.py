@@ -14,18 +14,22 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.images import bytecode, intake, integrity, manifest, sandbox, trees
+from wingbeat.images import bytecode, intake, integrity, lockfile, manifest, packages, pinning, sandbox, trees, wheels
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BuildFailed, DiskFull
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import DEFAULTS, Limits
+from wingbeat.images.lockfile import Lockfile, Step
+from wingbeat.images.nodes import Node as Node
+from wingbeat.images.nodes import Pin
+from wingbeat.images.packages import CONDA
 from wingbeat.images.pythons import Python, choose, installation
-from wingbeat.images.recipe import AnyLayer, Commands, Recipe, base_digest, digest_of, layer_digest
+from wingbeat.images.recipe import AnyLayer, Recipe, base_digest, digest_of, layer_digest
 from wingbeat.images.running import Log
 from wingbeat.images.site import Site, sdk_version
 from wingbeat.images.steps import Steps
-from wingbeat.images.store import OWN_FILES, Environment, EnvironmentStore, Stage
-from wingbeat.images.tools import Tools
+from wingbeat.images.store import LOCKFILE, OWN_FILES, Environment, EnvironmentStore, Stage
+from wingbeat.images.tools import NEXT, Tools
 from wingbeat.images.wheels import Mismatch
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.sdk.walker import printable
@@ -37,22 +41,6 @@ def this_platform() -> str:
     """As images name it: `linux/amd64`."""
     machine = platform.machine()
     return f"{platform.system().lower()}/{_MACHINES.get(machine, machine)}"
-
-
-class Node(msgspec.Struct, frozen=True, kw_only=True):
-    """An environment on the way, and the layers that lead to it from the one before."""
-
-    digest: str
-    layers: tuple[AnyLayer, ...] = ()
-
-    @property
-    def installs(self) -> bool:
-        """Otherwise its layers only add files and settings, and execute nothing."""
-        return any(layer.installs for layer in self.layers)
-
-    @property
-    def runs_commands(self) -> bool:
-        return any(isinstance(layer, Commands) and layer.installs for layer in self.layers)
 
 
 def nodes_of(recipe: Recipe, context: Context | None, python: Python, project: str = "") -> list[Node]:
@@ -92,6 +80,8 @@ class _Plan(msgspec.Struct, frozen=True):
     context: Context | None
     tools: Tools
     steps: Steps
+    pins: Path
+    """A folder for the constraints of one node at a time."""
 
 
 class _Attempt(msgspec.Struct, frozen=True):
@@ -99,6 +89,9 @@ class _Attempt(msgspec.Struct, frozen=True):
 
     damaged: Sequence[Mismatch] = ()
     """Files in uv's cache."""
+    pinned_failure: str = ""
+    """The error under constraints. They also bind what a layer installs only for a while, or elsewhere, so the node is
+    tried without them. Its result must still match the lock file."""
 
 
 class Builder:
@@ -134,10 +127,17 @@ class Builder:
         self._deadline = time.monotonic() + limits.build_seconds
 
     def build(
-        self, recipe: Recipe, context: Context | None, *, force: bool = False, python: Python | None = None
+        self,
+        recipe: Recipe,
+        context: Context | None,
+        *,
+        force: bool = False,
+        python: Python | None = None,
+        earlier: Sequence[str] = (),
     ) -> Environment:
-        """The ready environment of a recipe. With `force` the image itself is built anew, unless something uses it.
-        `python` replaces the search for the recipe's version. Raises BuildFailed."""
+        """The ready environment of a recipe, with the packages of its first build. With `force` its layers are resolved
+        and built anew, unless something uses it. `python` replaces the search for the recipe's version. `earlier` are
+        digests that the image had with another Python or SDK on this machine. Raises BuildFailed."""
         if self._isolation and (problem := sandbox.works()):
             raise BuildFailed(
                 f"under --isolation sandbox, image builds need bubblewrap, which is not available: {problem}",
@@ -148,7 +148,15 @@ class Builder:
         nodes = nodes_of(recipe, context, python, self._project)
         if force and not self._store.remove(nodes[-1].digest):
             self._log.say("the environment is in use and will not be rebuilt")
-        scratch = Path(tempfile.mkdtemp(prefix="wingbeat-build-"))
+        locked = None if force else pinning.find(self._store, nodes[-1].digest, earlier, len(recipe.layers))
+        if locked and locked[1] != self._store.lockfile_path(nodes[-1].digest):
+            recipe = msgspec.structs.replace(recipe, sdk=locked[0].sdk)
+            nodes = nodes_of(recipe, context, python, self._project)
+            locked = pinning.find(self._store, nodes[-1].digest, earlier, len(recipe.layers))
+        nodes = pinning.plan(self._store, nodes, locked, force=force)
+        if not self._has_image(nodes[-1]):
+            self._log.say(f"installing the packages in {locked[1]}" if locked else "resolving its packages")
+        scratch, pins = (Path(tempfile.mkdtemp(prefix=f"wingbeat-{name}-")) for name in ("build", "pins"))
         isolation = self._isolation and msgspec.structs.replace(
             self._isolation,
             pythons=installation(python.path),
@@ -162,15 +170,27 @@ class Builder:
             secrets=self._secrets,
             isolation=isolation,
         )
+        tools.refresh = force
         steps = Steps(tools, scratch, self._hidden, pass_env=self._pass_env, provided=self._provided)
         try:
-            return self._ready(_Plan(nodes, recipe, python, context, tools, steps), len(nodes) - 1)
+            return self._ready(_Plan(nodes, recipe, python, context, tools, steps, pins), len(nodes) - 1)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise DiskFull from error
             raise
         finally:
             remove_tree(scratch)
+            remove_tree(pins)
+
+    def _has_image(self, node: Node) -> bool:
+        """Whether it is ready. Another image's build may have left it as a step, with other packages than recorded."""
+        found = self._store.get(node.digest)
+        installed = found and self._store.installed(found)
+        if found and installed and node.pin and node.pin.step.differences(installed.packages):
+            self._store.invalidate(found, f"packages differ from {node.pin.record}")
+            return False
+        self._store.save_lockfile(node.digest)
+        return found is not None
 
     def _ready(self, plan: _Plan, index: int) -> Environment:
         node = plan.nodes[index]
@@ -201,13 +221,19 @@ class Builder:
         files = self._store.files(self._project if parent else "")
         if node.runs_commands:
             bytecode.link_stored(site.directory, files)
-        plan.tools.uncached = sorted({each.wheel.name for each in attempt.damaged})
         try:
-            self._apply(plan, node, site)
+            self._apply(plan, node, site, attempt)
         except BuildFailed as error:
             if attempt.damaged:
                 error.message = f"{_in_cache(attempt.damaged)}, and it could not be fetched again: {error.message}"
+            elif node.pin and error.code == "ImageBuildFailed":
+                if attempt.pinned_failure:
+                    raise pinning.not_reproducible(node.pin.record, (), attempt.pinned_failure) from error
+                self._log.say("it failed under the recorded versions; trying without constraints")
+                return msgspec.structs.replace(attempt, pinned_failure=error.message.replace(NEXT, ""))
             raise
+        if node.pin and node.pin.required and node.installs and not node.runs_commands:
+            self._restore(plan, node.layers[-1], node.pin, site)
         taken = intake.take_in(
             site.directory,
             parent,
@@ -224,6 +250,16 @@ class Builder:
             raise BuildFailed(f"{_in_cache(changed)}; run again: flyte run ...")
         intake.accept(files, taken.mismatches)
         manifest.write(site.directory, taken.manifest)
+        step = Step(
+            packages.of_environment(site.directory, taken.wheels, self._log.clean),
+            pinning.tool_locks(site.directory, taken.new_files, self._log.clean) if node.runs_commands else {},
+        )
+        if node.pin and node.pin.required and (differences := node.pin.step.differences(step.packages)):
+            raise pinning.not_reproducible(node.pin.record, differences, attempt.pinned_failure)
+        locked = Lockfile(sdk=plan.recipe.sdk, layers=len(site.titles), steps=(*(parent.steps if parent else ()), step))
+        lockfile.write(site.directory / LOCKFILE, locked, mode=0o400, sync=False)
+        if node is plan.nodes[-1]:
+            self._store.save_lockfile(node.digest, locked)
         # Intermediate environments get theirs if they are ever used.
         if node is plan.nodes[-1] and (missing := bytecode.link_stored(site.directory, files)):
             self._log.say(f"{len(missing):,} modules will be compiled in the background")
@@ -231,7 +267,14 @@ class Builder:
         self._log.say(f"environment {node.digest[:12]} is ready ({time.monotonic() - begin:.1f} s)")
         return environment
 
-    def _apply(self, plan: _Plan, node: Node, site: Site) -> None:
+    def _apply(self, plan: _Plan, node: Node, site: Site, attempt: _Attempt) -> None:
+        plan.tools.uncached = sorted({each.wheel.name for each in attempt.damaged})
+        plan.tools.pins = plan.pins if node.pin and not attempt.pinned_failure else None
+        if node.pin:
+            # An image's code can write what its lock file says, and projects share the base.
+            pinning.write_files(plan.pins, node.pin, with_git=node.pin.required and bool(node.layers))
+        if node.pin and node.runs_commands:
+            pinning.restore_tool_locks(site.tree, node.pin)
         if not node.layers:
             plan.steps.make_base(site, plan.python.path)
         for layer in node.layers:
@@ -241,6 +284,18 @@ class Builder:
                 if layer.title() not in error.message:
                     error.message = f"{layer.title()}: {error.message}"
                 raise
+
+    def _restore(self, plan: _Plan, layer: AnyLayer, pin: Pin, site: Site) -> None:
+        found = packages.of_environment(site.directory, wheels.installed(site.directory), self._log.clean)
+        differences = [each for each in pin.step.differences(found) if not each.is_content_only]
+        if any(package and package.source == CONDA for x in differences for package in (x.recorded, x.found)):
+            raise pinning.not_reproducible(pin.record, differences)
+        try:
+            plan.steps.restore(site, layer, plan.context, differences)
+        except BuildFailed as error:
+            if error.code != "ImageBuildFailed":
+                raise
+            raise pinning.not_reproducible(pin.record, differences, error.message.replace(NEXT, "")) from error
 
     def _begin(self, plan: _Plan, index: int, stage: Stage) -> tuple[Site, intake.Parent | None]:
         """The environment before a node's layers, and what it has from its parent."""
@@ -277,7 +332,8 @@ class Builder:
             self._log.say(f"environment {parent.digest[:12]} is built again, because its {damage}")
             return None
         cloned = trees.clone(source, target, _is_not_inherited, only=found.manifest.has)
-        return intake.Parent(source, found.manifest, cloned)
+        locked = self._store.installed(parent)
+        return intake.Parent(source, found.manifest, cloned, locked.steps if locked else ())
 
     def _commit(self, stage: Stage, site: Site, node: Node, parent: str, size: int) -> Environment:
         tree = site.tree

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from uv import find_uv_bin
 
-from wingbeat.images import inherited, sandbox
+from wingbeat.images import inherited, pinning, sandbox
 from wingbeat.images.failures import BuildFailed, DiskFull
 from wingbeat.images.limits import Limits
 from wingbeat.images.recipe import Commands
@@ -65,6 +65,7 @@ class CommandRunner:
 
     def _command(self, site: Site, layer: Commands, command: str, folder: str, cache: Path) -> None:
         tools = self._tools
+        visible = [*self._visible, *filter(None, [tools.pins])]
         # `pipefail` is no part of sh: what the SDK's Dockerfile does with RUN is /bin/sh -c too.
         ended = run_wrapped(
             ["/bin/sh", "-c", command],
@@ -73,7 +74,7 @@ class CommandRunner:
             folder=folder,
             env={"PIXI_CACHE_DIR": str(cache), **self._of_commands(site, layer)},
             isolation=tools.isolation,
-            visible=[path for path in self._visible if not os.path.lexists(f"{site.tree}{path}")],
+            visible=[path for path in visible if not os.path.lexists(f"{site.tree}{path}")],
             writable=[cache],
             programs=[Path(find_uv_bin())],
             hidden=self._hidden,
@@ -98,6 +99,7 @@ class CommandRunner:
         environ = {"LANG": "C.UTF-8", **self._inherited, "PATH": path, "HOME": HOME, "VIRTUAL_ENV": sandbox.VENV}
         environ |= {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
         environ = variables.merge(environ, expand(site.variables, environ, venv=sandbox.VENV))
+        environ |= pinning.variables(self._tools.pins, environ) if self._tools.pins else {}
         environ |= {
             secret.variable: self._tools.value(secret.handed_in, secret.key)
             for secret in layer.secrets

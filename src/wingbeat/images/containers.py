@@ -12,24 +12,29 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
 from uv import find_uv_bin
 
-from wingbeat.images import running
+from wingbeat.images import lockfile, packages, pinning, running
 from wingbeat.images.containerfile import CERTIFICATES, SETTINGS, UV, containerfile
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BuildFailed, DiskFull
 from wingbeat.images.limits import DEFAULTS, Limits
+from wingbeat.images.lockfile import Lockfile, Step
+from wingbeat.images.packages import INDEX, Package
 from wingbeat.images.recipe import Recipe, digest_of
 from wingbeat.images.running import Log
 from wingbeat.images.steps import lines_of
-from wingbeat.images.store import Environment, EnvironmentStore
+from wingbeat.images.store import LOCKFILE, Environment, EnvironmentStore
 from wingbeat.images.tools import NEXT, NO_ROOM, code_text, tail
+from wingbeat.images.wheels import FILES, parse
 from wingbeat.machine import DATA_VARIABLE, SCRIPT, SECRETS_FOLDER, TOKEN_VARIABLE, LaunchSpec
 from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.variables import FOR_CONTAINERS
@@ -50,6 +55,15 @@ _SETTINGS = re.compile(
 _ABOUT = (
     "import platform; from importlib.metadata import version; print('is', platform.python_version(), version('flyte'))"
 )
+_LIST = """
+import glob, json, os, sys, sysconfig
+def read(path):
+    return open(path, errors="replace").read() if os.path.isfile(path) else ""
+folders = glob.glob(os.path.join(sysconfig.get_path("purelib"), "*.dist-info"))
+print(json.dumps({os.path.basename(x): {name: read(os.path.join(x, name)) for name in sys.argv[1:]} for x in folders}))
+"""
+_PINS = "/dev/shm/wingbeat-constraints.txt"
+"""Each step has its own, which is no part of the image."""
 _MOUNTS = {
     str(COPYING_SCRIPT.parent): "/run/wingbeat/sdk",
     str(DRIVER): "/run/wingbeat/driver.py",
@@ -110,14 +124,17 @@ class ContainerBuilder:
         self._build_run = build_run
         self._deadline = time.monotonic() + limits.build_seconds
 
-    def build(self, recipe: Recipe, context: Context | None, *, force: bool = False) -> Environment:
-        """The image of a recipe, whose context may be changed by this. Raises BuildFailed."""
+    def build(
+        self, recipe: Recipe, context: Context | None, *, force: bool = False, earlier: Sequence[str] = ()
+    ) -> Environment:
+        """The image of a recipe, whose context may be changed by this. See `Builder.build`. Raises BuildFailed."""
         with tempfile.TemporaryDirectory(prefix="wingbeat-build-") as empty:
             files = context or Context(Path(empty))
             text = containerfile(recipe, files.digest, lambda name: lines_of(files, name))
             digest = digest_of([self._engine, text, *(files.digest(p) for x in recipe.layers for p in x.paths)])
             if force and not self._store.remove(digest):
                 self._log.say("the image is in use and will not be rebuilt")
+            locked = None if force else pinning.find(self._store, digest, earlier, len(recipe.layers))
             with self._store.build(
                 digest, lambda: self._log.say("another build of this image is in progress; waiting")
             ) as stage:
@@ -129,7 +146,13 @@ class ContainerBuilder:
                     return ready
                 (stage.directory / "Containerfile").write_text(text)
                 image = f"localhost/wingbeat:{digest}"
-                self._build(image, stage.directory / "Containerfile", files.folder, recipe, force=force)
+                build = partial(self._build, image, stage.directory / "Containerfile", files.folder, recipe)
+                if locked:
+                    found = self._rebuild(image, build, *locked)
+                else:
+                    build(force=force)
+                    found = self._packages(image)
+                record = Lockfile(sdk=recipe.sdk, layers=len(recipe.layers), steps=(Step(found),))
                 environment = self._look(
                     Environment(
                         digest=digest,
@@ -143,12 +166,51 @@ class ContainerBuilder:
                         build_run=self._build_run,
                     )
                 )
+                lockfile.write(stage.directory / LOCKFILE, record)
+                self._store.save_lockfile(digest, record)
                 stage.commit(environment)
                 self._log.say(f"image {image} is ready")
                 return environment
 
-    def _build(self, image: str, file: Path, folder: Path, recipe: Recipe, *, force: bool) -> None:
+    def _rebuild(self, image: str, build: Callable[..., None], locked: Lockfile, record: Path) -> tuple[Package, ...]:
+        """Returns its packages. Only the last step's versions are known, and an earlier layer may need others."""
+        failure = ""
+        try:
+            # The engine's cached layers do not depend on the constraints.
+            build(force=True, constraints=packages.requirements(x for x in locked.packages if x.source == INDEX))
+        except BuildFailed as error:
+            if error.code != "ImageBuildFailed":
+                raise
+            self._log.say("it failed under the recorded versions; trying without constraints")
+            failure = error.message.replace(NEXT, "")
+            build(force=False)
+        found = self._packages(image)
+        if differences := locked.steps[-1].differences(found):
+            self._run(["rmi", image])
+            raise pinning.not_reproducible(record, differences, failure)
+        return found
+
+    def _packages(self, image: str) -> tuple[Package, ...]:
+        """Not through the log, which would show every RECORD."""
+        command = [self._engine, "run", "--rm", "--network=none", "--entrypoint=python", image, "-c", _LIST, *FILES]
+        seconds = max(self._deadline - time.monotonic(), 1)
+        done = subprocess.run(command, capture_output=True, env=dict(self._environ), timeout=seconds)
+        try:
+            folders = msgspec.json.decode(done.stdout.strip().rpartition(b"\n")[2], type=dict[str, dict[str, str]])
+        except msgspec.DecodeError:
+            said = self._log.clean(done.stderr.decode(errors="replace"))
+            raise BuildFailed(f"its Python cannot run flyte\n{tail(said)}{NEXT}") from None
+        found = (parse(f"site-packages/{name}/", texts) for name, texts in sorted(folders.items()))
+        return tuple(packages.of_wheel(wheel, self._log.clean) for wheel in found if wheel)
+
+    def _build(
+        self, image: str, file: Path, folder: Path, recipe: Recipe, *, force: bool, constraints: str = ""
+    ) -> None:
         secrets, values = prepare_build(recipe, folder, self._environ, self._secrets, {})
+        if constraints:
+            values[SETTINGS] += f"printf %s {shlex.quote(constraints)} > {_PINS}\n"
+            for name in ("UV_CONSTRAINT", "PIP_CONSTRAINT"):
+                values[SETTINGS] += f'export {name}="${{{name}:+${name} }}{_PINS}"\n'
         secrets += [f"--secret=id={name},type=env,src=_SECRET_{name}" for name in values]
         variables = {f"_SECRET_{name}": value for name, value in values.items()}
         arguments = ["build", "--network=host", f"--tag={image}", f"--file={file}", *(["--no-cache"] if force else [])]

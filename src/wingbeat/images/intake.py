@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Sequence, Set
+from collections.abc import Collection, Sequence, Set
 from itertools import count
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from wingbeat.images import manifest, protection, wheels
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.file_store import FileStore, NewFile, name_of
 from wingbeat.images.limits import Limits, size_text
+from wingbeat.images.lockfile import Step
 from wingbeat.images.manifest import Manifest
 from wingbeat.images.running import Log
 from wingbeat.images.site import size_problem
@@ -28,6 +29,8 @@ class Parent(msgspec.Struct, frozen=True):
     directory: Path
     manifest: Manifest
     cloned: Set[Identity]
+    steps: tuple[Step, ...]
+    """Of its lock file."""
 
 
 class Intake(msgspec.Struct, frozen=True):
@@ -36,6 +39,7 @@ class Intake(msgspec.Struct, frozen=True):
     size: int
     """Bytes that it adds to the disk."""
     manifest: Manifest
+    new_files: Collection[str]
     wheels: list[Wheel]
     mismatches: list[Mismatch]
 
@@ -50,8 +54,8 @@ def take_in(
     limits: Limits,
     log: Log,
 ) -> Intake:
-    """`by_uv` says that no command ran, which may edit packages on purpose. `cache` is uv's under sandboxes, where files
-    keep their write permission. Raises BuildFailed."""
+    """`by_uv` says that no command ran, which may edit packages on purpose. `cache` is uv's under sandboxes, where
+    files keep their write permission. Raises BuildFailed."""
     cloned = parent.cloned if parent else frozenset()
     found = protection.scan(directory, cloned, read_only=cache is None, follow=by_uv, within=cache)
     if why := size_problem(found.size, limits):
@@ -64,8 +68,10 @@ def take_in(
     if parent:
         _refuse_edits_in_place(parent, found.new, new)
     different = wheels.mismatches(new, installed, listed.hashes()) if new else []
-    unknown = [each for each in different if not _marker(files, each).exists()]
-    return Intake(added + found.folder_size, listed, installed, unknown)
+    unknown = [
+        each for each in different if not ((parent and _is_inherited(each, parent)) or _marker(files, each).exists())
+    ]
+    return Intake(added + found.folder_size, listed, hashes.keys(), installed, unknown)
 
 
 def accept(files: FileStore, mismatches: Sequence[Mismatch]) -> None:
@@ -73,6 +79,12 @@ def accept(files: FileStore, mismatches: Sequence[Mismatch]) -> None:
     for each in mismatches:
         (marker := _marker(files, each)).parent.mkdir(mode=0o700, exist_ok=True)
         marker.touch()
+
+
+def _is_inherited(mismatch: Mismatch, parent: Parent) -> bool:
+    """Without hard links, the parent's files are new too, and its commands may have edited or removed some."""
+    before = parent.manifest.files.get(os.fsencode(mismatch.place))
+    return parent.manifest.has(f"{mismatch.wheel.folder}RECORD") and (before.hash if before else "") == mismatch.found
 
 
 def _marker(files: FileStore, mismatch: Mismatch) -> Path:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
+import os
 import time
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
@@ -62,11 +63,21 @@ def inspect(store: EnvironmentStore, environment: Environment, *, bytecode: bool
 def _adopt(directory: Path, environment: Environment) -> tuple[Manifest, str]:
     """The manifest of an environment of an earlier release, and its damage as far as its wheels can tell. A difference
     that is older than the environment may be the image's own doing, and so may a missing file if it has commands."""
-    listed, installed = manifest.create(directory, {}), wheels.installed(directory)
+    installed, built_at = wheels.installed(directory), environment.created_at.timestamp()
     has_commands = any(title.startswith("commands ") for title in environment.layers)
+
+    def is_newer(place: str) -> bool:
+        try:
+            return os.lstat(f"{directory}/{place}").st_mtime > built_at
+        except (OSError, ValueError):
+            return False
+
+    # Reading all files would delay the first run after an upgrade.
+    known = {place: digest for each in installed for place, digest in each.files.items() if not is_newer(place)}
+    listed = manifest.create(directory, {} if has_commands else known)
     for each in wheels.mismatches(installed, installed, listed.hashes()):
         if each.found:
-            damaged = (directory / each.place).lstat().st_mtime > environment.created_at.timestamp()
+            damaged = is_newer(each.place)
         else:
             damaged = not has_commands and not listed.has(each.place) and not each.place.startswith("../")
         if damaged:
@@ -113,8 +124,12 @@ class Checks:
             last.for_run_until[run] = asked + RECHECK_SECONDS
             return not last.damaged
 
+    def _inspect(self, environment: Environment) -> Inspection:
+        self._store.save_lockfile(environment.digest)
+        return inspect(self._store, environment, bytecode=True)
+
     async def _check(self, environment: Environment, last: _Checked) -> None:
-        inspection = await asyncio.to_thread(inspect, self._store, environment, bytecode=True)
+        inspection = await asyncio.to_thread(self._inspect, environment)
         found, seconds, now = inspection.comparison, inspection.seconds, time.monotonic()
         if found.damage:
             log.warning("an environment is damaged; it will be rebuilt", digest=environment.digest, damage=found.damage)

@@ -12,11 +12,14 @@ from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+import msgspec
+
 from wingbeat.images import conda
 from wingbeat.images.commands import CommandRunner
 from wingbeat.images.context import Context
 from wingbeat.images.failures import BadSpec, BuildFailed
 from wingbeat.images.options import check_arguments
+from wingbeat.images.packages import Difference
 from wingbeat.images.recipe import (
     AnyLayer,
     AptPackages,
@@ -106,6 +109,23 @@ class Steps:
             case Commands():
                 self._commands.run(site, layer)
         site.titles = (*site.titles, layer.title())
+
+    def restore(self, site: Site, layer: AnyLayer, context: Context | None, differences: Sequence[Difference]) -> None:
+        """Put back the recorded packages after a layer that chose others, as `uv sync` does, which takes no
+        constraints. Raises BuildFailed."""
+        options: list[str] = []
+        folder = Path("/")
+        if isinstance(layer, UvProject):
+            options = msgspec.structs.replace(layer.options, extra_args=()).arguments()
+            folder = _needed(context, layer).path(layer.folder)  # It may name indexes.
+        elif isinstance(layer, PipPackages | Requirements | PythonWheels):
+            options = layer.options.arguments()
+        python, what = ["--python", str(site.python)], "the recorded packages"
+        if new := [each.found.name for each in differences if each.found and not each.recorded]:
+            self._tools.uv(what, ["pip", "uninstall", *python, "--", *new], layer, site)
+        if wanted := [each.recorded.requirement for each in differences if each.recorded and each.recorded.requirement]:
+            options += [] if "--no-deps" in options else ["--no-deps"]
+            self._tools.uv(what, ["pip", "install", *python, *options, "--", *wanted], layer, site, cwd=folder)
 
     def _pip(self, site: Site, layer: Layer, packages: list[str], options: list[str]) -> None:
         if packages:

@@ -2,7 +2,7 @@
 
     envs/<digest>/        an environment; ready.json is written last, so a folder without it is half built
     envs/.new-<digest>/, envs/.old-<digest>-*/  the successor and predecessor of one that was damaged while in use
-    recipes/<digest>/     what it was made of, kept when it is removed
+    recipes/<digest>/     what it was made of and its lock file, kept when it is removed
     names/<hash of name>  digest and name
     leases/<digest>/<token>  one file a launch that uses it; the folder's time is that of the last use
     locks/<digest>        held by the one that builds it
@@ -33,8 +33,9 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.images import protection
+from wingbeat.images import lockfile, protection
 from wingbeat.images.file_store import FileStore
+from wingbeat.images.lockfile import Lockfile
 from wingbeat.images.locks import locked, write_durably
 from wingbeat.images.sizes import DiskUsage, inventory
 from wingbeat.machine.system.processes import boot_id
@@ -45,7 +46,9 @@ SETTLED = "settled"
 """A file beside it: all that it vouches for is on the disk, not only on its way there."""
 MANIFEST = "wingbeat-manifest"
 """See manifest.py."""
-OWN_FILES = (READY, SETTLED, MANIFEST)
+LOCKFILE = "wingbeat-lock.json"
+"""See lockfile.py. An image has a second copy with its recipe."""
+OWN_FILES = (READY, SETTLED, MANIFEST, LOCKFILE)
 """The store's files in an environment's folder."""
 APPTAINER, SIF = "apptainer", "image.sif"
 """The engine of a pulled image, and its file beside ready.json."""
@@ -215,6 +218,37 @@ class EnvironmentStore:
         project = (folder / "project").read_text() if (folder / "project").exists() else ""
         return Recipe(folder / "spec.pb", context if context.exists() else None, project)
 
+    def installed(self, environment: Environment) -> Lockfile | None:
+        """The packages that a ready environment has."""
+        folder = self.directory(environment.digest)
+        own = lockfile.read(folder / LOCKFILE) if environment.has_manifest or environment.engine else None
+        return own or lockfile.of_installed(folder, environment.sdk_version, len(environment.layers))
+
+    def lockfile_path(self, digest: str) -> Path:
+        return self.root / "recipes" / _checked(digest) / "lock.json"
+
+    def lockfile(self, digest: str) -> Lockfile | None:
+        """The packages that an image had at its first build, even if it was removed."""
+        if saved := lockfile.read(self.lockfile_path(digest)):
+            return saved
+        if environment := self.get(digest):
+            return self.installed(environment)
+        unfinished = (self.root / "locks" / f"{digest}.open").exists()
+        return None if unfinished else lockfile.read(self.directory(digest) / LOCKFILE)
+
+    def save_lockfile(self, digest: str, new: Lockfile | None = None) -> None:
+        """Without `new`, it restores one that is missing or damaged from the environment, if the disk has room."""
+        path = self.lockfile_path(digest)
+        with contextlib.nullcontext() if new else contextlib.suppress(OSError):
+            if found := new or (None if lockfile.read(path) else self.lockfile(digest)):
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                lockfile.write(path, found)
+
+    def _save_lockfile_of_image(self, digest: str) -> None:
+        """Before an environment stops being ready. An intermediate one has no recipe, and needs none."""
+        if self.recipe(digest):
+            self.save_lockfile(digest)
+
     def list(self, *, measure: bool = True) -> list[EnvironmentInfo]:
         """Without `measure` it is quick, and has the sizes that were recorded."""
         if measure:
@@ -302,6 +336,7 @@ class EnvironmentStore:
         """It is no longer ready, unless it was built again meanwhile. Launches that hold it keep its files."""
         with locked(self.root / "locks" / "leases"):
             if (found := self.get(environment.digest)) and found.created_at == environment.created_at:
+                self._save_lockfile_of_image(found.digest)
                 (self.root / "locks" / f"{found.digest}.damage").write_text(damage, errors="replace")
                 (self.root / "locks" / f"{found.digest}.open").touch()
 
@@ -327,6 +362,7 @@ class EnvironmentStore:
         return self.get(digest) is None or self._remove(digest, None)
 
     def _clear(self, digest: str) -> None:
+        self._save_lockfile_of_image(digest)
         self._remove_companions(digest)
         folder = self.directory(digest)
         if not folder.exists():
@@ -397,9 +433,10 @@ class EnvironmentStore:
         keep_bytes: int | None = None,
         dry_run: bool = False,
         live_tokens: Iterable[str] | None = None,
+        needed: Callable[[EnvironmentInfo], bool] = lambda info: False,
     ) -> Sequence[Environment]:
         """Remove what nothing has used for `older_than`, and the least recently used beyond `keep_bytes`; never what
-        a live launch holds (all leases are live unless told otherwise) or a build under way stands on."""
+        is `needed`, a live launch holds (all leases are live unless told otherwise) or a build under way stands on."""
         live = None if live_tokens is None else set(live_tokens)
         now = dt.datetime.now(dt.UTC)
         infos, usage = self.measure()
@@ -407,7 +444,7 @@ class EnvironmentStore:
         for info in sorted(infos, key=lambda info: info.last_used):
             environment = info.environment
             too_many = keep_bytes is not None and usage.total > keep_bytes
-            if now - info.last_used < older_than and not too_many:
+            if (now - info.last_used < older_than and not too_many) or needed(info):
                 continue
             if dry_run and self._held(environment.digest, live):
                 continue
@@ -435,6 +472,7 @@ class EnvironmentStore:
 
     def _remove(self, digest: str, live: set[str] | None) -> bool:
         trash = self.directory(digest).with_name(f"{_TRASH}{uuid.uuid4().hex}")
+        self._save_lockfile_of_image(digest)
         try:
             with (
                 locked(self.root / "locks" / _checked(digest), block=False),

@@ -11,7 +11,7 @@ from typing import Any
 
 from uv import find_uv_bin
 
-from wingbeat.images import running
+from wingbeat.images import pinning, running
 from wingbeat.images.failures import BuildFailed, DiskFull
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.limits import Limits
@@ -57,6 +57,10 @@ class Tools:
         self.isolation = isolation
         self.uncached: Sequence[str] = ()
         """Packages that are damaged in uv's cache. Each installation is repeated for them without it."""
+        self.pins: Path | None = None
+        """The folder with the versions that installations must choose; see pinning.py."""
+        self.refresh = False
+        """Whether installations ask the indexes again instead of using their cached responses."""
         self._secrets = secrets
 
     def value(self, name: str, key: str) -> str:
@@ -80,6 +84,8 @@ class Tools:
         cwd: Path | str = "/",
         more: Mapping[str, str] | None = None,
     ) -> None:
+        if self.pins and arguments[0] == "pip":
+            more = {**(more or {}), **pinning.variables(self.pins, self.environ)}
         self._uv(what, arguments, layer, site, cwd, more)
         if self.uncached and _installs(arguments):
             options = [f"--reinstall-package={name}" for name in self.uncached]
@@ -95,7 +101,11 @@ class Tools:
         cwd: Path | str,
         more: Mapping[str, str] | None,
     ) -> None:
-        ended = self.run(arguments, layer=layer, site=site, cwd=cwd, more=more)
+        offline = "--offline" in arguments or "UV_OFFLINE" in self.environ
+        first = (
+            _with_options(arguments, ["--refresh"]) if self.refresh and _installs(arguments) and not offline else None
+        )
+        ended = self.run(first or arguments, layer=layer, site=site, cwd=cwd, more=more)
         if ended.code and _NO_CACHE in ended.said:
             more = {**(more or {}), "UV_LINK_MODE": "copy"}
             ended = self.run(arguments, layer=layer, site=site, cwd=cwd, more=more)
@@ -128,12 +138,13 @@ class Tools:
         if self.isolation is not None:
             assert site is not None
             cache, uv = self.isolation.cache(base=layer is None), Path(find_uv_bin())
+            files = [uv, *self.isolation.configuration, *filter(None, [self.pins])]
             return self._isolated(
                 [str(uv), *arguments],
                 site,
                 env={**environ, "UV_CACHE_DIR": str(cache)},
                 folder=str(cwd),
-                visible=[uv, *self.isolation.configuration, *map(Path, named_paths(self.environ))],
+                visible=[*files, *map(Path, named_paths(self.environ))],
                 writable=[cache, *(self.isolation.sources if layer is not None else ())],
             )
         try:

@@ -22,6 +22,8 @@ from wingbeat.sdk.walker import open_file, raise_errors, walk
 
 _NAME = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*)-(?P<version>\d[\w.+!]*)\.dist-info", re.ASCII)
 _PATH = (re.compile("lib"), re.compile(r"python3.*"), re.compile("site-packages"), _NAME)
+FILES = ("RECORD", "INSTALLER", "WHEEL", "direct_url.json")
+"""Those of a `.dist-info` that are read."""
 _LONGEST_FILE = 64 << 20
 _CHUNK = 1 << 20
 
@@ -71,21 +73,25 @@ def installed(directory: Path) -> list[Wheel]:
             entries[:] = [entry for entry in entries if _PATH[depth].fullmatch(entry.name)]
             continue
         entries.clear()
-        packages, _, name = folder.rstrip("/").rpartition("/")
-        named = _NAME.fullmatch(name)
-        assert named is not None
-        wheels.append(
-            Wheel(
-                name=canonicalize_name(named["name"]),
-                version=named["version"],
-                folder=folder,
-                files=dict(_record(packages, read_text(descriptor, "RECORD"))),
-                installer=read_text(descriptor, "INSTALLER").strip(),
-                description=read_text(descriptor, "WHEEL"),
-                direct_url=read_text(descriptor, "direct_url.json"),
-            )
-        )
-    return sorted(wheels, key=lambda wheel: wheel.folder)
+        wheels.append(parse(folder, {name: read_text(descriptor, name) for name in FILES}))
+    return sorted(filter(None, wheels), key=lambda wheel: wheel.folder)
+
+
+def parse(folder: str, texts: Mapping[str, str]) -> Wheel | None:
+    """`texts` are those of `FILES`. None if `folder` is not named like a `.dist-info`."""
+    packages, _, name = folder.rstrip("/").rpartition("/")
+    if (named := _NAME.fullmatch(name)) is None:
+        return None
+    record, installer, description, direct_url = (texts.get(name, "") for name in FILES)
+    return Wheel(
+        name=canonicalize_name(named["name"]),
+        version=named["version"],
+        folder=folder,
+        files=dict(_record(packages, record)),
+        installer=installer.strip(),
+        description=description,
+        direct_url=direct_url,
+    )
 
 
 def read_text(folder: int, name: str) -> str:

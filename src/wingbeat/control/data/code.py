@@ -61,12 +61,18 @@ def code_of(spec: bytes) -> Code:
     )
 
 
-def _images_of_children(image_cache: str) -> dict[str, object]:
-    """The SDK's image cache also names the runs that built the images, which differ between submissions."""
+def read_image_cache(image_cache: str) -> dict[str, object] | None:
+    """The images in the SDK's argument `--image-cache`, by environment. None if it cannot be read."""
     try:
         text = zlib.decompressobj(wbits=31).decompress(base64.b64decode(image_cache), _MAX_IMAGE_CACHE_BYTES)
-        images = dict(json.loads(text)["image_lookup"])
+        return dict(json.loads(text)["image_lookup"])
     except (ValueError, KeyError, TypeError, zlib.error):
+        return None
+
+
+def _images_of_children(image_cache: str) -> dict[str, object]:
+    """The SDK's image cache also names the runs that built the images, which differ between submissions."""
+    if (images := read_image_cache(image_cache)) is None:
         return {"the list of images": image_cache}
     return {"the list of images": None} | {f"the image of environment {name!r}": images[name] for name in images}
 

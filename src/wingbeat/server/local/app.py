@@ -334,6 +334,7 @@ class Server(Assembly):
             memory_limit=str(memory),
         )
         collect = partial(care_for, images, ttl=settings.image_ttl, most=settings.image_disk, live=self._launch_tokens)
+        collect = partial(collect, database=self.database)
         self.background("environment collector", partial(collect, warn=log.warning, allowed=self._owns_images))
         here = Here(
             interpreter=str(settings.python),

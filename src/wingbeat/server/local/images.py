@@ -9,8 +9,11 @@ from typing import Any
 
 import structlog
 
+from wingbeat.control.data.needed_images import needed_images
+from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.images import EnvironmentStore
 from wingbeat.images.inherited import build_variables as build_variables
+from wingbeat.images.references import named_by
 
 log = structlog.get_logger("wingbeat.images")
 
@@ -26,9 +29,11 @@ async def care_for(
     live: Callable[[], Awaitable[Sequence[str]]],
     warn: Callable[..., Any],
     allowed: Callable[[], Awaitable[bool]] | None = None,
+    database: Database | None = None,
 ) -> None:
     """Clear what an earlier server left half built, then remove now and then what nothing has used for `ttl` seconds,
-    and the least recently used beyond `most` bytes. Each pass waits until it is `allowed`. Never ends."""
+    and the least recently used beyond `most` bytes, but no image of an unfinished run in `database`. Each pass
+    waits until it is `allowed`. Never ends."""
 
     async def permission() -> None:
         while allowed and not await allowed():  # noqa: ASYNC110
@@ -43,10 +48,16 @@ async def care_for(
     while True:
         try:
             await asyncio.to_thread(store.settle)
+            has_images = bool(await asyncio.to_thread(store.list, measure=False))
+            needed = named_by(await database.read(needed_images) if database and has_images else ())
             removed = await asyncio.to_thread(
-                store.prune, older_than=dt.timedelta(seconds=ttl), keep_bytes=most, live_tokens=await live()
+                store.prune,
+                older_than=dt.timedelta(seconds=ttl),
+                keep_bytes=most,
+                live_tokens=await live(),
+                needed=needed,
             )
-        except OSError as error:
+        except (OSError, DatabaseUnavailable) as error:
             warn("could not garbage-collect environments", error=str(error))
         else:
             for environment in removed:
