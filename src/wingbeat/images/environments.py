@@ -307,6 +307,10 @@ class Environments:
             found = self._store.acquire(found.digest, token) if found else None
         except EnvironmentMissing:
             return None  # removed since
+        if found is not None and not found.engine and not os.access(found.interpreter, os.X_OK):
+            self._store.invalidate(found, f"Python {os.path.realpath(found.interpreter)} is missing")
+            self._store.release(token, found.digest)
+            return None
         if found is not None and not found.engine and self._isolation is None:
             self._store.protect(found.digest)  # If an earlier release built it.
         return found
