@@ -12,7 +12,10 @@ from wingbeat.backup import BackupError
 from wingbeat.backup.archive import members
 from wingbeat.backup.create import create_backup
 from wingbeat.backup.restore import restore_backup, restore_to
+from wingbeat.images import EnvironmentStore
 from wingbeat.server.config.settings import load_settings
+from wingbeat.server.local.folder import RESTORED_RECIPES
+from wingbeat.server.local.images import return_recipes
 
 
 def files(folder):
@@ -65,6 +68,24 @@ def test_so_does_that_in_a_backup_of_an_earlier_release(slurm, tmp_path, known_f
     (tmp_path / "backup").write_bytes(old)
     restored = restore_to(tmp_path / "backup", tmp_path / "new", slurm=known_from == "the new settings")
     assert (restored.manifest.slurm, restored.storage) == (None, slurm.storage_uri)
+
+
+def test_the_recipes_of_images_return_to_a_purged_folder(slurm, tmp_path):
+    store, kept, lost = EnvironmentStore(slurm.images_folder), "a" * 24, "b" * 24
+    for digest in (kept, lost):
+        store.save_recipe(digest, b"spec", None)
+        store.lockfile_path(digest).write_text("first build")
+        store.set_name(f"flyte:{digest}", digest)
+    create_backup(slurm, tmp_path / "backup", with_storage=False)
+    store.lockfile_path(kept).write_text("forced build")
+    before = files(store.root)
+    for path in ("names", f"recipes/{lost}"):
+        shutil.rmtree(store.root / path)
+    restore_backup(tmp_path / "backup", tmp_path / "new")
+    create_backup(settings_of(tmp_path / "new"), tmp_path / "before-its-start", with_storage=False)
+    restore_backup(tmp_path / "before-its-start", tmp_path / "newer")
+    return_recipes(tmp_path / "newer" / RESTORED_RECIPES, EnvironmentStore(store.root))
+    assert files(store.root) == before and not (tmp_path / "newer" / RESTORED_RECIPES).exists()
 
 
 def test_a_copy_gets_a_storage_of_its_own_only_in_an_empty_folder(slurm, tmp_path):

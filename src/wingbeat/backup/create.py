@@ -24,6 +24,7 @@ from wingbeat.backup.tables import columns_of, connect, migrations_of, sqlite_pa
 from wingbeat.sdk.trees import MOUNT_STAGING
 from wingbeat.sdk.walker import OnError, raise_errors, reporting, walk, with_status
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.local.folder import RESTORED_RECIPES
 from wingbeat.storage.folder import INCOMING
 from wingbeat.storage.layout import SHARD
 
@@ -59,7 +60,8 @@ def create_backup(
             with gzip.GzipFile("", "wb", compression, file) as stream:
                 writer = Writer(stream)
                 manifest = _add_database(writer, settings, storage, FORMAT_WITHOUT_STORAGE if left_out else FORMAT)
-                _add_files(writer, folders, database, on_unreadable, left_out)
+                shared = settings.images_folder if settings.slurm_folder else None
+                _add_files(writer, folders, database, on_unreadable, left_out, shared)
                 writer.finish()
             file.flush()
             os.fsync(handle)
@@ -99,7 +101,14 @@ def _add_files(
     database: Path | None,
     on_unreadable: OnError = raise_errors,
     left_out: Path | None = None,
+    shared_images: Path | None = None,
 ) -> None:
+    if shared_images and not (folders["data"] / RESTORED_RECIPES).exists():
+        # Environments can be rebuilt, but only from these.
+        for name in ("recipes", "names"):
+            if (source := shared_images / name).is_dir():
+                section = _Section(writer, "data", source, lambda _: False, on_unreadable)
+                section.add(source.resolve(), f"{RESTORED_RECIPES}/{name}/")
     separate = {*folders.values(), *(Path(f"{database}{suffix}") for suffix in ("", "-wal", "-shm") if database)}
     separate_names = set(map(str, separate))
     skips = {

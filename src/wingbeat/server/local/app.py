@@ -51,10 +51,10 @@ from wingbeat.server.engine import build_engine, collect_garbage, connector_plug
 from wingbeat.server.local.apps import app_serving, ingress, resolves
 from wingbeat.server.local.caches import Caches
 from wingbeat.server.local.confinement import confine
-from wingbeat.server.local.folder import DataFolder, FolderError
+from wingbeat.server.local.folder import RESTORED_RECIPES, DataFolder, FolderError
 from wingbeat.server.local.home import folder_home, slurm_place
 from wingbeat.server.local.image_access import build_access, confined_containers
-from wingbeat.server.local.images import care_for
+from wingbeat.server.local.images import care_for, return_recipes
 from wingbeat.server.local.log_rotation import keep_rotating
 from wingbeat.server.local.process_metrics import ProcessMetrics
 from wingbeat.server.local.sandbox_credentials import task_storage_variables
@@ -296,6 +296,7 @@ class Server(Assembly):
         """Where apps and warm processes run, by their image, and where tasks do; and how images are built."""
         settings, data = self.settings, self.settings.data_dir
         images = EnvironmentStore(settings.images_folder)
+        return_recipes(data / RESTORED_RECIPES, images)
         # Code of strangers runs in a build: it shall not take the whole computer with it.
         memory = (settings.memory or BudgetSettings.of_this_computer().memory) * 3 // 4
         private, isolation = build_access(settings)

@@ -37,6 +37,8 @@ import yaml  # type: ignore[import-untyped]
 from wingbeat.server.local.example import HELLO
 from wingbeat.server.local.programs import program
 
+RESTORED_RECIPES = "restored-recipes"
+"""Where a restore leaves the image recipes of a Slurm server, until that starts."""
 LAYOUT = 1
 """Raised when an older version could not use the folder any more."""
 

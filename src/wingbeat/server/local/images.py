@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
+import shutil
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 from typing import Any
 
 import structlog
@@ -14,11 +16,24 @@ from wingbeat.database import Database, DatabaseUnavailable
 from wingbeat.images import EnvironmentStore
 from wingbeat.images.inherited import build_variables as build_variables
 from wingbeat.images.references import named_by
+from wingbeat.sdk.removal import remove_tree
 
 log = structlog.get_logger("wingbeat.images")
 
 COLLECT_SECONDS = 300.0
 """Between two checks for environments that nothing has used for long."""
+
+
+def return_recipes(restored: Path, store: EnvironmentStore) -> None:
+    """Move the recipes and names of a backup to the store, except those that it still has. Raises OSError."""
+    if not restored.is_dir():
+        return
+    for file in restored.rglob("*"):
+        if file.is_file() and not (target := store.root / file.relative_to(restored)).exists():
+            target.parent.mkdir(mode=0o700, exist_ok=True)
+            shutil.copyfile(file, part := store.root / "restoring")
+            part.replace(target)
+    remove_tree(restored)
 
 
 async def care_for(
