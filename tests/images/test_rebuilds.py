@@ -102,6 +102,17 @@ def test_a_release_that_is_gone_is_not_substituted(own_builds, index, tmp_path, 
     assert run(own_builds.build(image), VERSION) == "2.0"
 
 
+def test_a_purged_record_is_no_consent_to_other_versions(own_builds, index):
+    made = own_builds.build(image := spec(pip(index, "wren")))
+    own_builds.store.save_recipe(made.digest, image, None)
+    prune(own_builds)
+    wheel(index, "wren", "2.0")
+    (record := own_builds.store.lockfile_path(made.digest)).unlink()
+    with pytest.raises(BuildFailed, match=f"is missing: {record}; accept other versions: call flyte.build"):
+        own_builds.build(image)
+    assert run(own_builds.build(image, force=True), VERSION) == "2.0"
+
+
 def test_images_with_a_common_layer_keep_each_their_own_versions(own_builds, index):
     shared = pip(index, "wren")
     itself, old, new = spec(shared), spec(shared, pip(index, "finch")), spec(shared, OAK)

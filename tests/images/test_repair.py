@@ -149,7 +149,7 @@ def test_the_next_run_after_an_edit_or_a_purge_has_the_released_files(server):
     until(lambda: compiled.exists() and compiled.stat().st_size > 20, 200)
 
     edit(installed(first, "wren.py"), "")
-    edit(server.data / "images/recipes" / first.digest / "spec.pb", None)
+    edit(server.data / "images/recipes" / first.digest / "locked-spec.pb", None)
     assert str(installed(first, "wren.py")) in both(server)
 
 

@@ -15,6 +15,7 @@ from wingbeat.images.lockfile import Lockfile
 from wingbeat.images.nodes import Node, Pin
 from wingbeat.images.packages import INDEX, Difference
 from wingbeat.images.recipe import digest_of
+from wingbeat.images.recipe_store import LOCKED_SPEC
 from wingbeat.images.site import inside_tree
 from wingbeat.images.store import EnvironmentStore
 from wingbeat.sdk.walker import open_file
@@ -28,7 +29,7 @@ _SHOWN = 10
 
 def find(store: EnvironmentStore, digest: str, earlier: Sequence[str], layers: int) -> tuple[Lockfile, Path] | None:
     """The lock file of an image with so many layers: its own, or else that of an `earlier` digest of it. Raises
-    BuildFailed if it is damaged."""
+    BuildFailed if it is damaged or lost."""
     for each in [digest] if store.lockfile_path(digest).exists() else filter(None, [*earlier, digest]):
         path = store.lockfile_path(each)
         if found := store.lockfile(each):
@@ -36,7 +37,9 @@ def find(store: EnvironmentStore, digest: str, earlier: Sequence[str], layers: i
                 continue  # Another image had its name.
             return found, path
         if path.exists():
-            raise BuildFailed(f"the record of its packages is damaged; {_advice(path)}", "ImageNotReproducible")
+            raise BuildFailed(f"the record of its packages is damaged: {path}; {_advice(path)}", "ImageNotReproducible")
+        if path.with_name(LOCKED_SPEC).exists():
+            raise BuildFailed(f"the record of its packages is missing: {path}; {_advice(path)}", "ImageNotReproducible")
     return None
 
 
@@ -115,4 +118,5 @@ def not_reproducible(record: Path, differences: Sequence[Difference], failure: s
 
 
 def _advice(record: Path) -> str:
-    return f"accept other versions: delete {record}, or call flyte.build(image, force=True)"
+    by_hand = "" if record.with_name(LOCKED_SPEC).exists() else f"delete {record}, or "
+    return f"accept other versions: {by_hand}call flyte.build(image, force=True)"

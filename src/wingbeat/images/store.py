@@ -21,10 +21,8 @@ from __future__ import annotations
 import builtins
 import contextlib
 import datetime as dt
-import hashlib
 import os
 import re
-import shutil
 import subprocess
 import time
 import uuid
@@ -37,6 +35,10 @@ from wingbeat.images import lockfile, protection
 from wingbeat.images.file_store import FileStore
 from wingbeat.images.lockfile import Lockfile
 from wingbeat.images.locks import locked, write_durably
+from wingbeat.images.ready import Environment as Environment
+from wingbeat.images.ready import EnvironmentInfo as EnvironmentInfo
+from wingbeat.images.recipe_store import DIGEST, RecipeStore, checked
+from wingbeat.images.recipe_store import Recipe as Recipe
 from wingbeat.images.sizes import DiskUsage, inventory
 from wingbeat.machine.system.processes import boot_id
 from wingbeat.sdk.removal import remove_tree
@@ -52,7 +54,6 @@ OWN_FILES = (READY, SETTLED, MANIFEST, LOCKFILE)
 """The store's files in an environment's folder."""
 APPTAINER, SIF = "apptainer", "image.sif"
 """The engine of a pulled image, and its file beside ready.json."""
-_DIGEST = re.compile(r"[0-9a-f]{24}")
 _TRASH = ".trash-"
 _BESIDE = re.compile(r"\.(?P<kind>new|old)-(?P<digest>[0-9a-f]{24}).*")
 _FRESH_SECONDS = 600.0
@@ -61,60 +62,6 @@ _FOLDERS = ("envs", "recipes", "names", "leases", "locks")
 
 class EnvironmentMissing(Exception):
     """There is no ready environment of that digest (any more)."""
-
-
-class Environment(msgspec.Struct, frozen=True, kw_only=True):
-    """A ready environment, as its ready.json says."""
-
-    digest: str
-    parent: str = ""
-    """The environment that it was cloned from; empty for a base."""
-    interpreter: str
-    """Absolute path of its Python."""
-    python_version: str
-    sdk_version: str
-    variables: dict[str, str] = {}
-    """Of `env` layers, in their order, not expanded."""
-    workdir: str = ""
-    """As the image says it; empty is none."""
-    conda_prefix: str = ""
-    """If it is a conda environment, the path in the image at which it was built."""
-    has_tree: bool = False
-    """`tree/` holds copied files, each below its absolute path in the image."""
-    layers: tuple[str, ...] = ()
-    """One line a layer, for people."""
-    size: int = 0
-    """Bytes that removing it frees: in ready.json when it was built, and from `list` and `prune` at that time."""
-    created_at: dt.datetime
-    boot: str = ""
-    """The computer's start during which it was made."""
-    build_run: str = ""
-    """`org/project/domain/run`"""
-    engine: str = ""
-    """`podman` or `docker` where it is an image of theirs and nothing of it is here; or `APPTAINER`."""
-    container: str = ""
-    """The name of that image."""
-    project: str = ""
-    """The only project that may use it on a server that separates them; empty if all may."""
-    sandboxed: bool = False
-    """Built under `--isolation sandbox`, so that none of its code has run on the host."""
-    has_manifest: bool = False
-    """False if an earlier release built it."""
-
-
-class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
-    environment: Environment
-    last_used: dt.datetime
-    leases: tuple[str, ...] = ()
-    names: tuple[str, ...] = ()
-    total_size: int = 0
-    """Bytes, with the files that it shares."""
-
-
-class Recipe(msgspec.Struct, frozen=True):
-    spec: Path
-    context: Path | None
-    project: str = ""
 
 
 class Stage:
@@ -146,7 +93,7 @@ class Stage:
         self.committed = True
 
 
-class EnvironmentStore:
+class EnvironmentStore(RecipeStore):
     def __init__(self, root: Path) -> None:
         self.root = root
         self._create_folders()
@@ -160,7 +107,7 @@ class EnvironmentStore:
     # -- reading -----------------------------------------------------------------------------------------------------
 
     def directory(self, digest: str) -> Path:
-        return self.root / "envs" / _checked(digest)
+        return self.root / "envs" / checked(digest)
 
     def files(self, project: str = "") -> FileStore:
         """Projects that do not share environments share no files either."""
@@ -168,7 +115,7 @@ class EnvironmentStore:
 
     def get(self, digest: str) -> Environment | None:
         """The environment, if it is ready."""
-        if (self.root / "locks" / f"{_checked(digest)}.open").exists():
+        if (self.root / "locks" / f"{checked(digest)}.open").exists():
             return None
         try:
             return msgspec.json.decode((self.directory(digest) / READY).read_bytes(), type=Environment)
@@ -178,54 +125,20 @@ class EnvironmentStore:
     def damage(self, digest: str) -> str:
         """Why an environment that was built is not ready, such as `file /path is missing`; empty if that is unknown."""
         with contextlib.suppress(FileNotFoundError):
-            if damage := (self.root / "locks" / f"{_checked(digest)}.damage").read_text(errors="replace"):
+            if damage := (self.root / "locks" / f"{checked(digest)}.damage").read_text(errors="replace"):
                 return damage
         folder, building = self.directory(digest), (self.root / "locks" / f"{digest}.open").exists()
         lost = folder.exists() and not building and self.get(digest) is None
         return f"file {folder / READY} is missing or has changed" if lost else ""
 
-    def digest_of(self, name: str) -> str:
-        """Of the last environment of that name, even if it was removed; empty if there was none."""
-        try:
-            digest, _, written = (self.root / "names" / _file_name(name)).read_text(errors="replace").partition(" ")
-        except FileNotFoundError:
-            return ""
-        return digest if _DIGEST.fullmatch(digest) and written == name else ""
-
     def by_name(self, name: str) -> Environment | None:
         return self.get(digest) if (digest := self.digest_of(name)) else None
-
-    def set_name(self, name: str, digest: str) -> None:
-        write_durably(self.root / "names" / _file_name(name), f"{_checked(digest)} {name}".encode())
-
-    def save_recipe(self, digest: str, spec: bytes, context: Path | None, project: str = "") -> None:
-        folder = self.root / "recipes" / _checked(digest)
-        folder.mkdir(mode=0o700, exist_ok=True)
-        if project:
-            write_durably(folder / "project", project.encode())
-        saved = folder / "context.tar.gz"
-        if context is not None and not (saved.exists() and saved.stat().st_size == context.stat().st_size):
-            part = folder / f"context.{uuid.uuid4().hex}"
-            shutil.copyfile(context, part)
-            part.replace(saved)
-        write_durably(folder / "spec.pb", spec)
-
-    def recipe(self, digest: str) -> Recipe | None:
-        folder = self.root / "recipes" / _checked(digest)
-        if not (folder / "spec.pb").exists():
-            return None
-        context = folder / "context.tar.gz"
-        project = (folder / "project").read_text() if (folder / "project").exists() else ""
-        return Recipe(folder / "spec.pb", context if context.exists() else None, project)
 
     def installed(self, environment: Environment) -> Lockfile | None:
         """The packages that a ready environment has."""
         folder = self.directory(environment.digest)
         own = lockfile.read(folder / LOCKFILE) if environment.has_manifest or environment.engine else None
         return own or lockfile.of_installed(folder, environment.sdk_version, len(environment.layers))
-
-    def lockfile_path(self, digest: str) -> Path:
-        return self.root / "recipes" / _checked(digest) / "lock.json"
 
     def lockfile(self, digest: str) -> Lockfile | None:
         """The packages that an image had at its first build, even if it was removed."""
@@ -262,7 +175,7 @@ class EnvironmentStore:
                 names.setdefault(digest, []).append(name)
         found = []
         for folder in sorted((self.root / "envs").iterdir()):
-            environment = self.get(folder.name) if _DIGEST.fullmatch(folder.name) else None
+            environment = self.get(folder.name) if DIGEST.fullmatch(folder.name) else None
             if environment is not None:
                 found.append(
                     EnvironmentInfo(
@@ -304,7 +217,7 @@ class EnvironmentStore:
     def build(self, digest: str, waiting: Callable[[], None]) -> Iterator[Stage | None]:
         """Be the one that builds it: an empty folder. None where somebody else has made it ready
         meanwhile; `waiting` is called before waiting for such a one. What is not committed is removed."""
-        with locked(self.root / "locks" / _checked(digest), waiting):
+        with locked(self.root / "locks" / checked(digest), waiting):
             if self.get(digest) is not None:
                 yield None
                 return
@@ -329,7 +242,7 @@ class EnvironmentStore:
     @contextlib.contextmanager
     def hold(self, digest: str) -> Iterator[Environment | None]:
         """Keep a ready environment from removal for a moment; None where there is none."""
-        with locked(self.root / "locks" / _checked(digest)):
+        with locked(self.root / "locks" / checked(digest)):
             yield self.get(digest)
 
     def invalidate(self, environment: Environment, damage: str) -> None:
@@ -353,7 +266,7 @@ class EnvironmentStore:
 
     def touch(self, digest: str) -> None:
         """It was used just now."""
-        folder = self.root / "leases" / _checked(digest)
+        folder = self.root / "leases" / checked(digest)
         folder.mkdir(mode=0o700, exist_ok=True)
         os.utime(folder)
 
@@ -416,12 +329,12 @@ class EnvironmentStore:
         return sorted({token for info in self.list(measure=False) for token in info.leases})
 
     def home(self, digest: str) -> Path:
-        return self.root / "homes" / _checked(digest)
+        return self.root / "homes" / checked(digest)
 
     @contextlib.contextmanager
     def lock_home(self, digest: str, token: str) -> Iterator[bool]:
         """Yields whether no launch but `token` holds the environment. One that starts to waits for this lock."""
-        with locked(self.root / "locks" / f"{_checked(digest)}.home"):
+        with locked(self.root / "locks" / f"{checked(digest)}.home"):
             yield set(self._leases(digest)) <= {token}
 
     # -- care --------------------------------------------------------------------------------------------------------
@@ -463,7 +376,7 @@ class EnvironmentStore:
                 with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / beside["digest"], block=False):
                     if beside["kind"] == "new" or not self._held(beside["digest"], live):
                         remove_tree(folder)
-            elif _DIGEST.fullmatch(folder.name) and self.get(folder.name) is None:
+            elif DIGEST.fullmatch(folder.name) and self.get(folder.name) is None:
                 with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / folder.name, block=False):
                     if self.get(folder.name) is None and not self._held(folder.name, live):
                         self._clear(folder.name)
@@ -475,7 +388,7 @@ class EnvironmentStore:
         self._save_lockfile_of_image(digest)
         try:
             with (
-                locked(self.root / "locks" / _checked(digest), block=False),
+                locked(self.root / "locks" / checked(digest), block=False),
                 locked(self.root / "locks" / "leases"),
             ):
                 if self._held(digest, live):
@@ -508,7 +421,7 @@ class EnvironmentStore:
         new = [
             folder
             for folder in (self.root / "envs").iterdir()
-            if _DIGEST.fullmatch(folder.name) and self.get(folder.name) and not (folder / SETTLED).exists()
+            if DIGEST.fullmatch(folder.name) and self.get(folder.name) and not (folder / SETTLED).exists()
         ]
         if new:
             os.sync()
@@ -524,7 +437,7 @@ class EnvironmentStore:
         """Clear what is half built, and name (and clear) what cannot run any more."""
         problems = []
         for folder in sorted((self.root / "envs").iterdir()):
-            if not _DIGEST.fullmatch(folder.name):
+            if not DIGEST.fullmatch(folder.name):
                 continue
             with contextlib.suppress(BlockingIOError), locked(self.root / "locks" / folder.name, block=False):
                 if (environment := self.get(folder.name)) is None:
@@ -565,13 +478,3 @@ def _done(command: Sequence[str]) -> bool:
         return subprocess.run(command, capture_output=True, timeout=60).returncode == 0
     except (OSError, subprocess.TimeoutExpired):
         return False
-
-
-def _checked(digest: str) -> str:
-    if not _DIGEST.fullmatch(digest):
-        raise ValueError(f"{digest!r} is not a valid environment digest")
-    return digest
-
-
-def _file_name(name: str) -> str:
-    return hashlib.sha256(name.encode()).hexdigest()[:32]
