@@ -13,6 +13,7 @@ import datetime as dt
 import json
 import os
 import pickle
+import re
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cached_property, partial
 from typing import Any, NamedTuple
@@ -47,6 +48,10 @@ Inventory = dict[str, dict[str, int]]
 """For each location, relative to the storage, the result of `Storage.sizes`."""
 Expected = Callable[[], Awaitable[bool]]
 """Whether outputs were given an inventory, so that a lost one is not mistaken for an earlier release."""
+OutputsOf = Callable[[str, str, str, str], Awaitable[str]]
+"""The `outputs.pb` of a project's, domain's and run's action; empty if it has none."""
+_WRITER = re.compile(r"/([^/]+)/([^/]+)/([^/]+)/([^/]+)/\d+/")
+"""How the raw data of an attempt is named: see `attempt_paths`."""
 
 
 class DataLost(Exception):
@@ -70,13 +75,21 @@ async def expects_inventory(database: Database, made_at: dt.datetime) -> bool:
     return bool(await database.read(lambda c: c.query(query, (FIRST_MIGRATION, to_micros(made_at)))))
 
 
+async def stored_outputs(database: Database, org: str, *action: str) -> str:
+    """With its first two arguments, an `OutputsOf`."""
+    query = "SELECT output_uri FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? AND name = ?"
+    rows = await database.read(lambda c: c.query(query, (org, *map(printable, action))))
+    return f"{rows[0][0].rstrip('/')}/outputs.pb" if rows and rows[0][0] else ""
+
+
 class Inventories:
     """Records and checks the inventories of one storage. A check waits for a pending record of the same outputs.
 
     Every `uri` is that of an `outputs.pb`, and every `interface` is the `TypedInterface` of its task or trace."""
 
-    def __init__(self, storage: Storage) -> None:
+    def __init__(self, storage: Storage, outputs_of: OutputsOf | None = None) -> None:
         self._storage = storage
+        self._outputs_of = outputs_of
         self._recording: dict[str, asyncio.Task[None]] = {}
         self._slots = asyncio.Semaphore(PARALLEL_RECORDS)
 
@@ -114,11 +127,25 @@ class Inventories:
                 if self._mentions_storage(data):
                     named = await asyncio.to_thread(self._named, uri, Outputs.FromString, data)
                     if inventory := await self._take(uri, named):
+                        await self._add_from_writers(uri, inventory)
                         await self._storage.put(inventory_uri(uri), await asyncio.to_thread(_encode, inventory))
         except (ObjectMissing, OutsideStorage, DecodeError):
             pass  # A task need not write outputs, nor to this storage.
         except Exception as error:
             log.warning("cannot record the files of outputs", outputs=uri, error=str(error))
+
+    async def _add_from_writers(self, uri: str, inventory: Inventory) -> None:
+        """Data that another task wrote may have lost files before this one passed it on."""
+        writers = {found.groups() for path in inventory if (found := _WRITER.search(path))}
+        for project, domain, run, action in writers if self._outputs_of else ():
+            assert self._outputs_of is not None
+            if f"/{run}/{action}/" in uri or not (theirs := await self._outputs_of(project, domain, run, action)):
+                continue
+            with contextlib.suppress(ObjectMissing, OutsideStorage, DataLost, ValueError):
+                stored = await self._storage.get(inventory_uri(theirs), limit=MAX_READ_BYTES)
+                for path, files in (await asyncio.to_thread(self._decode, uri, stored, {})).items():
+                    if path in inventory:
+                        inventory[path] |= files
 
     async def _check(self, uri: str, interface: Any, expected: Expected) -> Checked | None:
         try:

@@ -25,7 +25,7 @@ from flyteidl2.workflow.state_service_connect import StateServiceASGIApplication
 from flyteidl2.workflow.tracked_run_service_connect import TrackedRunServiceASGIApplication
 from flyteidl2.workflow.translator_service_connect import TranslatorServiceASGIApplication
 
-from wingbeat.catalog.inventory import Inventories
+from wingbeat.catalog.inventory import Inventories, stored_outputs
 from wingbeat.control.artifacts import ArtifactApi, Publisher
 from wingbeat.control.data.grants import Grants
 from wingbeat.control.data.images import Builder, ImageApi, Images, NoImages
@@ -115,7 +115,7 @@ class ControlPlane:
             self.signals, records, self.vault.derive("answers to conditions"), settings.public_url or settings.endpoint
         )
         self.webhooks = Webhooks(self.callbacks)
-        self.inventories = Inventories(storage)
+        self.inventories = Inventories(storage, partial(stored_outputs, db, settings.org))
         recovery = Recovery(records, storage, db, self.inventories)
         self.notifier = Notifier(
             db,
