@@ -26,6 +26,19 @@ def test_a_second_server_is_refused_until_it_takes_over_and_then_the_first_stops
     assert f"belongs to the data folder {tmp_path}/second/data" in cli.folder.log_file.read_text()
 
 
+def test_a_moved_storage_is_reported_and_one_that_was_taken_over_survives_a_reset(cli, tmp_path):
+    assert cli("up", "--detach").code == cli("stop").code == 0
+    moved = cli.data.rename(tmp_path / "moved")
+    here = {"WINGBEAT_DATA_DIR": str(moved)}
+    assert f"the storage {moved}/storage was at {cli.data}/storage" in cli("up", "--detach", **here).text
+    assert cli("stop", **here).code == 0
+    other = {"WINGBEAT_STORAGE": str(moved / "storage")}
+    assert cli("up", "--detach", "--take-over", token(cli("up", "--detach", **other).err), **other).code == 0
+    refused = cli("reset", "--yes", **here)
+    assert refused.code == 4 and f"belongs to the data folder {cli.data}" in refused.err
+    assert (moved / "wingbeat.db").exists() and (moved / "storage" / OWNER_RECORD).exists()
+
+
 def test_servers_that_shared_their_storage_before_the_upgrade_start_and_keep_its_uploads(cli, tmp_path):
     upload = tmp_path / "shared/uploads/local/default/development/abc/code.tar.gz"
     upload.parent.mkdir(parents=True)

@@ -66,6 +66,17 @@ def refuse_images_of_others(settings: Settings) -> None:
                 raise CliError(message, "" if owner == UNKNOWN else status_command(owner), EXIT_NOT_OWNER)
 
 
+def refuse_storage_of_others(folder: DataFolder) -> None:
+    """Before the storage inside a data folder is deleted. A copied record names another place, and does not count."""
+    record = _record_in(storage := folder.path / "storage")
+    if record and record.place == str(storage.resolve()) and not storage.is_symlink():
+        for owner in record.owners:
+            is_other = owner != UNKNOWN and owner.folder != str(folder.path) and owner.home != _identity(folder)
+            if is_other and not is_gone(owner):
+                message = f"the storage {storage} belongs to {owner}; nothing was removed"
+                raise CliError(message, status_command(owner), EXIT_NOT_OWNER)
+
+
 def _announced_elsewhere(folder: DataFolder) -> Elsewhere | None:
     """The server of a data folder that several hosts share."""
     try:

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from wingbeat.cli.elsewhere import refuse_storage_of_others
 from wingbeat.cli.errors import CliError, command, explained
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import setting_options, settings_of
@@ -37,6 +38,7 @@ def reset(yes: bool, **values: Any) -> None:
             command("wingbeat", "stop", "--data-dir", folder.path),
         )
     with held:
+        refuse_storage_of_others(folder)
         doomed = sorted(path for path in folder.path.iterdir() if path.name not in KEPT)
         if not doomed:
             click.echo(f"The data folder {folder.path} is already empty.")

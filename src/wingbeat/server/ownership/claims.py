@@ -161,6 +161,13 @@ class Ownership:
                     log.info("took over", place=place.description, previous=", ".join(map(str, found.owners)))
                 if warning := self.sharing(place, granted):
                     self._warn(state, warning)
+                elif found.place != granted.place and not state.claim.restored and (old := place.moved_from(found)):
+                    self._warn(
+                        state,
+                        f"{place.description} was at {old}. Runs, cached outputs and deployments from that time name "
+                        "the old path, and cannot be used here. Move it back, and use wingbeat backup and wingbeat "
+                        "restore to move a server",
+                    )
                 return granted
         raise StorageUnavailable(f"the owner record of {place.description} keeps changing; start only one server")
 

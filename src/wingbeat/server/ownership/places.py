@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from wingbeat.database import Connection, Database
+from wingbeat.server.ownership.record import Record
 from wingbeat.storage import FolderStorage, ObjectMissing, Storage, StorageUnavailable
 from wingbeat.storage.layout import OWNER_RECORD
 
@@ -40,6 +41,10 @@ class Place(ABC):
 
     @abstractmethod
     async def has_data(self) -> bool: ...
+
+    def moved_from(self, record: Record) -> str:
+        """The earlier path of a storage folder, which stored runs still name. Empty if it has not moved."""
+        return ""
 
 
 class DatabasePlace(Place):
@@ -86,6 +91,10 @@ class FolderPlace(_StoragePlace):
     def __init__(self, folder: FolderStorage, description: str, contents: tuple[str, ...] = _TASK_DATA) -> None:
         super().__init__(folder, description, Path(folder.base_uri))
         self._folder, self._contents = folder, contents
+
+    def moved_from(self, record: Record) -> str:
+        moved = self._contents == _TASK_DATA and Path(record.place).resolve() != self.path
+        return record.place if moved else ""
 
     async def write(self, data: bytes, previous: bytes | None) -> bool:
         def write() -> bool:
