@@ -107,8 +107,8 @@ def _add_files(
         # Environments can be rebuilt, but only from these.
         for name in ("recipes", "names"):
             if (source := shared_images / name).is_dir():
-                section = _Section(writer, "data", source, lambda _: False, on_unreadable)
-                section.add(source.resolve(), f"{RESTORED_RECIPES}/{name}/")
+                recipes = _Section(writer, "data", source, lambda _: False, on_unreadable)
+                recipes.add(source.resolve(), f"{RESTORED_RECIPES}/{name}/")
     separate = {*folders.values(), *(Path(f"{database}{suffix}") for suffix in ("", "-wal", "-shm") if database)}
     separate_names = set(map(str, separate))
     skips = {
