@@ -19,7 +19,7 @@ from wingbeat.control.data.loglinks import LogLinks
 from wingbeat.engine import Catalog, parse_template
 from wingbeat.engine.admission import Backend
 from wingbeat.engine.conditions import Announce
-from wingbeat.engine.controller import Trace
+from wingbeat.engine.controller import OnSuccess, Trace
 from wingbeat.execution import Contract
 from wingbeat.execution.fields import Mode
 from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Election, Unreachable
@@ -101,6 +101,7 @@ class ClusterEngine:
         builds: Callable[[Cluster], PodPlugin] | None = None,
         projects: ProjectNamespaces | None = None,
         own_control_plane: bool = False,
+        on_success: OnSuccess | None = None,
     ) -> None:
         """Without `secrets` a webhook puts them into pods. `review_fields` is for Flyte's control plane."""
         self._client = client
@@ -132,6 +133,7 @@ class ClusterEngine:
             coalesce=(0.0, 0.0) if settings.database_actions else (COALESCE_STARTS, COALESCE_RUNS),
             catalog=catalog,
             announce=announce,
+            on_success=on_success,
             trace=trace,
         )
         self._term: list[asyncio.Task[None]] = []
