@@ -13,12 +13,13 @@ SECTIONS = ("Create the namespace and its Secrets", "Install the chart", "Create
 
 def test_the_upgraded_release_owns_its_data(cluster, user, app_key):
     shell = cluster.shell
-    second = f"mkdir second && cd second && {blocks('install.md', '2. Install')[0].strip()} --namespace second"
+    install = blocks("install.md", "2. Install")[0].strip()
+    second = f"mkdir second && cp bucket.env second && cd second && {install} --namespace second"
     try:
         with pytest.raises(AssertionError, match=r"(?s)belong.*namespace\s+wingbeat.*--take-over"):
             shell(f'({second} --chart "$OLDPWD/deploy/helm/wingbeat")')
     finally:
-        shell("helm uninstall wingbeat -n second --ignore-not-found; kubectl delete namespace second --wait=false")
+        shell("helm uninstall wingbeat -n second --ignore-not-found; kubectl delete ns second --ignore-not-found")
     assert user.result("before") == [8]
     shell("flyte run --name after deployed-task deployed.token_length")
     assert user.result("after") == [5]
