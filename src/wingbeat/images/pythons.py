@@ -156,19 +156,16 @@ def managed_folder() -> Path:
     return Path(os.environ.get("UV_PYTHON_INSTALL_DIR") or Path.home() / ".local/share/uv/python")
 
 
-def _pyenv_root() -> Path:
-    return Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
-
-
 def search_variables() -> dict[str, str]:
-    """With these, a builder finds the interpreters that this process finds, although its PATH and HOME differ."""
-    return {_SERVER_PATH: os.environ.get("PATH", ""), "PYENV_ROOT": str(_pyenv_root())}
+    """With these, a builder finds the interpreters that this process finds, although its own variables differ."""
+    names = {_SERVER_PATH: "PATH", "PYENV_ROOT": "PYENV_ROOT"}
+    return {name: os.environ[source] for name, source in names.items() if source in os.environ}
 
 
 def candidates() -> Iterator[Path]:
     """Every interpreter that an environment may be built on."""
     yield Path(_own())
-    for root in (_pyenv_root() / "versions", managed_folder()):
+    for root in (Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv") / "versions", managed_folder()):
         yield from filter(_is_executable, (folder / "bin" / "python3" for folder in _entries(root)))
     path = (os.environ.get("PATH", ""), "/usr/local/bin", "/usr/bin", os.environ.get(_SERVER_PATH, ""))
     for entry in dict.fromkeys(os.pathsep.join(path).split(os.pathsep)):
