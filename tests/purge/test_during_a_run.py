@@ -14,6 +14,7 @@ def test_a_parent_that_passed_on_a_damaged_folder_is_not_reused(server, tmp_path
     server.up()
     run = server.start("relay", "main", "--signals", str(tmp_path))
     folder = until(lambda: (tmp_path / "folder").exists() and (tmp_path / "folder").read_text(), 120, server.log_tail)
+    Path(folder).chmod(0o700)
     Path(folder, "b").unlink()
     (tmp_path / "go").touch()
     assert server.finish(run)["outputs"] == [2]
