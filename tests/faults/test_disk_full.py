@@ -113,3 +113,16 @@ def test_a_server_that_is_killed_on_a_full_disk_starts_and_goes_on_when_there_is
     assert not [pair for each in stamps(folder).values() for pair in overlaps(each)]
     check_nothing_left(server)
     check_database(server)
+
+
+def test_a_task_that_fails_on_a_full_disk_and_exits_when_there_is_room_again_is_relaunched(crowded, disk, folder):
+    crowded.up()
+    run = crowded.start("flock", "crashes_late", "--folder", str(folder))
+    until((folder / "started").exists, 60, "it has started")
+    fill(disk)
+    (folder / "full").touch()
+    until((folder / "failed").exists, 60, "its write has failed")
+    pause(3)
+    make_room(disk)
+    (folder / "room").touch()
+    assert crowded.summary(run)["outputs"] == [1], crowded.ask("failure", run=run)

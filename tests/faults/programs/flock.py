@@ -40,6 +40,26 @@ def leaf(i: int, folder: str, seconds: float) -> int:
         return i
 
 
+@env.task
+def crashes_late(folder: str) -> int:
+    """Its first launch fails to write once `full` exists, and exits only when `room` does."""
+    gates = pathlib.Path(folder)
+    if (gates / "room").exists():
+        return 1
+    (gates / "started").touch()
+    while not (gates / "full").exists():
+        time.sleep(0.05)
+    try:
+        pathlib.Path("result").write_bytes(bytes(16 << 20))
+    except OSError as error:
+        while not (gates / "room").exists():
+            print(error, flush=True)
+            (gates / "failed").touch()
+            time.sleep(0.05)
+        os._exit(1)
+    return 0
+
+
 @env.task(retries=2)
 def flaky(i: int, folder: str, seconds: float) -> int:
     """Fails at its first attempt, by its own fault."""

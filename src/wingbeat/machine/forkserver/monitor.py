@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import json
 import os
@@ -19,6 +20,8 @@ from .output import Log
 MAX_REPORT = 2 * 1024 * 1024
 MAX_BIND_FAILURES = 10
 """Per launch. The server reads the process table for each."""
+DISK_HISTORY_SECONDS = 10
+"""A task that fails on a full disk needs time to exit, and there may be room again by then."""
 
 
 def write_json(path: str, value: Any) -> None:
@@ -54,6 +57,21 @@ class ChildMonitor(ControlServer):
         super().__init__(configuration)
         self.children: dict[str, Child] = {}
         self.pids: dict[int, Child] = {}
+        self.disk_samples: collections.deque[tuple[float, int]] = collections.deque(maxlen=DISK_HISTORY_SECONDS)
+        """Times and free bytes, at least a second apart."""
+
+    def sample_disk(self) -> None:
+        now = time.time()
+        due = self.pids and (not self.disk_samples or abs(now - self.disk_samples[-1][0]) >= 1)
+        if due and (free := free_bytes(next(iter(self.pids.values())).folder)) is not None:
+            self.disk_samples.append((now, free))
+
+    def least_free(self, child: Child) -> int | None:
+        """The least free space during the last seconds of a launch."""
+        if (free := free_bytes(child.folder)) is None:
+            return None
+        since = max(child.started_at, time.time() - DISK_HISTORY_SECONDS)
+        return min([free, *(earlier for at, earlier in self.disk_samples if at >= since)])
 
     def busy(self) -> bool:
         return any(not child.exited or child.output >= 0 for child in self.children.values())
@@ -201,7 +219,7 @@ class ChildMonitor(ControlServer):
             "max_rss": usage.ru_maxrss * host.MAX_RSS_UNIT,
             "cpu_seconds": usage.ru_utime + usage.ru_stime,
             "strays": self.strays(child),
-            "free": free_bytes(child.folder),
+            "free": self.least_free(child),
             "terminated": child.terminated,
         }
         with contextlib.suppress(OSError):

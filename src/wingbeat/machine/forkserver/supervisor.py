@@ -87,6 +87,7 @@ class Supervisor(ChildMonitor):
 
     def tick(self) -> None:
         now = time.monotonic()
+        self.sample_disk()
         for child in list(self.pids.values()):
             if not child.ready and time.time() - child.started_at > LONGEST_START:
                 self.is_ready(child)
