@@ -79,7 +79,9 @@ async def store_files(storage, paths, reaction):
 def result_of(transition):
     """Of a plugin's last transition."""
     if transition.phase is PluginPhase.SUCCESS:
-        return WARNED if any(each.warning and WARNING in each.message for each in transition.reasons) else SUCCESS
+        warned = any(each.warning and WARNING in each.message for each in transition.reasons)
+        assert transition.cacheable is not warned
+        return WARNED if warned else SUCCESS
     assert transition.phase is PluginPhase.RETRYABLE_FAILURE, transition
     error = transition.error
     if error.kind != "SYSTEM":

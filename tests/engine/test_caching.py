@@ -83,12 +83,12 @@ class CachedWorld(World):
             action.spec.task_template = template.SerializeToString()
         return await self.create(action)
 
-    async def ends(self, name: str, attempt: int = 1, *, text: bytes = b"out") -> None:
+    async def ends(self, name: str, attempt: int = 1, *, text: bytes = b"out", **more) -> None:
         """The task writes its outputs and is done."""
         prefix = self.storage.join("out", name)
         await self.storage.put(prefix + "/outputs.pb", text)
         await self.storage.put(prefix + "/report.html", b"report")
-        self.plugin.say[name, attempt] = [Transition(phase=PluginPhase.SUCCESS, output_uri=prefix)]
+        self.plugin.say[name, attempt] = [Transition(phase=PluginPhase.SUCCESS, output_uri=prefix, **more)]
         self.controller.requeue(RUN.action(name))
 
     async def fails(self, name: str, attempt: int = 1) -> None:
@@ -243,6 +243,17 @@ async def test_the_lookup_scope_decides_whose_outputs_count_r5_16(world):
     elsewhere.metadata.annotations = {ANNOTATION_CACHE_SCOPE: "GLOBAL"}
     answer = await world.catalog.lookup(elsewhere, facts, prefix)
     assert (answer.status, answer.source) == (CacheStatus.HIT, str(there.id))
+
+
+async def test_outputs_that_may_be_incomplete_are_not_cached_and_whoever_waits_for_them_runs(world):
+    await world.task("terminated", **SERIALIZED)
+    await world.phase("terminated", ActionPhase.RUNNING)
+    await world.task("next", **SERIALIZED)
+    await world.waits("next")
+    await world.ends("terminated", cacheable=False)
+    assert (await world.phase("terminated", ActionPhase.SUCCEEDED)).cache_status is CacheStatus.MISS
+    await world.phase("next", ActionPhase.RUNNING)
+    assert "put" not in world.catalog.asked
 
 
 # -- a catalog that is down ------------------------------------------------------------------------------------------

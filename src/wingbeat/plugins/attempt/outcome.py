@@ -85,6 +85,7 @@ class Outcome(msgspec.Struct, frozen=True):
     uncharged: bool = False
     """As in `Transition`."""
     warning: str = ""
+    """With a success: why its outputs may be incomplete."""
 
 
 def cause_of(exit: Exit) -> Cause:
@@ -140,8 +141,8 @@ def _terminated(exit: Exit, ending: Outcome, *, finished: bool, own: ErrorInfo |
     if finished and _keeps_outputs(exit):
         # Nothing tells a task that finished in time from one whose handler made it return early.
         return Outcome(
-            warning=f"the task was terminated ({ending.error.code}) but has stored its outputs, which are kept. If "
-            "SIGTERM made it return early, they are incomplete; have it raise or exit instead"
+            warning=f"the task was terminated ({ending.error.code}) but has stored its outputs, which are kept but "
+            "not cached. If SIGTERM made it return early, they are incomplete; have it raise or exit instead"
         )
     if own is None or is_suspect(exit):
         return ending

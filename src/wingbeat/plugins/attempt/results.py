@@ -79,6 +79,7 @@ def as_transition(
         report_uri=report_uri,
         logs_available=True,
         uncharged=outcome.uncharged,
+        cacheable=not outcome.warning,
         reasons=(Reason(outcome.warning, at or context.now, warning=True),) if outcome.warning else (),
     )
 
