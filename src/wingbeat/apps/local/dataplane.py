@@ -6,9 +6,9 @@ holds the request, tells of the demand, and lets it go on when there is an endpo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
@@ -19,6 +19,8 @@ ACCESS_COLUMNS = ("time", "status", "method", "ms", "sent", "app", "door", "clie
 """Of the log of requests. What a client makes up comes last."""
 QUEUE = 100
 """Requests that may wait for each one that an app with a limit takes at once."""
+CONNECTION_REUSE_SECONDS = 1.0
+"""See `SessionDataPlane`."""
 
 
 class NodeAddress(NamedTuple):
@@ -163,6 +165,19 @@ class DataPlane(Protocol):
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         """Called once when a request begins to wait for an app without endpoints, on the event loop."""
+
+
+@runtime_checkable
+class SessionDataPlane(DataPlane, Protocol):
+    """A data plane whose sticky sessions name their replica. It is optional: with a plain `DataPlane`, sessions leave
+    a replica when it begins to drain.
+
+    It reuses a connection to a sticky app's replica for `CONNECTION_REUSE_SECONDS` only, so that an older connection
+    is a long request."""
+
+    async def set_draining(self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]]) -> None:
+        """By revision, all endpoints of a sticky app that stay reachable for the sessions that name them, once
+        `set_endpoints` has removed them or no route leads to their revision. Returns when new requests follow."""
 
 
 class DataPlaneUnavailable(BackendUnavailable):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
+import math
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -74,6 +75,10 @@ class Replica:
         """It is being evicted, and gets no new requests; it has also finished the others."""
         self.expiring = self.unreachable = self.withdrawn = False
         """For a job: it needs a successor; its node does not answer; it has to leave without waiting for one."""
+        self.has_sessions = False
+        """It drains, but the data plane still routes its sticky sessions to it."""
+        self.drain_deadline = math.inf
+        """When its drain ends at the latest, on the monotonic clock."""
         self._unrouted_at = 0.0
         self._output: LogLine | None = None
         self._output_step = 0
@@ -288,8 +293,9 @@ class Replica:
             self._is(ReplicaState.DRAINING, "draining in-flight requests")
             begun = time.monotonic()
             while time.monotonic() - begun < self._drain:
+                self.drain_deadline = begun + self._drain
                 status = await self._machine.observe(token_of(self.name))
-                if status.state in _GONE or not await asyncio.to_thread(self._connections):
+                if status.state in _GONE or (not self.has_sessions and not await asyncio.to_thread(self._connections)):
                     break
                 await self._wait(DRAIN_POLL)
         await self._machine.kill(

@@ -26,6 +26,7 @@ from wingbeat.apps.local.observed_status import Snapshot, observation
 from wingbeat.apps.local.plan import Member, View, plan
 from wingbeat.apps.local.reach import parts, reached_like, route_of
 from wingbeat.apps.local.replica import Replica
+from wingbeat.apps.local.sessions import DrainingSessions
 from wingbeat.apps.local.state import AppState, Instance
 from wingbeat.apps.local.wording import stopped_text
 from wingbeat.scheduling.eviction import evictor_of
@@ -76,6 +77,7 @@ class Supervisor:
         self._led_to = state.serving
         """What the data plane leads requests to."""
         self._endpoints: dict[int, tuple[Endpoint, ...]] = {}
+        self._sessions = DrainingSessions(state.app, house.data_plane)
         self._told: Observation | None = None
         self._scaler: Autoscaler | None = None
         self._scale = Scale()
@@ -154,6 +156,7 @@ class Supervisor:
 
     async def _end_replicas(self, why: str) -> None:
         await self.close()
+        await self._sessions.update([])
         for number in list(self._endpoints):
             await self._set_endpoints(number, [])
         for replica in self._replicas.values():
@@ -398,6 +401,8 @@ class Supervisor:
         for replica in self._replicas.values():
             if replica.state is ReplicaState.ACTIVE and not replica.leaving and replica.name not in leaving:
                 ports.setdefault(replica.revision.number, []).append(replica.endpoint)
+        draining = [x for x in self._replicas.values() if x.leaving or x.name in leaving]
+        await self._sessions.update(draining if revision.sticky and not state.stopped else [])
         main = ports.pop(revision.number)
         await self._set_endpoints(revision.number, main)
         for number, percent in parts(revision.number, state.wanted).items():

@@ -191,18 +191,29 @@ def listening_ports(processes: Iterable[int]) -> list[int]:
 
 def connections_to(port: int) -> int:
     """Established and pending connections from this machine to a port."""
+    return len(client_ports_to(port))
+
+
+def client_ports_to(port: int) -> list[int]:
+    """The local port of each of those connections."""
     if LINUX:
-        return sum(remote == port and state in (b"01", b"02") for _, remote, state, _ in _tcp_table())
-    return sum(remote == port and state in ("ESTABLISHED", "SYN_SENT") for _, remote, state in _tcp_sockets(pids()))
+        return [local for local, remote, state, _ in _tcp_table() if remote == port and state in (b"01", b"02")]
+    sockets = _tcp_sockets(pids())
+    return [local for local, remote, state in sockets if remote == port and state in ("ESTABLISHED", "SYN_SENT")]
 
 
 def connections_to_host(address: str, port: int) -> int:
     """As `connections_to`, for the port of one IP address. Linux only."""
+    return len(client_ports_to_host(address, port))
+
+
+def client_ports_to_host(address: str, port: int) -> list[int]:
+    """The local port of each of those connections."""
     version_6 = ":" in address
     packed = socket.inet_pton(socket.AF_INET6 if version_6 else socket.AF_INET, address)
     remote = b"".join(b"%08X" % word for (word,) in struct.iter_unpack("I", packed)) + b":%04X" % port
     rows = map(bytes.split, _proc("self/net/tcp6" if version_6 else "self/net/tcp").splitlines()[1:])
-    return sum(row[2] == remote and row[3] in (b"01", b"02") for row in rows)
+    return [int(row[1][-4:], 16) for row in rows if row[2] == remote and row[3] in (b"01", b"02")]
 
 
 def peer(connection: socket.socket) -> tuple[int | None, int]:
