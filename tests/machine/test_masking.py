@@ -2,6 +2,7 @@
 
 import json
 import random
+import shlex
 
 import pytest
 
@@ -35,6 +36,13 @@ def test_multi_line_and_escaped_values_are_masked():
     for shown in (KEY.decode(), repr(KEY), json.dumps(KEY.decode()), KEY.decode().replace("\n", "\r\n> ")):
         assert b"line" not in masker.mask(shown.encode())
     assert masker.mask(b"{ unrelated }") == b"{ unrelated }"
+
+
+@pytest.mark.parametrize("secret", ["Zq7x p'w\"/é\\&Kv9mark", "Zq7x'é\tKv9mark", 'Zq7x"\\Kv9mark'])
+def test_a_value_is_masked_when_it_is_escaped_twice(secret):
+    masker, escapes = Masker([secret.encode()]), (str, repr, ascii, json.dumps, shlex.quote)
+    shown = [outer(inner(secret)) for inner in escapes for outer in escapes]
+    assert [each for each in shown if b"Kv9mark" in masker.mask(each.encode())] == []
 
 
 def test_a_reusable_worker_is_masked_across_its_frames(tmp_path):

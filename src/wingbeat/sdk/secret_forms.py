@@ -40,7 +40,7 @@ _PASSWORDS = (
 
 
 def forms(value: bytes) -> set[str]:
-    """The value, its lines and its confidential parts: plain, and escaped by repr, JSON or a URL."""
+    """The value, its lines and its confidential parts: plain, and escaped twice by repr, JSON, a shell or a URL."""
     text = value.decode(errors="replace").strip()
     parts = (each.strip() for each in islice(_parts(text), MAX_PARTS))
     pieces = {each.encode(errors="replace") for each in parts if _is_distinctive(each)} | {value.strip()}
@@ -48,10 +48,16 @@ def forms(value: bytes) -> set[str]:
     found: set[str] = set()
     for piece in pieces:
         plain = piece.decode(errors="replace")
-        found |= {plain, repr(plain)[1:-1], repr(plain + '"')[1:-2], repr(piece)[2:-1]}
-        found |= {json.dumps(plain)[1:-1], json.dumps(plain, ensure_ascii=False)[1:-1]}
-        found |= {quote(piece), quote(piece, safe=""), quote_plus(piece)}
+        once = {*_escaped(plain), repr(piece)[2:-1], quote(piece), quote(piece, safe=""), quote_plus(piece)}
+        found |= {twice for each in once for twice in _escaped(each)}
     return found - {""}
+
+
+def _escaped(text: str) -> set[str]:
+    """With the text itself."""
+    by_python = [each for show in (repr, ascii) for each in (show(text)[1:-1], show(text + '"')[1:-2])]
+    by_json = json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]
+    return {text, *by_python, *by_json, text.replace("'", "'\"'\"'")}
 
 
 def _is_distinctive(part: str) -> bool:
