@@ -53,6 +53,16 @@ async def test_a_job_has_its_secrets_and_a_log_without_them(world):
     assert error.code == "ExitCode3" and "token ***" in error.message
 
 
+@pytest.mark.parametrize("field", ["detail", "lost", "error", "failure"])
+async def test_what_a_plugin_reports_is_masked(world, field):
+    attempts, attempt, _, secrets, _ = world
+    await attempts.prepare(attempt)
+    secrets["token"], text = b"rotated meanwhile", "the command was: login opensesame"
+    facts = {field: ErrorInfo(text) if field in ("error", "failure") else text}
+    exit = Exit(cause=Cause.TIME_LIMIT if field == "detail" else Cause.EXITED, **facts)
+    assert "login ***" in (await attempts.finish(attempt, exit)).error.message
+
+
 async def test_a_relaunch_does_not_inherit_outputs(world):
     attempts, attempt, storage, *_ = world
     await storage.put(attempt.paths.outputs, b"")

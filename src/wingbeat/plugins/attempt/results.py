@@ -7,7 +7,10 @@ import datetime as dt
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from wingbeat.execution import TaskExecutionContext
+from wingbeat.machine.forkserver.masking import Masker
 from wingbeat.plugins.attempt.causes import Cause
 from wingbeat.plugins.attempt.outcome import Exit, Outcome, cause_of, decide, needs_log, read_error_document
 from wingbeat.plugins.attempt.suspension import may_suspend, read_status, status_uri
@@ -82,6 +85,23 @@ def as_transition(
         cacheable=not outcome.warning,
         reasons=(Reason(outcome.warning, at or context.now, warning=True),) if outcome.warning else (),
     )
+
+
+def has_messages(transition: Transition) -> bool:
+    """Whether `masked` has anything to mask."""
+    return transition.error is not None or any(each.warning for each in transition.reasons)
+
+
+def masked(transition: Transition, masker: Masker) -> Transition:
+    """With secrets masked in its error and its warnings."""
+
+    def mask(text: str) -> str:
+        return masker.mask(text.encode(errors="replace")).decode(errors="replace")
+
+    if (error := transition.error) is not None:
+        error = replace(error, message=mask(error.message), code=mask(error.code), traceback=mask(error.traceback))
+    reasons = tuple(replace(each, message=mask(each.message)) if each.warning else each for each in transition.reasons)
+    return replace(transition, error=error, reasons=reasons)
 
 
 async def clear(storage: Storage, context: TaskExecutionContext) -> None:

@@ -16,7 +16,7 @@ from wingbeat.machine.forkserver.masking import Masker
 from wingbeat.plugins.attempt.description import describe
 from wingbeat.plugins.attempt.outcome import Exit
 from wingbeat.plugins.attempt.pods import pod_of
-from wingbeat.plugins.attempt.results import clear, conclude
+from wingbeat.plugins.attempt.results import clear, conclude, has_messages, masked
 from wingbeat.plugins.common.secrets import Secrets, secret_sources, secrets_of
 from wingbeat.plugins.common.traceback import SEARCHED_LINES
 from wingbeat.plugins.protocol import PermanentPluginError, Transition
@@ -96,16 +96,19 @@ class Attempts:
     async def log(self, context: TaskExecutionContext, lines: Iterable[str]) -> None:
         """Append whole lines to the attempt's log, with its secrets and its credential masked."""
         if text := "".join(line.removesuffix("\n") + "\n" for line in lines):
-            masked = (await self._masker(context)).mask(text.encode(errors="replace")).decode(errors="replace")
-            stamped = [(context.now, line) for line in redact(masked).removesuffix("\n").split("\n")]
+            hidden = (await self._masker(context)).mask(text.encode(errors="replace")).decode(errors="replace")
+            stamped = [(context.now, line) for line in redact(hidden).removesuffix("\n").split("\n")]
             await self._logs.add(context.id, context.attempt, stamped, self._log_limit)
 
     async def finish(self, context: TaskExecutionContext, exit: Exit) -> Transition:
         """The transition for a job that has ended. Write the rest of its log first."""
-        self._maskers.pop((context.id, context.generation), None)
-        return await conclude(
+        transition = await conclude(
             self._storage, context, exit, lambda: self._logs.last(context.id, context.attempt, SEARCHED_LINES)
         )
+        if has_messages(transition):
+            transition = masked(transition, await self._masker(context))
+        self._maskers.pop((context.id, context.generation), None)
+        return transition
 
     async def _masker(self, context: TaskExecutionContext) -> Masker:
         key = context.id, context.generation

@@ -9,12 +9,11 @@ import json
 from collections.abc import Iterable
 from functools import lru_cache
 
-from msgspec.structs import replace
-
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.kubernetes import ApiError, Client, Unreachable
 from wingbeat.kubernetes.secrets import SECRETS, data_key, lookups, object_name
 from wingbeat.machine.forkserver.masking import Masker
+from wingbeat.plugins.attempt.results import has_messages, masked
 from wingbeat.plugins.protocol import Transition
 
 VALUES_PER_SECRET = 8
@@ -63,18 +62,9 @@ class SecretMasks:
 
     async def transition(self, namespace: str, context: TaskExecutionContext, transition: Transition) -> Transition:
         """With the task's secrets masked in its error and its warnings."""
-        error, reasons = transition.error, transition.reasons
-        if not (error or any(each.warning for each in reasons)) or not context.template.security_context.secrets:
+        if not (has_messages(transition) and context.template.security_context.secrets):
             return transition
-        masker = await self.of_task(namespace, context)
-
-        def mask(text: str) -> str:
-            return masker.mask(text.encode(errors="replace")).decode(errors="replace")
-
-        if error is not None:
-            error = replace(error, message=mask(error.message), code=mask(error.code), traceback=mask(error.traceback))
-        reasons = tuple(replace(each, message=mask(each.message)) if each.warning else each for each in reasons)
-        return replace(transition, error=error, reasons=reasons)
+        return masked(transition, await self.of_task(namespace, context))
 
     async def _read(self, namespace: str, key: str) -> tuple[bytes, ...]:
         try:
