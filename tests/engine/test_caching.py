@@ -256,6 +256,18 @@ async def test_outputs_that_may_be_incomplete_are_not_cached_and_whoever_waits_f
     assert "put" not in world.catalog.asked
 
 
+async def test_what_a_task_returns_when_its_timeout_cancels_it_has_a_warning_and_is_not_cached(world):
+    async def returns_early(context):
+        world.plugin.say["slow", 1] = [Transition(phase=PluginPhase.SUCCESS, output_uri="/partial")]
+
+    world.plugin.abort = returns_early
+    await world.task("slow", timeout=Duration(seconds=1))
+    slow = await world.phase("slow", ActionPhase.SUCCEEDED)
+    (attempt,) = await world.records.attempts(slow.id)
+    assert ["timeout" in each.message for each in attempt.reasons if each.warning] == [True]
+    assert "put" not in world.catalog.asked
+
+
 # -- a catalog that is down ------------------------------------------------------------------------------------------
 
 

@@ -39,7 +39,7 @@ from wingbeat.engine.queueing import ReconcileQueue
 from wingbeat.engine.state import NO_SLOT, EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
 from wingbeat.engine.suspension import Suspensions, is_suspended
-from wingbeat.engine.timeouts import overdue, with_pause
+from wingbeat.engine.timeouts import late_success, overdue, with_pause
 from wingbeat.engine.tracking import Tracker
 from wingbeat.engine.workloads import ContextBuilder, Workload, Workloads
 from wingbeat.execution import AttemptPaths, BadOutputBase
@@ -322,7 +322,7 @@ class Controller:
                 # A result that it has written by now counts, although its process has not exited.
                 await self._workloads.abort(workload)
                 if (last := await self._workloads.handle(workload)).phase is PluginPhase.SUCCESS:
-                    transition = last
+                    transition = late_success(last, r.now)
         r.events += self._admission.take_warnings(r.action.id, r.now)
         await workload.protect_raw_data(transition)
         if transition.phase is PluginPhase.SUCCESS and self._caching is not None:
