@@ -19,6 +19,8 @@ API_VERSION = "flyte.org/v1"
 KIND = "TaskAction"
 FINALIZER = "flyte.org/plugin-finalizer"
 
+SERVER_PRIORITY = "wingbeat-server."
+"""With a namespace, the name of the chart's PriorityClass, which tasks may not use."""
 LABEL_PROJECT = "flyte.org/project"
 LABEL_DOMAIN = "flyte.org/domain"
 LABEL_RUN = "flyte.org/run"

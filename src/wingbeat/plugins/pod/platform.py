@@ -10,9 +10,7 @@ from wingbeat.plugins.pod.resources import BAD_SPECIFICATION, amount
 from wingbeat.plugins.pod.secrets import add_pull_secret
 from wingbeat.plugins.pod.settings import AcceleratorClass, Json, PodSettings
 from wingbeat.plugins.protocol import PermanentPluginError
-
-SERVER_PRIORITY = "wingbeat-server."
-"""With a namespace, the name of the chart's PriorityClass."""
+from wingbeat.resources.taskaction import SERVER_PRIORITY
 
 
 def accelerator_class(extended: Any, settings: PodSettings) -> AcceleratorClass:

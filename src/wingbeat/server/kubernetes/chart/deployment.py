@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from wingbeat.plugins.pod.platform import SERVER_PRIORITY
+from wingbeat.resources.taskaction import SERVER_PRIORITY
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.kubernetes.chart.common import (
     APPS_AUTH,
