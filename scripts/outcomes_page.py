@@ -37,6 +37,8 @@ def render() -> str:
     for cause in [each for each in Cause if each is not Cause.EXITED]:
         exit, name = Exit(cause=cause, code=None if cause is Cause.NODE_LOST else 0), cause.capitalize()
         rows.append(usual := _row(name, exit))
+        if exit.code is None:
+            rows.append(_row(f"{name} after the task's exit was recorded", replace(exit, code=0)))
         if (reused := _row(f"{name} of a reusable worker", replace(exit, reused=True)))[1:] != usual[1:]:
             rows.append(reused)
     lines = [f"| {' | '.join(row)} |\n" for row in (HEADINGS, *rows)]

@@ -162,8 +162,9 @@ def _keeps_outputs(exit: Exit) -> bool:
 def exit_outcome(exit: Exit, tail: Sequence[str] = ()) -> Outcome:
     """What the exit alone means. `tail` has the last lines of the log."""
     if is_suspect(exit):
-        crashed = f"the {exit.subject} that it shared with other actions crashed; restarting it in one of its own"
-        return _system(TAKEN_ALONG, crashed)
+        how = "ran out of memory" if cause_of(exit) is Cause.OUT_OF_MEMORY else "crashed"
+        why = f"the {exit.subject} that it may have shared with other actions {how}"
+        return _system(TAKEN_ALONG, f"{why}; restarting it in one of its own")
     if exit.place and (exit.signal or exit.out_of_memory):
         tail = ()  # It has the connection errors of the other ranks.
     cause = cause_of(exit)
