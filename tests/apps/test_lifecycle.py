@@ -314,3 +314,24 @@ async def test_archiving_stops_the_apps_of_a_project_until_they_are_started_agai
     assert await running() == [False, False, True]
     await lifecycle.start(serving.id("web"))
     await serving.until("web", ACTIVE)
+
+
+async def test_a_restart_in_progress_outlives_a_deployment_and_the_server_and_clients_do_not_see_it(start, make):
+    first = await start()
+    await first.deploy("web")
+    await first.until("web", ACTIVE)
+    restart = (await first.serving.lifecycle.restart(first.id("web"))).restart  # This back end never finishes one.
+    assert restart and not (await first.deploy("web")).metadata.labels
+    await first.end()
+    second = await start()
+    while not second.backend.applied:
+        await asyncio.sleep(0.01)
+    assert (second.backend.applied[-1].number, second.backend.applied[-1].restart) == (1, restart)
+    assert not (await second.serving.lifecycle.stop(second.id("web"))).restart
+
+
+async def test_restarting_an_app_that_has_failed_tries_it_again(serving, make):
+    await serving.deploy("web", make.spec("raise SystemExit(3)"))
+    await serving.until("web", FAILED)
+    record = await serving.serving.lifecycle.restart(serving.id("web"))
+    assert (record.revision, record.restart) == (2, 0)

@@ -253,3 +253,11 @@ def test_backfills_and_usage_keep_to_the_callers_projects(team):
 def test_free_disk_space_is_a_metric(team):
     metrics = team.http.get("/metrics", headers={"authorization": f"Bearer {team.owner}"}).text
     assert float(metrics.partition('wingbeat_disk_free_bytes{folder="data"}')[2].split()[0]) > 0
+
+
+@pytest.mark.parametrize(
+    ("roles", "status"), [({"default": "viewer", "other": "admin"}, 403), ({"default": "runner"}, 409)]
+)
+def test_restarting_an_app_needs_a_runner_of_its_project(team, member, roles, status):
+    answer = team.http.post("/wingbeat/apps/restart", json=id_in("default"), headers=bearer(team.user(roles)[1]))
+    assert (answer.status_code, "is stopped" in answer.text) == (status, status == 409)

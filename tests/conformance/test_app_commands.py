@@ -76,3 +76,45 @@ def test_a_parameter_mounted_in_tmp_is_seen_by_its_app_and_not_on_the_host(serve
     assert httpx.get(f"{url}/weights.bin", headers=owner_headers(server.data), timeout=60).text == "heavy"
     assert not Path("/tmp/weights.bin").exists()
     server.flyte("delete", "app", "mounted")
+
+
+LOCKED = """
+import flyte, flyte.app
+
+command = 'test "$PASSWORD" != wrong && echo "$PASSWORD" > index.html && python -m http.server 8080'
+env = flyte.app.AppEnvironment(
+    name="locked",
+    command=["sh", "-c", command],
+    secrets=flyte.Secret("rotated", as_env_var="PASSWORD"),
+    scaling=flyte.app.Scaling(replicas=(1, 1)),
+)
+"""
+
+
+@pytest.mark.usefixtures("starts_processes")
+def test_a_restart_delivers_a_rotated_secret_and_fails_if_the_new_replica_does(server, tmp_path):
+    def rotate(value):
+        server.flyte("delete", "secret", "rotated", check=False)
+        server.flyte("create", "secret", "rotated", "--value", value)
+
+    def restart():
+        return server.run("wingbeat", "apps", "--data-dir", str(server.data), "restart", "locked", check=False)
+
+    def password():
+        return httpx.get(shown(server, "locked")["url"], headers=owner_headers(server.data), timeout=60).text.strip()
+
+    (tmp_path / "locked.py").write_text(LOCKED)
+    rotate("first")
+    server.flyte("serve", "locked.py", "env", cwd=tmp_path)
+    rotate("wrong")
+    failed = restart()
+    assert failed.code == 1 and "the old ones keep serving: 3 times in a row its process exited" in failed.flat
+    app = shown(server, "locked")
+    assert (password(), app["state"]) == ("first", "running") and "the restart failed" in app["note"]
+    rotate("second")
+    assert "locked is running at revision 1" in restart().flat
+    assert (password(), shown(server, "locked")["note"]) == ("second", "")
+    apps(server, "stop", "locked")
+    assert "is stopped; start it with" in restart().flat
+    server.flyte("delete", "app", "locked")
+    server.flyte("delete", "secret", "rotated")

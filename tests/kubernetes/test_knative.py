@@ -14,11 +14,12 @@ import pytest
 from flyteidl2.app.app_definition_pb2 import Spec
 from flyteidl2.core.tasks_pb2 import Container
 from tests.apps.local.local_support import HELLO, revision
-from tests.apps.test_backends import ready
+from tests.apps.test_backends import ready, until
 
 from wingbeat.apps import Revision, RevisionPhase, Share
 from wingbeat.apps.knative.backend import KnativeBackend
-from wingbeat.apps.knative.objects import REVISIONS, SERVICES
+from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES
+from wingbeat.apps.knative.restarts import MARK
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.kubernetes import ApiError, Client, Resource
 
@@ -127,3 +128,52 @@ async def test_an_app_is_deployed_changed_stopped_and_started(
     assert not (await backend.observe(HELLO)).revisions
     async with aclosing(backend.logs(HELLO)) as lines:
         assert [line async for line in lines] == []
+
+
+async def test_a_restart_rolls_the_deployments_of_a_split_and_a_failed_one_is_rolled_back(
+    backend: KnativeBackend, client: Client, namespace: str
+) -> None:
+    async def templates(mark: str) -> list[Any]:
+        """Those of both Deployments, once they have this mark."""
+        while True:
+            found = json.loads(await client.request("GET", Resource("apps", "v1", "deployments").path(namespace)))
+            made = [each["spec"]["template"] for each in found["items"]]
+            if [each["metadata"]["annotations"].get(MARK, "") for each in made] == [mark, mark]:
+                return made
+            await asyncio.sleep(0.1)
+
+    async def run(template: Any, name: str, **container: Any) -> None:
+        body = {
+            "metadata": {**template["metadata"], "name": name},
+            "spec": {"containers": [{"name": "app", "image": "x"}]},
+        }
+        await client.request("POST", PODS.path(namespace), body=body)
+        state = {"name": "app", "image": "x", "imageID": "", "ready": True, "restartCount": 0} | container
+        status = {"status": {"phase": "Running", "containerStatuses": [state]}}
+        await client.request("PATCH", PODS.path(namespace, name, "status"), body=status, content_type=MERGE)
+
+    await backend.apply(made(1))
+    await ready(backend)
+    split = msgspec.structs.replace(made(2), shares=(Share(revision=1, percent=20),), others=(made(1),))
+    await backend.apply(split)
+    await ready(backend, 2)
+    before = await templates("")
+    for number, template in enumerate(before):
+        await run(template, f"old-{number}")
+    await until(backend, lambda seen: [each.state for each in seen.replicas] == ["active"] * 2)
+
+    await backend.apply(msgspec.structs.replace(split, restart=5))
+    crashed = {"terminated": {"exitCode": 1, "message": "the password is wrong"}}
+    await run((await templates("5"))[0], "broken", ready=False, restartCount=2, lastState=crashed)
+    assert "the password is wrong" in (await until(backend, lambda seen: seen.restart.failure)).restart.failure
+    await backend.apply(split)
+    assert await templates("") == before
+    await client.request("DELETE", PODS.path(namespace, "broken"))
+
+    await backend.apply(msgspec.structs.replace(split, restart=6))
+    for number, template in enumerate(await templates("6")):
+        await run(template, f"new-{number}")
+        assert not (await backend.observe(HELLO)).restart.done
+        await client.request("DELETE", PODS.path(namespace, f"old-{number}"))
+    seen = await until(backend, lambda seen: seen.restart.done)
+    assert ([each.number for each in seen.revisions], seen.serving) == ([1, 2], 2)

@@ -88,6 +88,8 @@ export interface AppView {
   wants_auth: boolean;
   asks_for_key: boolean;
   counts_requests: boolean;
+  restarting: boolean;
+  restart_failure: string;
 }
 
 export interface AttemptUsage {

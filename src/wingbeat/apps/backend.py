@@ -165,6 +165,9 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     """The queue of a batch scheduler, if its replicas are jobs."""
     gpu_type: str = ""
     """Set only with a `queue`."""
+    restart: int = 0
+    """The id of a rolling restart in progress. Every replica of the app that was started before it is replaced once a
+    successor is ready. Applying 0 ends the restart, and keeps the replicas that serve."""
 
 
 class RevisionPhase(enum.StrEnum):
@@ -209,6 +212,15 @@ class RevisionStatus(msgspec.Struct, frozen=True, kw_only=True):
     """For people: what happened, with the last lines of the log, and what to do."""
 
 
+class RestartStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The progress of `Revision.restart`."""
+
+    id: int
+    done: bool = False
+    failure: str = ""
+    """Why the new replicas do not start."""
+
+
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """What is true of one app now."""
 
@@ -224,6 +236,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     last_wake: dt.datetime | None = None
     url: str = ""
     """Where the back end itself says that the app is reached from outside; empty where that is a rule of the server."""
+    restart: RestartStatus | None = None
 
 
 class ReplicaLogLine(msgspec.Struct, frozen=True):

@@ -1,5 +1,5 @@
-"""What can be done with an app: deploy, stop, start, roll back, delete. Each is one transaction that writes what shall
-be, and then a call of the reconciler, which applies it. All of them can be repeated without harm.
+"""What can be done with an app: deploy, stop, start, restart, roll back, delete. Each is one transaction that writes
+what shall be, and then a call of the reconciler, which applies it. All of them can be repeated without harm.
 """
 
 from __future__ import annotations
@@ -142,6 +142,8 @@ class Lifecycle:
             updated_at=at,
             started_at=at if told is STARTING else old.started_at if old else None,
             traffic=traffic,
+            restart=old.restart if old and wanted.running else 0,
+            restart_failure=old.restart_failure if old and not told else "",
         )
         if changed:
             records.add_revision(c, record, wanted.reason, user)
@@ -219,6 +221,29 @@ class Lifecycle:
             return await self.deploy(Deployment(app=app, spec=spec, meta=meta, reason="restarted after a failure"))
         return await self._switch(app, True)
 
+    async def restart(self, app: AppId) -> AppRecord:
+        """Begin to replace every replica, keeping revisions and traffic. The record's `restart` is set until that has
+        ended. Raises Missing, NotNow."""
+        record = await self.get(app)
+        if not record.running:
+            raise NotNow(f"the app {app.name!r} is stopped; start it with: wingbeat apps start {app.for_wingbeat}")
+        await self._reconciler.ready()
+        failed = record.status == S.DEPLOYMENT_STATUS_FAILED
+        if failed and (await self._reconciler.look(app)).serving in (0, record.revision):
+            record = await self.start(app)
+            if not record.traffic:
+                return record
+
+        def job(c: Connection) -> None:
+            old, at = records.find(c, app), self._clock()
+            if old is None or old.deleting:
+                raise missing_app(app)
+            restart = max(to_micros(at), old.restart + 1) if old.running else 0
+            records.put(c, msgspec.structs.replace(old, restart=restart, restart_failure="", updated_at=at))
+
+        await self._db.write(job)
+        return await self._reconciled(app)
+
     async def _switch(self, app: AppId, running: bool) -> AppRecord:
         user = caller_name(self._settings.user)
 
@@ -242,10 +267,8 @@ class Lifecycle:
             old.conditions, told, at, revision=old.revision, deployment_id=old.deployment_id, actor=user
         )
         started_at = at if running else old.started_at
-        records.put(
-            c,
-            msgspec.structs.replace(old, running=running, conditions=conditions, updated_at=at, started_at=started_at),
-        )
+        new = msgspec.structs.replace(old, running=running, conditions=conditions, updated_at=at, started_at=started_at)
+        records.put(c, msgspec.structs.replace(new, restart=0, restart_failure=""))
 
     def stop_project(self, c: Connection, org: str, project: str, user: str) -> Callable[[], Awaitable[object]]:
         """Stop all apps of a project. After the commit, call the result to apply that to the back end."""

@@ -63,6 +63,9 @@ class AppView(msgspec.Struct, frozen=True, kw_only=True):
     """... and gets it on this server."""
     counts_requests: bool = True
     """False where `requests` and `last_wake` are unknown."""
+    restarting: bool = False
+    restart_failure: str = ""
+    """Why the last rolling restart failed."""
 
 
 def state_of(condition: Condition | None) -> str:
@@ -112,4 +115,6 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView
         wants_auth=wants_auth,
         asks_for_key=wants_auth and settings.requires_auth,
         counts_requests=settings.cluster is None,
+        restarting=bool(record.restart),
+        restart_failure=record.restart_failure,
     )

@@ -47,6 +47,18 @@ def _with_grant(revision: Revision, meta: bytes) -> Revision:
     return msgspec.structs.replace(revision, grant=specs.parse_meta(meta).labels.get(ANNOTATION_DATA_GRANT, ""))
 
 
+def _with_restart(record: AppRecord, news: Observation | Told) -> AppRecord:
+    """The record with the outcome of its restart, once there is one."""
+    if isinstance(news, Told):
+        done, failure = False, news.message if news.status == S.DEPLOYMENT_STATUS_FAILED else ""
+    elif news.restart is not None and news.restart.id == record.restart:
+        done, failure = news.restart.done, news.restart.failure
+    else:
+        return record
+    ended = record.restart and (done or failure)
+    return msgspec.structs.replace(record, restart=0, restart_failure=failure) if ended else record
+
+
 class AppReconciler:
     def __init__(
         self,
@@ -226,7 +238,9 @@ class AppReconciler:
         keys = await self._keys.accepted(record.id)  # Also for an open revision: a protected one may still serve.
         others = tuple([self._other(record, old) for old in await self._others(record)])
         made = _with_grant(made, record.meta)
-        return msgspec.structs.replace(made, number=record.revision, keys=keys, shares=record.traffic, others=others)
+        return msgspec.structs.replace(
+            made, number=record.revision, keys=keys, shares=record.traffic, others=others, restart=record.restart
+        )
 
     async def _others(self, record: AppRecord) -> list[records.RevisionRecord]:
         wanted = {share.revision for share in record.traffic} - {record.revision}
@@ -280,11 +294,14 @@ class AppReconciler:
                 records.put(c, told)
 
         await self._db.write(job)
+        if _with_restart(record, news) is not record:
+            self._begin(app)  # The back end stops trying.
 
     def _with(self, record: AppRecord, news: Observation | Told) -> AppRecord:
         """The record with what is to be told of it now; itself when that is nothing new."""
         if record.deleting:
             return record
+        record = _with_restart(record, news)
         told = news if isinstance(news, Told) else judge(record.id, record.running, record.revision, news)
         if told.status == S.DEPLOYMENT_STATUS_ACTIVE:
             spec = specs.parse(record.spec)
@@ -292,7 +309,8 @@ class AppReconciler:
             lost = specs.domain_refused(record.id, spec.ingress, self._settings)
             stored = (spec, specs.parse_meta(record.meta))
             ignored = dict.fromkeys(each.warning for part in stored for each in review(part, self._settings.mode))
-            told = told.noting(lost, *ignored)
+            failure = record.restart_failure and f"the restart failed: {record.restart_failure}"
+            told = told.noting(lost, *ignored, "restarting" if record.restart else failure)
         conditions = extend(
             record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id
         )

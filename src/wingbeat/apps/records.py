@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
+from flyteidl2.app.app_definition_pb2 import Meta
 
 from wingbeat.apps.addresses import key
 from wingbeat.apps.backend import AppId, Share
@@ -20,6 +21,9 @@ TOPIC = "apps"
 """Notifications of the database; the key is an `AppId` as a tuple."""
 MAX_REVISIONS = 50
 """Kept for each app, to roll back to."""
+
+_RESTART = "wingbeat.dev/restart"
+"""A label that exists only in the stored `meta`. It holds `restart` and `restart_failure`."""
 
 ONE = "org = ? AND project = ? AND domain = ? AND name = ?"
 _COLUMNS = (
@@ -49,6 +53,10 @@ class AppRecord(msgspec.Struct, frozen=True, kw_only=True):
     started_at: dt.datetime | None = None
     traffic: tuple[Share, ...] = ()
     """Revisions that are reached beside the newest one, or in its place."""
+    restart: int = 0
+    """The id of the rolling restart in progress."""
+    restart_failure: str = ""
+    """Why the last one failed."""
 
     @property
     def status(self) -> int:
@@ -75,7 +83,24 @@ def _with_note(condition: Condition) -> Condition:
     return msgspec.structs.replace(condition, message=message, note=note)
 
 
+def _stored_meta(record: AppRecord) -> bytes:
+    meta = Meta.FromString(record.meta)
+    meta.labels.pop(_RESTART, None)
+    if record.restart or record.restart_failure:
+        meta.labels[_RESTART] = f"{record.restart} {record.restart_failure}"
+    return bytes(meta.SerializeToString(deterministic=True))
+
+
+def _split_meta(stored: bytes) -> tuple[bytes, int, str]:
+    if _RESTART.encode() not in stored:
+        return stored, 0, ""
+    meta = Meta.FromString(stored)
+    restart, _, failure = meta.labels.pop(_RESTART, "").partition(" ")
+    return meta.SerializeToString(deterministic=True), int(restart) if restart.isdecimal() else 0, failure
+
+
 def _record(row: Sequence[Any]) -> AppRecord:
+    meta, restart, restart_failure = _split_meta(bytes(row[10]))
     return AppRecord(
         id=AppId(*row[:4]),
         label=row[4],
@@ -84,13 +109,15 @@ def _record(row: Sequence[Any]) -> AppRecord:
         revision=row[7],
         deployment_id=row[8],
         spec=bytes(row[9]),
-        meta=bytes(row[10]),
+        meta=meta,
         conditions=[_with_note(condition) for condition in _decode(bytes(row[11]))],
         created_by=row[12],
         created_at=from_micros(row[13]),
         updated_at=from_micros(row[14]),
         started_at=optional_time(row[15]),
         traffic=msgspec.json.decode(row[16], type=tuple[Share, ...]),
+        restart=restart,
+        restart_failure=restart_failure,
     )
 
 
@@ -113,7 +140,7 @@ def put(c: Connection, record: AppRecord) -> None:
             record.revision,
             record.deployment_id,
             record.spec,
-            record.meta,
+            _stored_meta(record),
             msgspec.msgpack.encode(record.conditions),
             record.created_by,
             to_micros(record.created_at),

@@ -7,6 +7,7 @@ import datetime as dt
 import functools
 import json
 import os
+import time
 import webbrowser
 from collections.abc import Callable
 from pathlib import Path
@@ -286,6 +287,33 @@ def stop(server: Server, app: str) -> None:
 def start(server: Server, app: str) -> None:
     """Start a stopped or failed app."""
     _say(server, server.ask("start", **server.identity(app)))
+
+
+@apps.command()
+@click.argument("app")
+@on_server
+def restart(server: Server, app: str) -> None:
+    """Replace an app's replicas without downtime, for example after rotating a secret.
+
+    Waits for the new replicas. If they fail to start, the old ones keep serving and the command exits with 1."""
+    identity = server.identity(app)
+    found, answered, note = server.ask("restart", **identity), time.monotonic(), ""
+    while found["restarting"] or found["state"] in ("waiting", "starting"):
+        if found["note"] and found["note"] != note:
+            click.echo(note := found["note"], err=True)
+        time.sleep(0.25)
+        try:
+            found, answered = server.ask("show", **identity), time.monotonic()
+        except Unreachable:  # The next server continues the restart.
+            if time.monotonic() - answered > TIMEOUT_SECONDS:
+                raise
+    name, kept = server.name(found["app"]), ", so the old ones keep serving" if found["replicas"] else ""
+    if failure := found["restart_failure"]:
+        raise CliError(f"the new replicas of {name} did not start{kept}: {failure}", f"wingbeat apps logs {name}")
+    if found["state"] == "failed" and found["replicas"]:
+        click.echo(f"{name} was restarted at revision {found['serving']}; revision {found['revision']} has failed")
+    else:
+        _say(server, found)
 
 
 @apps.command()

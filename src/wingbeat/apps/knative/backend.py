@@ -19,12 +19,13 @@ from wingbeat.apps.backend import (
     BackendUnavailable,
     Observation,
     ReplicaLogLine,
+    RestartStatus,
     Revision,
     RevisionPhase,
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import ingress, logs, objects, observed_status, routing
+from wingbeat.apps.knative import ingress, logs, objects, observed_status, restarts, routing
 from wingbeat.apps.knative.addresses import AppAddresses
 from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.parts import Parts
@@ -87,6 +88,8 @@ class KnativeBackend:
         self._deleted: set[str] = set()
         """Uids of Services that are on their way out."""
         self._refused: dict[AppId, RevisionStatus] = {}
+        self._restarts: dict[AppId, int] = {}
+        """The last `Revision.restart` that was applied."""
         self._listeners: set[Changes] = set()
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -212,6 +215,13 @@ class KnativeBackend:
             uid = old.metadata.uid if (old := self._apps.get(revision.app)) and not old.stopped else ""
         if uid:
             await self.addresses.route(revision, traffic, uid, publish=publish)
+        await self._restart(revision)
+
+    async def _restart(self, revision: Revision) -> None:
+        if (service := self._apps.get(revision.app)) is not None:
+            parts = self._revisions.of(revision.label), self._pods.of(revision.label)
+            await self._scale_down.annotate(restarts.MARK, restarts.marks(revision.restart, service, *parts))
+        self._restarts[revision.app] = revision.restart
 
     async def _withdraw(self, revision: Revision) -> None:
         """Remove Knative's own public routes first, so that they go even if the new template is refused."""
@@ -324,6 +334,7 @@ class KnativeBackend:
             self._deleted.add(old.metadata.uid)
             await self._remove(self._path(old.metadata.name), uid=old.metadata.uid)
         self._apps.pop(app, None)
+        self._restarts.pop(app, None)
         self._tell(app)
 
     # - what is -
@@ -334,10 +345,15 @@ class KnativeBackend:
     async def observe(self, app: AppId) -> Observation:
         service = self._apps.get(app)
         refused = self._refused.get(app)
+        restart = self._restarts.get(app)
         if service is None:
-            return Observation(revisions=(refused,) if refused else ())
+            nothing_to_restart = RestartStatus(id=restart, done=True) if restart else None
+            return Observation(revisions=(refused,) if refused else (), restart=nothing_to_restart)
         name = service.metadata.name
         seen = observed_status.see(app, service, self._revisions.of(name), self._pods.of(name))
+        if restart:
+            progress = restarts.progress(restart, service, self._revisions.of(name), self._pods.of(name))
+            seen = msgspec.structs.replace(seen, restart=progress)
         waiting, notes = self.addresses.problems(app, name)
         if notes and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
             phase = RevisionPhase.DEPLOYING if waiting else RevisionPhase.READY

@@ -65,7 +65,7 @@ def _newest(service: Object, revision: Object, pods: list[Pod]) -> RevisionStatu
         route = service.status.condition("RoutesReady")
         if service.settled and route.status == "True":
             lost = "; ".join(unreachable(pod) for pod in pods if node_lost(pod) and not pod.metadata.deletion_timestamp)
-            down = lost and all(_state(pod)[0] is not ReplicaState.ACTIVE for pod in pods)
+            down = lost and all(pod_state(pod)[0] is not ReplicaState.ACTIVE for pod in pods)
             phase = RevisionPhase.DEPLOYING if down else RevisionPhase.READY
             return RevisionStatus(number=number, phase=phase, message=lost)
         failed = service.settled and route.status == "False"
@@ -79,16 +79,16 @@ def _newest(service: Object, revision: Object, pods: list[Pod]) -> RevisionStatu
         return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason=reason, message=said)
     # Knative waits for minutes before it gives up; what its pods say is known at once.
     live = [pod for pod in pods if pod.metadata.deletion_timestamp is None]
-    if live and all(crashes := [_crash_loop(pod) for pod in live]):
+    if live and all(crashes := [crash_loop(pod) for pod in live]):
         return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason="CrashLoop", message=crashes[0])
-    states = [_state(pod) for pod in live]
+    states = [pod_state(pod) for pod in live]
     trouble = next((reason for _, reason in states if reason), "")
     if not trouble and any(state is ReplicaState.DEPLOYING for state, _ in states):
         trouble = "waiting for the app to respond on its port"
     return RevisionStatus(number=number, phase=RevisionPhase.DEPLOYING, message=trouble or _said(own))
 
 
-def _crash_loop(pod: Pod) -> str:
+def crash_loop(pod: Pod) -> str:
     """The last exit of a container that keeps crashing. It stays the same while the container is restarted."""
     for each in pod.status.container_statuses:
         ended = each.state.terminated or each.last_state.terminated
@@ -113,7 +113,7 @@ def _scaling(serving: int, replicas: tuple[Replica, ...]) -> str:
 
 
 def replica(app: AppId, pod: Pod) -> Replica:
-    state, reason = _state(pod)
+    state, reason = pod_state(pod)
     text = pod.metadata.labels.get(NUMBER, "")
     return Replica(
         app=app,
@@ -125,7 +125,7 @@ def replica(app: AppId, pod: Pod) -> Replica:
     )
 
 
-def _state(pod: Pod) -> tuple[ReplicaState, str]:
+def pod_state(pod: Pod) -> tuple[ReplicaState, str]:
     status = pod.status
     own = [each for each in status.container_statuses if each.name != PROXY]
     if pod.metadata.deletion_timestamp is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import structlog
 
@@ -44,6 +44,11 @@ class ScaleDown:
             if saved := each.metadata.annotations.get(SAVED):
                 body = {"metadata": {"annotations": {**json.loads(saved), SAVED: None}}}
                 await self._send("PATCH", REVISIONS.path(self._namespace, each.metadata.name), body)
+
+    async def annotate(self, annotation: str, by_revision: Mapping[str, str]) -> None:
+        for name, value in by_revision.items():
+            body = {"metadata": {"annotations": {annotation: value or None}}}
+            await self._send("PATCH", REVISIONS.path(self._namespace, name), body)
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
         """Knative uses the long timeout for streams as the grace period too. Shorten that to the request timeout."""

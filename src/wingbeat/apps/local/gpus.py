@@ -59,6 +59,10 @@ class AppGpus:
         if rollout and any(replica.revision.number == wanted.number for replica in self.waiting()):
             yield from (self._holder([x]) for x in staying if x.revision.number not in split)
             staying = [x for x in staying if x.revision.number in split]
+        restarted = {x.revision.number for x in self.waiting()}
+        old = [x for x in staying if x.revision.number in restarted and self._state.predates_restart(x.instance)]
+        yield from (self._holder([replica]) for replica in old)
+        staying = [x for x in staying if x not in old]
         own = str(action_of(wanted.app, "").run_id)
         if not split:
             yield from (self._holder([replica], own) for replica in staying[serving.scale.minimum :])

@@ -87,7 +87,7 @@ def plan(view: View) -> Plan:
         )
         expiring = [member for member in there if member.expiring]
         there = [member for member in there if not member.expiring]
-        still_needed = max(0, goal - sum(member.ready for member in there))
+        still_needed = 0 if view.alone else max(0, goal - sum(member.ready for member in there))
         leave += [member.name for member in (*there[goal:], *expiring[still_needed:])]
         if revision not in view.held_back:
             start += [revision] * (goal - len(there))

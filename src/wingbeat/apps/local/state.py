@@ -36,6 +36,8 @@ class Instance(msgspec.Struct, kw_only=True):
     leaving: bool = False
     host: str = ""
     """For a job: the address of its node, which `port` belongs to. Both are unset until it has started."""
+    restart: int = 0
+    """The rolling restart that was in progress when it was created."""
 
 
 class AppState(msgspec.Struct, kw_only=True):
@@ -53,6 +55,14 @@ class AppState(msgspec.Struct, kw_only=True):
     counted: int = 0
     """The data plane's own counter when `requests` was updated. A data plane can outlive the server."""
     last_wake: dt.datetime | None = None
+
+    @property
+    def restart(self) -> int:
+        """The id of the rolling restart in progress."""
+        return self.wanted.restart if self.wanted and not self.stopped else 0
+
+    def predates_restart(self, instance: Instance) -> bool:
+        return self.restart not in (0, instance.restart)
 
 
 def folder_of(root: Path, app: AppId) -> Path:

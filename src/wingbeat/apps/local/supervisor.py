@@ -14,7 +14,7 @@ from typing import Protocol
 import msgspec
 import structlog
 
-from wingbeat.apps.backend import AppId, Observation, ReplicaState, Revision, Scale
+from wingbeat.apps.backend import AppId, Observation, ReplicaState, RestartStatus, Revision, Scale
 from wingbeat.apps.local import logs
 from wingbeat.apps.local import state as files
 from wingbeat.apps.local.autoscaler import Autoscaler
@@ -74,6 +74,7 @@ class Supervisor:
         self._demanded = False
         """A request has been held since the app last had an endpoint."""
         self._backoff = CrashLoopBackoff()
+        self._restart_failure = ""
         self._led_to = state.serving
         """What the data plane leads requests to."""
         self._endpoints: dict[int, tuple[Endpoint, ...]] = {}
@@ -117,10 +118,14 @@ class Supervisor:
     async def apply(self, revision: Revision) -> None:
         state = self.state
         known = state.wanted is not None and state.wanted.number == revision.number
+        if state.restart != revision.restart:  # Failures of one restart do not count against the next.
+            self._restart_failure = ""
+            for number in parts(0, state.wanted).keys() | ({state.serving.number} if state.serving else set()):
+                self._backoff.clear(number)
         if state.serving is not None:  # Keys belong to the app, whichever revision serves.
             state.serving = msgspec.structs.replace(state.serving, keys=revision.keys)
         if known and state.wanted is not None:
-            revision = reached_like(state.wanted, revision)
+            revision = msgspec.structs.replace(reached_like(state.wanted, revision), restart=revision.restart)
         if state.serving is not None and state.serving.number == revision.number:
             state.serving = revision
         state.wanted = revision
@@ -236,7 +241,7 @@ class Supervisor:
                         revision=0 if self._is_outdated(x) else x.revision.number,
                         ready=x.instance.ready and not x.unreachable,
                         born=x.instance.born,
-                        expiring=x.expiring or x.unreachable,
+                        expiring=x.expiring or x.unreachable or state.predates_restart(x.instance),
                     )
                     for x in self._replicas.values()
                     if not x.leaving and not x.withdrawn
@@ -274,6 +279,8 @@ class Supervisor:
                 replica.leave(min(drain, STOP_DRAIN), "the app was stopped")
             elif replica.withdrawn or replica.expiring or replica.unreachable:
                 replica.leave(drain, "its job is ending")
+            elif state.predates_restart(replica.instance):
+                replica.leave(drain, "the app was restarted")
             elif self._is_outdated(replica):
                 replica.leave(drain, "the server's addresses changed")
             elif state.serving and replica.revision.number not in (
@@ -294,7 +301,8 @@ class Supervisor:
                 replica.leave(LONGEST_DRAIN, "another app, revision or task needs its GPU")
             serving = [x for x in self._replicas.values() if x.instance.ready and not x.leaving]
             least = self.state.serving.scale.minimum if self.state.serving else 0
-            self.state.count = max(min(self.state.count, len(serving)), least, int(self._demanded))
+            needed = self._demanded or bool(self.state.restart)
+            self.state.count = max(min(self.state.count, len(serving)), least, int(needed))
 
     def _revisions(self) -> dict[int, Revision]:
         """All that may have replicas."""
@@ -310,7 +318,9 @@ class Supervisor:
         return not is_function(revision) or any(x.instance.port == x.revision.port for x in self._replicas.values())
 
     def _is_outdated(self, replica: Replica) -> bool:
-        """Were addresses of this server others when it was started?"""
+        """Was it started with other addresses of this server, or before a restart without having become ready?"""
+        if self.state.predates_restart(replica.instance) and not replica.instance.ready:
+            return True
         now = self._revisions().get(replica.revision.number)
         return now is not None and now.env != replica.revision.env
 
@@ -323,6 +333,7 @@ class Supervisor:
             port=0 if revision.queue else revision.port if self._is_fixed(revision) else self._house.free_port(),
             by_command=bool(self._house.no_redirects) and not is_fixed(revision),
             born=time.time(),
+            restart=self.state.restart,
         )
         return self._add(revision, instance)
 
@@ -350,6 +361,9 @@ class Supervisor:
             and (self.state.serving.number == number or number in parts(0, self.state.wanted)),
         )
         self._log.warning("replica_ended", replica=replica.name, reason=ending.reason, times=crash_loop.count)
+        own_failure = crash_loop.given_up and self.state.serving is not None  # of a rollout, not of the restart
+        if (crash_loop.failed or ending.final) and replica.instance.restart == self.state.restart and not own_failure:
+            self._restart_failure = crash_loop.message
         if crash_loop.given_up and self.state.serving is None:
             self._refuse()
 
@@ -379,7 +393,8 @@ class Supervisor:
         self._scaler.record(now, load)
         self._gpus.record(load)
         waiting = bool(self._gpus.waiting())  # It stops waiting when nobody asks for it any more.
-        if any(x.state is ReplicaState.DEPLOYING for x in self._replicas.values()) and not ready:
+        starting = any(x.state is ReplicaState.DEPLOYING for x in self._replicas.values())
+        if starting and (not ready or self.state.restart):
             self._scaler.touch(now)  # A start may outlast the request that caused it.
         if (ready or waiting) and now - self._scaled_at >= TICK_SECONDS * 0.9:
             # While none is ready yet, it is known already that one is wanted.
@@ -450,7 +465,7 @@ class Supervisor:
             self._house.changed(self.state.app)
 
     def observe(self) -> Observation:
-        return observation(
+        seen = observation(
             Snapshot(
                 state=self.state,
                 replicas=list(self._replicas.values()),
@@ -461,3 +476,13 @@ class Supervisor:
                 fixed=frozenset(number for number, each in self._revisions().items() if self._is_fixed(each)),
             )
         )
+        return msgspec.structs.replace(seen, restart=self._restart_status())
+
+    def _restart_status(self) -> RestartStatus | None:
+        state = self.state
+        if not state.restart:
+            return None
+        staying = [x.instance for x in self._replicas.values() if not x.leaving]
+        serves = any(x.ready for x in staying) or not (state.count or staying)
+        done = serves and not any(map(state.predates_restart, staying))
+        return RestartStatus(id=state.restart, done=done, failure="" if done else self._restart_failure)

@@ -197,6 +197,7 @@ APPS.json(POST, "/list", filtered(), AppRequest, list[AppView], lambda s, r: s.o
 APPS.json(POST, "/show", viewer("app"), AppRequest, AppView, lambda s, r: s.view(r.app))
 APPS.json(POST, "/stop", runner("app"), AppRequest, AppView, lambda s, r: apps.after(s, s.lifecycle.stop(r.app)))
 APPS.json(POST, "/start", runner("app"), AppRequest, AppView, lambda s, r: apps.after(s, s.lifecycle.start(r.app)))
+APPS.json(POST, "/restart", runner("app"), AppRequest, AppView, lambda s, r: apps.after(s, s.lifecycle.restart(r.app)))
 APPS.json(POST, "/rollback", runner("app"), AppRequest, AppView, apps.roll_back)
 APPS.json(POST, "/traffic", runner("app"), AppRequest, AppView, apps.split_traffic)
 APPS.json(POST, "/keys", filtered(), AppRequest, list[apps.AppKey], apps.keys)
