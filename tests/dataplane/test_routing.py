@@ -17,8 +17,10 @@ from dataplane_support import (
     says,
     small_server,
 )
+from structlog.testing import capture_logs
 
 from wingbeat.apps.backend import AppId, Share
+from wingbeat.apps.local.proxy.plane import ProxyDataPlane
 
 LONG = AppId(org="org", project="p" * 21, domain="development", name="a" * 30)
 
@@ -201,6 +203,15 @@ async def test_who_comes_again_reaches_the_same_replica_of_the_same_revision_whe
             assert len(found) == 1
             seen |= found
         assert seen == {"1", "2", "3"}
+
+
+@pytest.mark.parametrize("planes", [ProxyDataPlane], ids=["proxy"], indirect=True)
+async def test_the_fallback_proxy_warns_once_that_its_sessions_can_move(planes: Planes) -> None:
+    with capture_logs() as logs:
+        plane = await planes.start(route())
+        for revision in (2, 3):
+            await plane.set_routes([route(revision=revision, sticky=True)])
+    assert [entry["app"] for entry in logs if "sticky sessions" in entry["event"]] == [str(HELLO)]
 
 
 async def test_a_tag_gives_a_revision_an_address_of_its_own_a17_44(planes: Planes) -> None:

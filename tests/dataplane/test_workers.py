@@ -47,6 +47,24 @@ async def test_requests_are_limited_and_metered_down_to_zero(planes: Planes, wor
         assert load.requests == 8
 
 
+async def test_a_client_that_gives_up_frees_its_slot_as_the_manual_warns(planes: Planes) -> None:
+    entered, release = asyncio.Semaphore(0), asyncio.Event()
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        if scope["path"] == "/slow":
+            entered.release()
+            await release.wait()
+        await answer(send, b"ok")
+
+    async with running(app) as port, planes.client() as client:
+        await planes.serve(port, max_concurrency=1)
+        abandoned = asyncio.create_task(client.get("/slow"))
+        await entered.acquire()
+        abandoned.cancel()
+        assert (await client.get("/")).text == "ok"
+        release.set()
+
+
 async def test_a_limit_does_not_change_what_the_app_sees(planes: Planes) -> None:
     async with running(mirror) as port, planes.client("localhost") as client:
         plane = await planes.serve(port)
@@ -63,14 +81,6 @@ async def test_a_limited_app_is_sticky_from_the_first_request(planes: Planes) ->
         for _ in range(8):
             client.cookies.clear()
             assert len({(await client.get("/")).text for _ in range(4)}) == 1
-
-
-async def test_workers_hand_out_different_sticky_cookies(planes: Planes) -> None:
-    async with running(says("ok")) as port, planes.client() as client:
-        await planes.serve(port, max_concurrency=1, sticky=True)
-        requests = [client.build_request("GET", "/") for _ in range(9)]
-        responses = await asyncio.gather(*map(client.send, requests))
-    assert len({response.headers["set-cookie"] for response in responses}) == 9
 
 
 async def test_a_limited_app_has_websockets_and_a_first_byte_timeout(planes: Planes) -> None:

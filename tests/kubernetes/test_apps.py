@@ -16,7 +16,8 @@ from flyteidl2.core.tasks_pb2 import Container
 from tests.apps import test_backends as suite
 from tests.apps.local.local_support import HELLO, revision
 
-from wingbeat.apps import Revision
+from wingbeat.apps import Revision, Share
+from wingbeat.apps.backend import Scale
 from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.control.rpc.errors import InvalidRequest
@@ -75,6 +76,21 @@ async def test_who_follows_the_log_hears_new_replicas_too(backend: Any) -> None:
             if said[-1] == "starting two":
                 break
     assert said == ["starting one", "starting two"]
+
+
+async def test_a_split_of_a_sticky_app_is_reported_because_knative_has_no_sessions(backend: Any) -> None:
+    await backend.apply(revision(sticky=True, scale=Scale(maximum=1)))
+    await suite.ready(backend)
+    for percent, warned in ((50, True), (100, False)):
+        shares = (Share(revision=1, percent=percent),)
+        await backend.apply(revision(2, sticky=True, scale=Scale(maximum=1), shares=shares))
+        while not any((seen := each).number == 2 and each.phase == "ready" for each in await revisions(backend)):
+            await asyncio.sleep(0.05)
+        assert ("WINGBEAT_STICKY has no effect" in seen.message) == warned
+
+
+async def revisions(backend: Any) -> Any:
+    return (await backend.observe(HELLO)).revisions
 
 
 async def test_what_the_cluster_refuses_is_told_before_anything_changes_or_as_a_failure(backend: Any) -> None:

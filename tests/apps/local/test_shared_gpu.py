@@ -103,6 +103,18 @@ async def test_busy_apps_take_turns_and_lose_no_request(serving, plane):
         await asyncio.gather(*map(client, "abc" * 3))
 
 
+async def test_sticky_sessions_do_not_hold_a_gpu_against_an_eviction(serving):
+    async with serving() as models:
+        await models.deploy("b")
+        await models.deploy("a", sticky=True)
+        await models.ask("a")
+        assert "wingbeat-replica" in models.client.cookies
+        waiting = asyncio.create_task(models.ask("b"))
+        while not waiting.done():
+            assert await models.ask("a") == "a1"
+        assert await waiting == "b1"
+
+
 @pytest.mark.parametrize("plane", [EnvoyDataPlane, ProxyDataPlane])
 async def test_a_task_gets_the_gpu_after_a_stream_and_the_app_gets_it_back(serving, house, plane):
     async with serving(plane=plane) as models:

@@ -36,6 +36,8 @@ class AppAddresses:
         """`uid` is that of the app's Service. Without `publish`, Ingresses stay as they are."""
         gateway, app, service = self._gateway, revision.app, revision.label
         self._unrouted.pop(app, None)
+        if revision.sticky and routing.is_split(traffic):
+            self._unrouted[app] = [routing.NO_SESSIONS]
         mappings = [] if gateway else routing.mappings(revision)
         await self._reconcile(app, service, routing.MAPPINGS, mappings)
         if self._remote:

@@ -19,6 +19,12 @@ NAMES = Resource("", "v1", "services")
 TARGET = "wingbeat.dev/service"
 """A label of these kinds: the name of the app's Service."""
 _UNCLAIMED = "another namespace has claimed it, or autocreate-cluster-domain-claims is off in Knative's config-network"
+NO_SESSIONS = "WINGBEAT_STICKY has no effect on Knative, so each request of a visitor may reach another revision"
+
+
+def is_split(traffic: list[Json]) -> bool:
+    """Whether a Service's `traffic` gives requests to more than one revision."""
+    return len({each.get("revisionName") for each in traffic if each["percent"]}) > 1
 
 
 def mappings(revision: Revision) -> list[Json]:

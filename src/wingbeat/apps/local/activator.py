@@ -29,6 +29,9 @@ EARLY_SECONDS = 60.0
 REFUSED = 403
 """The data plane makes a 503 of it; that status from here would mean that nobody could be asked."""
 
+STICKY_HEADER = "x-wingbeat-sticky"
+"""Only inside the data plane: `1` if the next choice of a replica has to follow the session cookie, otherwise `0`."""
+
 Answer = tuple[list[tuple[str, str]], str]
 """Headers and a text."""
 
@@ -40,6 +43,8 @@ class Way(msgspec.Struct, frozen=True):
     h2c: bool = False
     cluster: str = ""
     """With it the data plane chooses the port, since only so many requests may be on their way to each."""
+    sticky: bool = False
+    """With `cluster`: the data plane follows the session cookie when it chooses."""
 
 
 class Question:
@@ -156,7 +161,8 @@ class Activator:
         if question.timer is not None:
             question.timer.cancel()
         if way.cluster:
-            question.answer(([(":status", "200"), (self._hop_header, way.cluster)], ""))
+            sticky = (STICKY_HEADER, str(int(way.sticky)))
+            question.answer(([(":status", "200"), (self._hop_header, way.cluster), sticky], ""))
             return
         port = way.ports[next(self._turn) % len(way.ports)]
         cluster = "woken-h2" if way.h2c else "woken-http1"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from wingbeat.apps.local import forward_auth
-from wingbeat.apps.local.activator import REFUSED
+from wingbeat.apps.local.activator import REFUSED, STICKY_HEADER
 from wingbeat.apps.local.envoy.parts import HOP, ROUTER, Json, breakers, connection_manager, from_file, protocol, typed
+from wingbeat.apps.local.envoy.sessions import SESSION_FILTER, inner_routes
 
 LISTENERS = "listeners.json"
 CLUSTERS = "clusters.json"
@@ -110,7 +111,7 @@ def _hop() -> Json:
         http_service={
             "server_uri": {"uri": "http://activator", "cluster": "activator", "timeout": f"{HOLD_SECONDS}s"},
             "authorization_response": {
-                "allowed_upstream_headers": {"patterns": [{"exact": HOP_HEADER}]},
+                "allowed_upstream_headers": {"patterns": [{"exact": HOP_HEADER}, {"exact": STICKY_HEADER}]},
                 "dynamic_metadata_from_headers": {"patterns": [{"exact": ADDRESS_HEADER}]},
             },
         },
@@ -128,7 +129,7 @@ def _hop() -> Json:
     ]
     # Clusters of apps have names with slashes; those of this file have none.
     limited = {"match": {"prefix": "/", "headers": [{"name": HOP_HEADER, "string_match": {"contains": "/"}}]}}
-    ways.append(
+    ways += inner_routes(
         limited | {"route": {"cluster_header": HOP_HEADER, "timeout": "0s"}, "request_headers_to_remove": [HOP_HEADER]}
     )
     again = {"headers_to_add": [{"header": {"key": AGAIN_HEADER, "value": AGAIN}}], "status_code": 503}
@@ -162,6 +163,7 @@ def _hop() -> Json:
         http_filters=[
             {"name": "envoy.filters.http.header_mutation", "typed_config": naming},
             {"name": "envoy.filters.http.ext_authz", "typed_config": asking},
+            SESSION_FILTER,
             ROUTER,
         ],
     )

@@ -1,7 +1,7 @@
 -- What Envoy does to requests and answers of some routes. The route's context has some of these:
 --   keys    SHA-256 digests (hex) of the keys that the app's public addresses ask for, as a table of digest -> name
 --   prefix  the path that the app is reached under; places on its own host that it names are moved there
---   sticky  set where several revisions share the requests, and who comes again shall reach the same one
+--   sticky  set if the app has sticky sessions
 --   app     PROJECT/DOMAIN/NAME, if the server has logins
 --   delegate  set if the app acts as its caller
 --   astray  set where no app is
@@ -88,6 +88,17 @@ local function take_cookies(headers, start)
   return taken
 end
 
+-- Replaces each cookie of a response with the result of `edit`, and removes it if that is false.
+local function edit_cookies(headers, edit)
+  local cookies = {}
+  for index = 1, headers:getNumValues("set-cookie") do cookies[index] = headers:getAtIndex("set-cookie", index - 1) end
+  if #cookies > 0 then headers:remove("set-cookie") end
+  for _, cookie in ipairs(cookies) do
+    cookie = edit(cookie)
+    if cookie then headers:add("set-cookie", cookie) end
+  end
+end
+
 local function know(handle, name)
   handle:streamInfo():dynamicMetadata():set("wingbeat", "user", name)
 end
@@ -130,12 +141,7 @@ end
 
 -- An app's response must not replace the web UI's session.
 local function drop_server_cookies(headers)
-  local cookies = {}
-  for index = 1, headers:getNumValues("set-cookie") do cookies[index] = headers:getAtIndex("set-cookie", index - 1) end
-  headers:remove("set-cookie")
-  for _, cookie in ipairs(cookies) do
-    if not starts(cookie, SERVER) then headers:add("set-cookie", cookie) end
-  end
+  edit_cookies(headers, function(cookie) return not starts(cookie, SERVER) and cookie end)
 end
 
 -- Removes and returns a credential of the server. An app's own bearer token stays.
@@ -200,38 +206,12 @@ local function move(handle, prefix)
       headers:replace("location", origin .. under(prefix, path:find("^/") and path or "/" .. path))
     end
   end
-  local count = headers:getNumValues("set-cookie")
-  if count > 0 then
-    local cookies = {}
-    for index = 1, count do
-      cookies[index] = headers:getAtIndex("set-cookie", index - 1):gsub("(;%s*[Pp][Aa][Tt][Hh]=)(/[^;]*)",
-        function(name, path) return name .. under(prefix, path) end)
-    end
-    headers:remove("set-cookie")
-    for index = 1, count do headers:add("set-cookie", cookies[index]) end
-  end
-end
-
--- Visitors --
-
--- Each worker has its own Lua state, and all would draw the same numbers. A table's address differs between them.
-math.randomseed(os.time() + tonumber(tostring({}):match("0x%x+")))
-
--- Chance has chosen a revision for whoever has no cookie yet. Have it chosen again by the one that they get.
-local function meet(handle)
-  local headers = handle:headers()
-  local cookies = headers:get("cookie")
-  if cookies and ("; " .. cookies):find("; " .. STICKY .. "=", 1, true) then return end
-  local cookie = STICKY .. "="
-  for _ = 1, 4 do cookie = cookie .. ("%04x"):format(math.random(0, 65535)) end
-  headers:replace("cookie", cookies and cookies .. "; " .. cookie or cookie)
-  handle:streamInfo():dynamicMetadata():set("wingbeat", "met", cookie)
-  handle:clearRouteCache()
-end
-
-local function remember(handle, prefix)
-  local cookie = (handle:streamInfo():dynamicMetadata():get("wingbeat") or {})["met"]
-  if cookie then handle:headers():add("set-cookie", cookie .. "; Path=" .. (prefix or "/") .. "; HttpOnly") end
+  edit_cookies(headers, function(cookie)
+    return cookie:gsub("(;%s*[Pp][Aa][Tt][Hh]=)(/[^;]*)", function(name, path)
+      -- A session also covers the app's URL without its last slash.
+      return name .. (starts(cookie, STICKY .. "=") and prefix or under(prefix, path))
+    end)
+  end)
 end
 
 -- A page that is reached under the path of its app may ask for a place without it, and says where it came from.
@@ -249,7 +229,7 @@ end
 function envoy_on_request(handle)
   local context = handle:filterContext()
   if context:get("astray") then return lead_back(handle) end
-  local keys, prefix, app, sticky = context:get("keys"), context:get("prefix"), context:get("app"), context:get("sticky")
+  local keys, prefix, app = context:get("keys"), context:get("prefix"), context:get("app")
   local delegate, admitted, token = context:get("delegate")
   local session = app and take_session(handle:headers())
   local remembered = (keys or app) and take_cookies(handle:headers(), COOKIE .. "=")
@@ -264,7 +244,6 @@ function envoy_on_request(handle)
   if prefix then
     handle:streamInfo():dynamicMetadata():set("wingbeat", "host", handle:headers():get(":authority"))
   end
-  if sticky then meet(handle) end
 end
 
 function envoy_on_response(handle)
@@ -272,5 +251,7 @@ function envoy_on_response(handle)
   local prefix = context:get("prefix")
   if context:get("app") then drop_server_cookies(handle:headers()) end
   if prefix then move(handle, prefix) end
-  if context:get("sticky") then remember(handle, prefix) end
+  if context:get("sticky") then
+    edit_cookies(handle:headers(), function(cookie) return not starts(cookie, [[@HOP_COOKIE@]]) and cookie end)
+  end
 end

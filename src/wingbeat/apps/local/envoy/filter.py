@@ -11,6 +11,7 @@ from pathlib import Path
 
 from wingbeat.apps.local.dataplane import STICKY_COOKIE
 from wingbeat.apps.local.envoy.parts import Json, typed
+from wingbeat.apps.local.envoy.sessions import HOP_COOKIE
 from wingbeat.apps.local.forward_auth import APP_COOKIE, CALLER_TOKEN, SERVER_COOKIES, TIMEOUT, UNAVAILABLE
 from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE
 from wingbeat.execution.credentials import NO_CALLER
@@ -18,7 +19,7 @@ from wingbeat.execution.credentials import NO_CALLER
 NAME = "envoy.filters.http.lua"
 WORDS = {"@PAGE@": KEY_PAGE, "@COOKIE@": KEY_COOKIE, "@STICKY@": STICKY_COOKIE, "@NEEDED@": KEY_NEEDED}
 WORDS |= {"@SESSION@": APP_COOKIE, "@SERVER@": SERVER_COOKIES, "@UNAVAILABLE@": UNAVAILABLE, "@TIMEOUT@": str(TIMEOUT)}
-WORDS |= {"@CALLER_TOKEN@": CALLER_TOKEN, "@NO_CALLER@": NO_CALLER}
+WORDS |= {"@CALLER_TOKEN@": CALLER_TOKEN, "@NO_CALLER@": NO_CALLER, "@HOP_COOKIE@": HOP_COOKIE}
 
 
 def _script() -> str:
@@ -66,7 +67,7 @@ def filtered(
     *, keys: Mapping[str, str] | None, prefix: str, sticky: bool, app: str = "", delegate: bool = False
 ) -> Json:
     """The part of a route that applies it; empty when there is nothing to do. Without any key nobody is let in.
-    `sticky`: who comes again reaches the same of several revisions. `app` is set if the server has logins."""
+    `sticky`: the app has sticky sessions. `app` is set if the server has logins."""
     context: Json = {"prefix": prefix} if prefix else {}
     if app:
         context["app"] = app

@@ -1,4 +1,4 @@
-"""Exact concurrency limits when Envoy has several workers.
+"""Concurrency limits when Envoy has several workers.
 
 Each worker has its own connection pool and queue, and may open one connection whatever the limit is. So the main Envoy
 sends requests for apps with a limit through a second Envoy with one worker, which starts with the first such app.
@@ -13,11 +13,13 @@ from collections.abc import Container
 from pathlib import Path
 from typing import Any
 
-from wingbeat.apps.local.dataplane import STICKY_COOKIE, Route
+from wingbeat.apps.local.activator import STICKY_HEADER
+from wingbeat.apps.local.dataplane import Route
 from wingbeat.apps.local.envoy.bootstrap import AGAIN_HEADER, CLUSTERS, HOP_HEADER, bootstrap
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, Target, breakers, connection_manager, protocol, typed
 from wingbeat.apps.local.envoy.process import CLUSTER, EnvoyProcess
 from wingbeat.apps.local.envoy.routes import SAFE_RETRIES
+from wingbeat.apps.local.envoy.sessions import SESSION_FILTER, inner_routes
 from wingbeat.supervisor import supervise
 
 TIMEOUT_HEADER = "x-wingbeat-first-byte-ms"
@@ -78,10 +80,13 @@ class Limiter:
         options = protocol(h2=route.h2c)
         [http] = options.values()
         codec = typed("extensions.filters.http.upstream_codec.v3.UpstreamCodec")
+        headers = {
+            HOP_HEADER: target.name.replace("%", "%%"),
+            TIMEOUT_HEADER: f"{route.timeouts.first_byte * 1000:.0f}",
+            STICKY_HEADER: str(int(route.sticky)),
+        }
         http["http_filters"] = [
-            _set_headers(
-                {HOP_HEADER: target.name.replace("%", "%%"), TIMEOUT_HEADER: f"{route.timeouts.first_byte * 1000:.0f}"}
-            ),
+            _set_headers(headers),
             {"name": "envoy.filters.http.upstream_codec", "typed_config": codec},
         ]
         endpoint = {"endpoint": {"address": {"pipe": {"path": self._socket}}}}
@@ -108,12 +113,7 @@ def _set_headers(headers: dict[str, str]) -> Json:
 def _listener(path: str) -> Json:
     route = {
         "match": {"prefix": "/"},
-        "route": {
-            "cluster_header": HOP_HEADER,
-            "timeout": "0s",
-            "retry_policy": SAFE_RETRIES,
-            "hash_policy": [{"cookie": {"name": STICKY_COOKIE}}],
-        },
+        "route": {"cluster_header": HOP_HEADER, "timeout": "0s", "retry_policy": SAFE_RETRIES},
         "request_headers_to_remove": [HOP_HEADER, TIMEOUT_HEADER],
         "response_headers_to_remove": [AGAIN_HEADER],
     }
@@ -121,7 +121,7 @@ def _listener(path: str) -> Json:
     chain = connection_manager(
         "limiter",
         max_request_headers_kb=96,
-        route_config={"virtual_hosts": [{"name": "limiter", "domains": ["*"], "routes": [route]}]},
-        http_filters=[timeout, ROUTER],
+        route_config={"virtual_hosts": [{"name": "limiter", "domains": ["*"], "routes": inner_routes(route)}]},
+        http_filters=[timeout, SESSION_FILTER | {"disabled": True}, ROUTER],
     )
     return {"name": "limiter", "address": {"pipe": {"path": path, "mode": 0o600}}, "filter_chains": [chain]}

@@ -9,6 +9,7 @@ from wingbeat.apps.local.callers import CALLER_HEADER
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
 from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, mutual_tls, typed
+from wingbeat.apps.local.envoy.sessions import SESSION_FILTER
 from wingbeat.apps.local.forwarding import stripped_headers
 
 PUBLIC = "public"
@@ -109,7 +110,12 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
         early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED, *caller],
         access_log=[_access_log(name, address, files)],
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
-        http_filters=[DISCARD_BODY if name == PUBLIC else NO_BROWSERS, FILTER, ROUTER],
+        http_filters=[
+            DISCARD_BODY if name == PUBLIC else NO_BROWSERS,
+            FILTER,
+            SESSION_FILTER | {"disabled": True},
+            ROUTER,
+        ],
     )
 
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
@@ -24,13 +26,14 @@ from wingbeat.apps.local.envoy.bootstrap import (
     LISTENERS,
     bootstrap,
 )
-from wingbeat.apps.local.envoy.clusters import assignment, cluster
+from wingbeat.apps.local.envoy.clusters import assigned, assignment, cluster
 from wingbeat.apps.local.envoy.limiter import Limiter
 from wingbeat.apps.local.envoy.listeners import ACCESS_LOG, CERTIFICATE, INTERNAL, PUBLIC, listeners
 from wingbeat.apps.local.envoy.meter import Meter
 from wingbeat.apps.local.envoy.parts import Json, Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
 from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, table
+from wingbeat.apps.local.envoy.sessions import Pin, pins
 from wingbeat.apps.local.wording import port_taken
 from wingbeat.supervisor import supervise
 
@@ -47,7 +50,7 @@ ENDPOINTS = "config.endpoint.v3.ClusterLoadAssignment"
 
 
 class EnvoyDataPlane:
-    """See `DataPlane`. `folder` is for files, `runtime_dir` for sockets, so its path must be short."""
+    """See `SessionDataPlane`. `folder` is for files, `runtime_dir` for sockets, so its path must be short."""
 
     def __init__(
         self, ingress: Ingress, *, folder: Path, runtime_dir: Path, marker: str, logger: Any, max_held: int = MAX_HELD
@@ -67,6 +70,9 @@ class EnvoyDataPlane:
         self._routes: dict[Target, Route] = {}
         """By each revision that requests may go to."""
         self._ports: dict[Target, tuple[Endpoint, ...]] = {}
+        self._draining: dict[AppId, dict[int, tuple[Endpoint, ...]]] = {}
+        self._pins: dict[AppId, tuple[Pin, ...]] = {}
+        """Those in Envoy's routes."""
         self._keys: dict[str, Target] = {}
         self._clusters: dict[str, Json] = {}
         """Those that Envoy knows, by name."""
@@ -143,24 +149,27 @@ class EnvoyDataPlane:
     async def set_routes(self, routes: Sequence[Route]) -> None:
         async with self._lock:
             self._list = list(routes)
-            self._routes = {
-                Target(route.app, number): route
-                for route in routes
-                for number in (route.revision, *(share.revision for share in route.shares))
-            }
-            main = {route.app: Target(route.app, route.revision).key for route in routes}
-            successors = {key: main[target.app] for key, target in self._keys.items() if target.app in main}
-            self._keys = {target.key: target for target in self._routes}
-            for target, route in self._routes.items():
-                if not self._needs_cluster(route):
-                    self._lead(target)
-            timeouts = {key: self._timeout(target) for key, target in self._keys.items()}
-            self._activator.expect(timeouts, successors)
-            self._certify()
-            await self._apply()
-            for target, route in self._routes.items():
-                if self._needs_cluster(route):
-                    self._lead(target)
+            await self._reroute()
+
+    async def _reroute(self) -> None:
+        self._routes = {
+            Target(route.app, number): route
+            for route in self._list
+            for number in (*_revisions(route), *self._draining.get(route.app, ()))
+        }
+        main = {route.app: Target(route.app, route.revision).key for route in self._list}
+        successors = {key: main[target.app] for key, target in self._keys.items() if target.app in main}
+        self._keys = {target.key: target for target in self._routes}
+        for target, route in self._routes.items():
+            if not self._needs_cluster(route):
+                self._lead(target)
+        timeouts = {key: self._timeout(target) for key, target in self._keys.items()}
+        self._activator.expect(timeouts, successors)
+        self._certify()
+        await self._apply()
+        for target, route in self._routes.items():
+            if self._needs_cluster(route):
+                self._lead(target)
 
     async def set_endpoints(self, app: AppId, revision: int, ports: Sequence[Endpoint]) -> None:
         target = Target(app, revision)
@@ -172,12 +181,25 @@ class EnvoyDataPlane:
             if each.app == app and not (ports and self._needs_cluster(route)):
                 self._lead(each)
         async with self._lock:
+            if target in self._routes and self._pins_changed(self._routes[target]):
+                await self._apply_routes()  # First, or a session could begin that no route knows.
             # A revision that no route leads to any more is told too: a replica goes when Envoy has let go of it.
             if target in self._routes or target.name in self._clusters:
                 await self._endpoints_applied({target: self._write_endpoints(target)})
                 for each, route in self._routes.items():
                     if each.app == app and self._needs_cluster(route):
                         self._lead(each)
+
+    async def set_draining(self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]]) -> None:
+        async with self._lock:
+            before = self._draining.pop(app, {})
+            if endpoints:
+                self._draining[app] = {revision: tuple(each) for revision, each in endpoints.items()}
+            if any(route.app == app and self._pins_changed(route) for route in self._list):
+                await self._reroute()
+            targets = (Target(app, revision) for revision in {*before, *endpoints})
+            known = [target for target in targets if target.name in self._clusters and not self._left(target)]
+            await self._endpoints_applied({target: self._write_endpoints(target) for target in known})
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         self._callback = callback
@@ -191,7 +213,8 @@ class EnvoyDataPlane:
         if fresh:
             with contextlib.suppress(AdminError):
                 await self._meter.poll()
-        keys = [target.key for target in self._routes if target.app == app]
+        # The streams of a retired revision are no reason to scale its successor.
+        keys = [x.key for x, route in self._routes.items() if x.app == app and x.revision in _revisions(route)]
         return self._meter.load(keys, sum(self._activator.held(key) for key in keys))
 
     def _demand(self, key: str) -> None:
@@ -199,8 +222,8 @@ class EnvoyDataPlane:
 
     def _needs_cluster(self, route: Route) -> bool:
         """Whether held requests go on through the revision's cluster, which then has to know the endpoints first.
-        Only it enforces a concurrency limit, and only it speaks TLS to nodes."""
-        return bool(route.max_concurrency or self._ingress.nodes)
+        Only it enforces a concurrency limit, has sessions, and speaks TLS to nodes."""
+        return bool(route.max_concurrency or route.sticky or self._ingress.nodes)
 
     def _lead(self, target: Target) -> None:
         """Tell the activator where requests of a revision go on to."""
@@ -210,13 +233,26 @@ class EnvoyDataPlane:
         if ports := own or (main if route.replaceable(target.revision) else None):
             serving = target if own else Target(route.app, route.revision)
             local = tuple(port for port in ports if isinstance(port, int))
-            self._activator.open(target.key, Way(local, route.h2c, serving.name if self._needs_cluster(route) else ""))
+            through = serving.name if self._needs_cluster(route) else ""
+            self._activator.open(target.key, Way(local, route.h2c, through, route.sticky))
         else:
             self._activator.shut(target.key)
 
     def _timeout(self, target: Target) -> float:
         # A little less than Envoy waits, so that the client is told why.
         return 0.95 * self._routes[target].timeouts.request or ACTIVATION_TIMEOUT
+
+    def _pins_of(self, route: Route) -> tuple[Pin, ...]:
+        return pins(route, self._endpoints_of, self._draining.get(route.app, {}))
+
+    def _pins_changed(self, route: Route) -> bool:
+        return self._pins_of(route) != self._pins.get(route.app, ())
+
+    def _endpoints_of(self, target: Target) -> Sequence[Endpoint]:
+        if self._left(target):
+            with contextlib.suppress(OSError, ValueError, LookupError):
+                return assigned(msgspec.json.decode(self._endpoints_file(target).read_bytes())["resources"][0])
+        return self._ports.get(target, ())
 
     # - files -
 
@@ -238,13 +274,19 @@ class EnvoyDataPlane:
         self._clusters |= clusters
         await self._process.applied({"cluster_manager.cds": self._write_clusters(self._clusters)})
         await self._endpoints_applied(versions)
-        expected = {}
-        for listener in (Listener(PUBLIC, True), Listener(INTERNAL, False)):
-            version = self._process.write(f"{listener.name}.json", ROUTES, [table(listener, self._ingress, self._list)])
-            expected[f"http.{listener.name}.rds.{listener.name}"] = version
-        await self._process.applied(expected)
+        await self._apply_routes()
         now = time.monotonic()
         self._retired = {name: self._retired.get(name, now) for name in self._clusters.keys() - clusters.keys()}
+
+    async def _apply_routes(self) -> None:
+        current = {route.app: self._pins_of(route) for route in self._list}
+        expected = {}
+        for listener in (Listener(PUBLIC, True), Listener(INTERNAL, False)):
+            routes = table(listener, self._ingress, self._list, current)
+            version = self._process.write(f"{listener.name}.json", ROUTES, [routes])
+            expected[f"http.{listener.name}.rds.{listener.name}"] = version
+        await self._process.applied(expected)
+        self._pins = current
 
     async def _endpoints_applied(self, versions: dict[Target, str]) -> None:
         """Wait for each process that reads these endpoint files."""
@@ -309,11 +351,15 @@ class EnvoyDataPlane:
         return self._folder / "endpoints" / f"{target.key}.json"
 
     def _write_endpoints(self, target: Target) -> str:
-        ports = self._ports.get(target, ())
-        return self._process.write(f"endpoints/{target.key}.json", ENDPOINTS, [assignment(target, ports)])
+        ports, draining = self._ports.get(target, ()), self._draining.get(target.app, {}).get(target.revision, ())
+        return self._process.write(f"endpoints/{target.key}.json", ENDPOINTS, [assignment(target, ports, draining)])
 
     def _write_clusters(self, clusters: dict[str, Json]) -> str:
         return self._process.write(CLUSTERS, CLUSTER, list(clusters.values()))
+
+
+def _revisions(route: Route) -> tuple[int, ...]:
+    return route.revision, *(share.revision for share in route.shares)
 
 
 forward_attributes(__name__)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -10,10 +10,11 @@ import msgspec
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.callers import CALLER_HEADER, OTHER_PROJECT, SANDBOXED, caller_address
-from wingbeat.apps.local.dataplane import STICKY_COOKIE, Ingress, Route, machine_names
+from wingbeat.apps.local.dataplane import Ingress, Route, machine_names
 from wingbeat.apps.local.envoy.bootstrap import AGAIN, AGAIN_HEADER
 from wingbeat.apps.local.envoy.filter import ASTRAY, filtered
 from wingbeat.apps.local.envoy.parts import Json, Target, typed
+from wingbeat.apps.local.envoy.sessions import WITH_SESSIONS, Pin, pinned_routes, weights
 from wingbeat.apps.local.wording import NOBODY, stopped_text
 from wingbeat.apps.names import path_of
 
@@ -34,6 +35,9 @@ SAFE_RETRIES: Json = {
 }
 
 
+Pins = Mapping[AppId, Sequence[Pin]]
+
+
 class Listener(msgspec.Struct, frozen=True):
     """What differs between the public way in and the one inside."""
 
@@ -46,9 +50,10 @@ def needs_limiter(ingress: Ingress, route: Route) -> bool:
     return ingress.workers > 1 and route.max_concurrency > 0
 
 
-def table(door: Listener, ingress: Ingress, routes: Iterable[Route]) -> Json:
+def table(door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins | None = None) -> Json:
     """The route table of a listener. A name that two apps claim is routed to the first one."""
     listener = door  # a released parameter
+    pins = pins or {}
     shown = [route for route in routes if route.public or not listener.public]
     own = machine_names(ingress)
     taken = set(own)
@@ -57,21 +62,20 @@ def table(door: Listener, ingress: Ingress, routes: Iterable[Route]) -> Json:
         free = [name for name in dict.fromkeys(name.lower() for name in names) if name not in taken]
         taken.update(free)
         if free:
-            hosts.append(
-                {
-                    "name": f"{route.app}/{free[0]}",
-                    "domains": free,
-                    "routes": [*_guard(listener, ingress, route), *_routes(listener, ingress, route, revision, "/")],
-                }
-            )
+            if revision:
+                to_app = _routes(listener, ingress, route, revision, "/")
+            else:
+                to_app = _session_routes(listener, ingress, route, pins, "/")
+            guard = _guard(listener, ingress, route)
+            hosts.append({"name": f"{route.app}/{free[0]}", "domains": free, "routes": [*guard, *to_app]})
     # Callers on the nodes use plain HTTP, and only their tunnel has TLS.
     tunnelled = [_header("x-forwarded-proto", "http")] if ingress.nodes and not listener.public else []
     return {
         "name": listener.name,
         "virtual_hosts": [
             *hosts,
-            {"name": "paths", "domains": sorted(own), "matcher": _paths(listener, ingress, shown)},
-            {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, shown)},
+            {"name": "paths", "domains": sorted(own), "matcher": _paths(listener, ingress, shown, pins)},
+            {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, shown, pins)},
         ],
         "ignore_port_in_host_matching": True,
         "validate_clusters": False,
@@ -108,7 +112,7 @@ def _names(listener: Listener, ingress: Ingress, routes: list[Route]) -> Iterato
         yield route, 0, [f"{app.name}-{app.project}-{app.domain}{end}" for end in ends]
 
 
-def _paths(listener: Listener, ingress: Ingress, routes: list[Route]) -> Json:
+def _paths(listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins) -> Json:
     """Apps by path, under the names of the machine itself; found in a tree, however many there are."""
     nobody: Json = {"match": {"prefix": "/"}, **_says(404, NOBODY), **(ASTRAY if listener.public else {})}
     branches = {"/": _branch([nobody])}
@@ -119,16 +123,16 @@ def _paths(listener: Listener, ingress: Ingress, routes: list[Route]) -> Json:
         exact = [
             *_guard(listener, ingress, route, path),
             to_slash,
-            *_routes(listener, ingress, route, 0, path, exact=True),
+            *_session_routes(listener, ingress, route, pins, path, exact=True),
         ]
         branches[path] = _branch([*exact, nobody])
         branches[f"{path}/"] = _branch(
-            [*_guard(listener, ingress, route), *_routes(listener, ingress, route, 0, f"{path}/")]
+            [*_guard(listener, ingress, route), *_session_routes(listener, ingress, route, pins, f"{path}/")]
         )
     return {"matcher_tree": {"input": _header_input(":path"), "prefix_match_map": {"map": branches}}}
 
 
-def _others(listener: Listener, ingress: Ingress, routes: list[Route]) -> Json:
+def _others(listener: Listener, ingress: Ingress, routes: list[Route], pins: Pins) -> Json:
     """Hosts of no app. An address in numbers is this computer's own, where others may come at all; a name that nobody
     gave it is not, since a page elsewhere may have been made to point here."""
     nobody = _branch([{"match": {"prefix": "/"}, **_says(404, NOBODY)}])
@@ -136,7 +140,7 @@ def _others(listener: Listener, ingress: Ingress, routes: list[Route]) -> Json:
         return {"on_no_match": nobody}
     number = {"safe_regex": {"google_re2": {}, "regex": r"([0-9.]+|\[[0-9a-f:]+\])(:[0-9]+)?"}}
     is_number = {"single_predicate": {"input": _header_input(":authority"), "value_match": number}}
-    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(listener, ingress, routes)}}
+    by_path = {"predicate": is_number, "on_match": {"matcher": _paths(listener, ingress, routes, pins)}}
     return {"matcher_list": {"matchers": [by_path]}, "on_no_match": nobody}
 
 
@@ -162,6 +166,14 @@ def _guard(listener: Listener, ingress: Ingress, route: Route, path: str = "") -
     ]
 
 
+def _session_routes(
+    listener: Listener, ingress: Ingress, route: Route, pins: Pins, prefix: str, *, exact: bool = False
+) -> list[Json]:
+    return pinned_routes(
+        pins.get(route.app, ()), lambda revision: _routes(listener, ingress, route, revision, prefix, exact=exact)
+    )
+
+
 def _routes(
     listener: Listener, ingress: Ingress, route: Route, revision: int, prefix: str, *, exact: bool = False
 ) -> list[Json]:
@@ -173,19 +185,12 @@ def _routes(
     if route.timeouts.idle:
         action["idle_timeout"] = f"{route.timeouts.idle:g}s"
     bare = prefix.rstrip("/")
-    if route.sticky:
-        # Without a lifetime it would not be handed out; with 0 it lives as long as the browser's session.
-        action["hash_policy"] = [{"cookie": {"name": STICKY_COOKIE, "ttl": "0s", "path": bare or "/"}}]
     keys = route.keys if listener.public and route.requires_auth else None
     limited = needs_limiter(ingress, route)
     app = f"{route.app.project}/{route.app.domain}/{route.app.name}" if ingress.auth_socket else ""
-    common = filtered(
-        app=app,
-        keys=keys,
-        prefix=bare,
-        sticky=route.sticky and (limited or "weighted_clusters" in action),
-        delegate=route.act_as_caller,
-    )
+    common = filtered(app=app, keys=keys, prefix=bare, sticky=route.sticky, delegate=route.act_as_caller)
+    if route.sticky and not limited:
+        common["typed_per_filter_config"] |= WITH_SESSIONS
     more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys is not None else []
     if route.cookie and keys is not None:
         more.append(_header("cookie", route.cookie))
@@ -217,13 +222,11 @@ def _routes(
 
 
 def _destination(route: Route, revision: int) -> Json:
-    parts = [share for share in route.shares if share.percent]
-    if revision or not parts:
+    parts = weights(route)
+    if revision or len(parts) == 1:
         return {"cluster": Target(route.app, revision or route.revision).name}
-    rest = 100 - sum(share.percent for share in parts)
-    weights = [(route.revision, rest), *((share.revision, share.percent) for share in parts)]
-    clusters = [{"name": Target(route.app, number).name, "weight": weight} for number, weight in weights]
-    return {"weighted_clusters": {"clusters": clusters} | ({"use_hash_policy": True} if route.sticky else {})}
+    clusters = [{"name": Target(route.app, number).name, "weight": weight} for number, weight in parts]
+    return {"weighted_clusters": {"clusters": clusters}}
 
 
 def _stopped(listener: Listener, app: AppId) -> Json:

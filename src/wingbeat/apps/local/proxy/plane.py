@@ -28,6 +28,7 @@ START_SECONDS = 60.0
 ANSWER_SECONDS = 30.0
 FILE_SECONDS = 10.0
 MAX_LOG = 64 << 20
+WEAK_SESSIONS = "without Envoy, sticky sessions can move whenever the app's replicas change"
 
 
 class ProxyDataPlane:
@@ -175,6 +176,10 @@ class ProxyDataPlane:
     # - what it is told -
 
     async def set_routes(self, routes: Sequence[Route]) -> None:
+        sticky = {route.app for route in self._routes or () if route.sticky}
+        for route in routes:
+            if route.sticky and route.app not in sticky:
+                self._log.warning(WEAK_SESSIONS, app=str(route.app))
         first, self._routes = self._routes is None, list(routes)
         self._certify()
         await self._tell("routes", self._routes)
