@@ -17,6 +17,7 @@ from flyteidl2.logs.dataplane.payload_pb2 import LogLine, LogLineOriginator, Log
 from wingbeat.apps import messages, specs
 from wingbeat.apps.backend import AppBackend, AppId, ReplicaLogLine
 from wingbeat.apps.lifecycle import Lifecycle
+from wingbeat.apps.log_range import LogRange
 from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.control.data.logs import in_batches
 from wingbeat.control.rpc import wire
@@ -50,6 +51,7 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
             raise InvalidRequest("the replica has no name")
         if "/" in name:
             raise InvalidRequest(f"the replica name {name[:80]!r} is not valid: it must not contain '/'")
+        part = LogRange.of(ctx.request_headers()) if ctx else None
         await self._lifecycle.get(app)
         if self._open >= MAX_STREAMS:
             raise ConnectError(
@@ -57,20 +59,20 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
             )
         self._open += 1
         try:
-            async for response in self._tail(app, name, request.source):
+            async for response in self._tail(app, name, request.source, part):
                 yield response
         finally:
             self._open -= 1
 
-    async def _tail(self, app: AppId, replica: str, source: int) -> AsyncIterator[Any]:
+    async def _tail(self, app: AppId, replica: str, source: int, part: LogRange | None) -> AsyncIterator[Any]:
         seen = await self._reconciler.look(app)
         names = {replica: None} if replica else dict.fromkeys(r.name for r in seen.replicas)
         yield _names(app, names)
-        lines = self._backend.logs(
-            app,
-            replica=replica,
-            follow=source != LogsSource.PERSISTED_ONLY,
-            tail=0 if source == LogsSource.LIVE_ONLY else TAIL_LINES,
+        follow, tail = source != LogsSource.PERSISTED_ONLY, 0 if source == LogsSource.LIVE_ONLY else TAIL_LINES
+        lines = (
+            part.lines(self._backend, app, replica, follow=follow)
+            if part
+            else self._backend.logs(app, replica=replica, follow=follow, tail=tail)
         )
         last, count = dt.datetime.min.replace(tzinfo=dt.UTC), 0
         async with aclosing(in_batches(lines, self._heartbeat)) as batches:
@@ -91,6 +93,8 @@ class AppLogsApi(AppLogsService):  # type: ignore[misc]
                     count += len(ordered)
                     yield _lines(app, ordered)
         if replica and not count and replica not in {r.name for r in seen.replicas}:
+            if part and [line async for line in self._backend.logs(app, replica=replica, tail=1)]:
+                return
             raise Missing(
                 f"the app {app.name!r} has no replica {replica[:80]!r}; see: wingbeat apps logs {app.for_wingbeat}"
             )

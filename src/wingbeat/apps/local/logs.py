@@ -11,8 +11,8 @@ from pathlib import Path
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.backend import ReplicaLogLine
-from wingbeat.logs import Log
-from wingbeat.logs.files import remove_log, tail_log
+from wingbeat.logs import Log, LogLine
+from wingbeat.logs.files import BLOCK, remove_log, tail_log
 from wingbeat.logs.folder import FileLog
 from wingbeat.logs.replicas import follow_all
 
@@ -40,8 +40,20 @@ def replicas(folder: Path) -> list[str]:
 
 def last_lines(folder: Path, names: list[str], count: int) -> list[ReplicaLogLine]:
     """The last `count` of each, by time."""
-    logs = [[ReplicaLogLine.of(name, line) for line in tail_log(log_of(folder, name), count)] for name in names]
+    logs = [[ReplicaLogLine.of(name, line) for line in _tail(log_of(folder, name), count)] for name in names]
     return list(heapq.merge(*logs, key=lambda line: line.at))
+
+
+def _tail(log: Path, count: int) -> list[LogLine]:
+    """Reads more of the log until it has `count` lines, or all."""
+    lines: list[LogLine] = []
+    size = BLOCK
+    while len(lines) < count:
+        lines, before = tail_log(log, count, most_bytes=size), lines
+        if len(lines) == len(before):
+            break
+        size *= 4
+    return lines
 
 
 def prune(folder: Path, living: set[str]) -> None:
