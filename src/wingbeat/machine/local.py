@@ -6,7 +6,7 @@ import asyncio
 import errno
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, Literal
 from weakref import WeakValueDictionary
@@ -324,6 +324,13 @@ class LocalMachine:
             return []
         found = await asyncio.to_thread(measure, self._marker, [self._memory.root(launch) for launch in launches])
         return [(launch, found[launch.spec.token]) for launch in launches if launch.spec.token in found]
+
+    async def memory_in_use(self, tokens: Collection[str]) -> dict[str, int]:
+        """Bytes, for those of these launches that are running."""
+        launches = (handle.launch for handle in self._executor.census.started())
+        roots = [self._memory.root(x) for x in launches if x.spec.token in tokens and x.state is ProcessState.RUNNING]
+        found = await asyncio.to_thread(measure, self._marker, roots) if roots else {}
+        return {token: usage.memory for token, usage in found.items()}
 
     def set_waiting(self, action: ActionId, waiting: bool) -> None:
         self.budget.waits.mark(action, waiting)

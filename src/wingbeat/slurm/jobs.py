@@ -122,6 +122,8 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
     received: int = 0
     """The number of the supervisor's last message."""
     usage: Point | None = None
+    memory: int = 0
+    """Of the last `usage`, which is cleared when it is read."""
     ports: list[int] = []
 
     @property

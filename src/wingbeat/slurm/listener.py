@@ -149,6 +149,7 @@ class Listener:
         """A message from the connection or, unless it is `live`, from a result file."""
         if message["event"] == "usage":
             job.usage = Point(round(time.time() * 1000), message["cpus"], message["memory"])
+            job.memory = message["memory"]
             return
         if message["event"] == "ports":
             job.ports = message["ports"]

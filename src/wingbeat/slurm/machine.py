@@ -8,7 +8,7 @@ import re
 import ssl
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -190,6 +190,10 @@ class SlurmMachine:
             if (point := job.usage) is not None:
                 job.usage = None
                 yield job.record, point
+
+    async def memory_in_use(self, tokens: Collection[str]) -> dict[str, int]:
+        """Bytes, as last reported by those of these launches that are jobs."""
+        return {token: job.memory for token in tokens if (job := self._table.jobs.get(token)) and job.memory}
 
     def _request(self, spec: LaunchSpec, hello: protocol.Hello) -> dict[str, Any]:
         credential, mark = self._confinement.variables(spec), self._files.mark
