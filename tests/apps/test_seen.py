@@ -73,6 +73,23 @@ async def test_the_page_of_an_app_shows_its_state_its_address_and_what_it_printe
     assert "hello from <b>ada</b>" in str(await monitor.log(web))
 
 
+async def test_only_apps_with_replicas_are_sampled_in_the_background(serving, make, monkeypatch):
+    for name in ("web", "off"):
+        await serving.deploy(name, make.spec())
+        await serving.until(name, S.DEPLOYMENT_STATUS_ACTIVE)
+    await serving.serving.lifecycle.stop(serving.id("off"))
+    monkeypatch.setattr("wingbeat.server.console.apps.INTERVAL", 0.01)
+    monitor = AppMonitor(serving.serving, counts_requests=True)
+    async with asyncio.timeout(60):
+        while serving.serving.reconciler.seen(serving.id("off")).replicas:
+            await asyncio.sleep(0.05)
+        sampling = asyncio.create_task(monitor.run())
+        while not monitor._history:
+            await asyncio.sleep(0.01)
+    sampling.cancel()
+    assert list(monitor._history) == [serving.id("web")]
+
+
 async def test_a_failed_app_says_why_on_its_page(serving, site, make):
     await serving.deploy("web", make.spec("print('in <x>\\n  no model'); raise SystemExit(3)"))
     await serving.until("web", S.DEPLOYMENT_STATUS_FAILED)

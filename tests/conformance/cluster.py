@@ -46,6 +46,7 @@ NOT_ON_CLUSTERS = {
     "test_apps": "no name service knows the addresses of apps here",
     "test_app_clients": "no name service knows the addresses of apps here",
     "test_app_commands": "no name service knows the addresses of apps here",
+    "test_app_statistics": "no name service knows the addresses of apps here",
     "test_image_containers": "about podman",
     "test_images": "images are built on one computer only",
     "test_immutable": "about the storage folder",

@@ -98,7 +98,7 @@ def test_every_metric_is_described_with_its_labels():
     page = (DOCS / "operations" / "monitoring.md").read_text()
     described = dict(re.findall(r"^\| `(wingbeat_\w+)` \| (.*?) \|", page, re.M))
     code = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py"))
-    found = re.findall(r'(Counter|Gauge|Histogram)(?:MetricFamily)?\(\s*"(wingbeat_\w+)"(.*?)\)\n', code, re.S)
+    found = re.findall(r'(Counter|Gauge|Histogram|Summary)(?:MetricFamily)?\(\s*"(wingbeat_\w+)"(.*?)\)\n', code, re.S)
     assert len(found) > 5
     assert {name + "_total" * (kind == "Counter" and not name.endswith("_total")) for kind, name, _ in found} == set(
         described

@@ -69,6 +69,12 @@ export interface AppLogLine {
   text: string;
 }
 
+export interface AppStatistics {
+  since: string;
+  coverage: string;
+  revisions: RevisionStatistics[];
+}
+
 export interface AppView {
   app: AppId;
   state: "waiting" | "starting" | "running" | "failed" | "stopped" | "idle" | "waking";
@@ -90,6 +96,8 @@ export interface AppView {
   counts_requests: boolean;
   restarting: boolean;
   restart_failure: string;
+  statistics: AppStatistics | null;
+  warning: string;
 }
 
 export interface AttemptUsage {
@@ -276,6 +284,13 @@ export interface LateSchedule {
   ticks: number;
 }
 
+/** Milliseconds until the response headers, each rounded up to the bound of its histogram bucket. */
+export interface Latency {
+  p50: number;
+  p95: number;
+  p99: number;
+}
+
 export interface Line {
   at: string;
   attempt: number;
@@ -403,11 +418,31 @@ export interface Resources {
   "cache-miss": CacheMiss;
 }
 
+/** A replica that ended without being asked to. */
+export interface Restart {
+  at: string;
+  replica: string;
+  cause: string;
+  message: string;
+}
+
 export interface Revision {
   created: string;
   number: number;
   reason: string;
   user: string;
+}
+
+/** None means that there is no measurement, and is never shown as zero. */
+export interface RevisionStatistics {
+  revision: number;
+  responses: Record<string, number> | null;
+  latency_ms: Latency | null;
+  cold_starts: number;
+  cold_start_seconds: number | null;
+  memory_bytes: number | null;
+  restarts: Record<string, number>;
+  last_restart: Restart | null;
 }
 
 /** Runs created in the interval that begins at `start`. */

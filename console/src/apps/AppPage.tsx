@@ -9,10 +9,12 @@ import { Confirm } from "../ui/Dialog";
 import { Facts, Page, Section } from "../ui/layout";
 import { NewTabLink } from "../ui/links";
 import { Loaded, Notice } from "../ui/states";
+import { appState } from "../ui/Status";
 import { AppKeys } from "./AppKeys";
 import { HistoryChart } from "./HistoryChart";
 import { operate } from "./operate";
 import { Revisions } from "./Revisions";
+import { Statistics } from "./Statistics";
 
 export default function AppPage() {
   const { project, name } = useNamed();
@@ -21,14 +23,16 @@ export default function AppPage() {
   const query = useResource("app", { name }, { refetchInterval: 2 * LIVE_MS });
   const app = query.data?.view;
   return (
-    <Page title={name} state={app?.state} actions={app && mayRun && <StartOrStop app={app} />}>
+    <Page title={name} state={app && appState(app)} actions={app && mayRun && <StartOrStop app={app} />}>
       <Loaded query={query}>
         {(details) => (
           <>
             {(details.view.note || details.view.state === "failed") && (
               <Notice state={details.view.state}>{visible(details.view.message)}</Notice>
             )}
+            {details.view.warning && <Notice state="degraded">{details.view.warning} in the last hour.</Notice>}
             <AppFacts {...details} />
+            {details.view.statistics && <Statistics {...details.view.statistics} />}
             <div className="columns">
               <HistoryChart title="Replicas" field="replicas" history={details.history} />
               {details.counts_requests && (
@@ -69,7 +73,7 @@ function AppFacts({ view: app, counts_requests }: AppDetails) {
         "Internal URL": app.internal_url,
         Access: app.asks_for_key ? "Authentication required" : open,
         Replicas: String(app.replicas),
-        Requests: counts_requests ? app.requests.toLocaleString() : "Not measured on Knative",
+        Requests: counts_requests && app.requests.toLocaleString(),
         "Last wake": dateTime(app.last_wake),
       }}
     />

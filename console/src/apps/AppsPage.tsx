@@ -6,7 +6,7 @@ import { DataTable } from "../ui/DataTable";
 import { Page } from "../ui/layout";
 import { Link, NewTabLink } from "../ui/links";
 import { Empty, Loaded } from "../ui/states";
-import { Status } from "../ui/Status";
+import { appState, Status } from "../ui/Status";
 import { When } from "../ui/When";
 
 export default function AppsPage() {
@@ -20,7 +20,7 @@ export default function AppsPage() {
             rows={apps.filter(({ app }) => app.project === project && app.domain === domain)}
             empty={<Empty title="No apps yet. Serve one:" command="flyte serve FILE.py ENV" />}
             columns={[
-              ["Status", ({ state }) => <Status state={state} />, 120],
+              ["Status", (app) => <Status state={appState(app)} />, 120],
               ["App", ({ app }) => <Link href={pagePath(app, "apps", app.name)}>{app.name}</Link>],
               ["URL", (app) => <NewTabLink href={app.browser_url} />],
               ["Revision", (app) => app.revision],

@@ -10,11 +10,15 @@ import {
   Moon,
   RotateCcw,
   TimerOff,
+  TriangleAlert,
 } from "lucide-react";
 import type { AppView } from "../api/types";
 import { phaseLabel, type Phase } from "../lib/phases";
 
-export type State = Phase | AppView["state"];
+export type State = Phase | AppView["state"] | "degraded";
+
+/** An app that serves, but has restarted or failed requests lately, must not look healthy. */
+export const appState = ({ state, warning }: AppView): State => (warning && state !== "failed" ? "degraded" : state);
 
 const ICONS = {
   unknown: CircleDashed,
@@ -31,6 +35,7 @@ const ICONS = {
   aborted: Ban,
   stopped: Ban,
   idle: Moon,
+  degraded: TriangleAlert,
 };
 
 export function StateIcon({ state }: { state: State }) {

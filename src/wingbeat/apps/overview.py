@@ -11,8 +11,10 @@ from flyteidl2.app.app_definition_pb2 import Status
 from wingbeat.apps import messages, specs
 from wingbeat.apps.backend import AppId, Observation, ReplicaState
 from wingbeat.apps.conditions import Condition, S
+from wingbeat.apps.recorder import Recorder
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.settings import AppSettings
+from wingbeat.apps.statistics import AppStatistics
 
 _WORDS = {
     S.DEPLOYMENT_STATUS_PENDING: "waiting",
@@ -66,6 +68,9 @@ class AppView(msgspec.Struct, frozen=True, kw_only=True):
     restarting: bool = False
     restart_failure: str = ""
     """Why the last rolling restart failed."""
+    statistics: AppStatistics | None = None
+    warning: str = ""
+    """Restarts and server errors of the revisions in use, within the period of `statistics`."""
 
 
 def state_of(condition: Condition | None) -> str:
@@ -89,13 +94,15 @@ def _traffic(record: AppRecord, spec: Any, settings: AppSettings) -> tuple[Part,
     )
 
 
-def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView:
+def view(record: AppRecord, seen: Observation, settings: AppSettings, recorder: Recorder | None = None) -> AppView:
     last = record.conditions[-1] if record.conditions else None
     spec: Any = specs.parse(record.spec)
     shown = messages.ingress(record, spec, settings, seen)
     url = shown.public_url or shown.vpc_url
     named = shown.cname_url or settings.addresses.by_name(record.label, spec.ingress.subdomain)
     wants_auth = not spec.security_context.allow_anonymous
+    current = {record.revision, seen.serving, *(share.revision for share in record.traffic)} - {0}
+    statistics = recorder.statistics(record.id, current) if recorder else None
     return AppView(
         app=record.id,
         state=state_of(last),
@@ -117,4 +124,6 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings) -> AppView
         counts_requests=settings.cluster is None,
         restarting=bool(record.restart),
         restart_failure=record.restart_failure,
+        statistics=statistics,
+        warning=statistics.warning(current) if statistics and record.running else "",
     )

@@ -145,6 +145,9 @@ class AppReconciler:
         """The app's status when it was last observed."""
         return self._observed.get(app, Observation())
 
+    def all_seen(self) -> dict[AppId, Observation]:
+        return dict(self._observed)
+
     async def look(self, app: AppId) -> Observation:
         """Fetch the app's status from the back end."""
         self._observed[app] = observed = await self._backend.observe(app)

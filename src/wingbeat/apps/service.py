@@ -17,7 +17,8 @@ from wingbeat.apps.lifecycle import Lifecycle
 from wingbeat.apps.overview import AppView, view
 from wingbeat.apps.policy import violations
 from wingbeat.apps.reconciler import AppReconciler
-from wingbeat.apps.records import RevisionRecord, everything
+from wingbeat.apps.recorder import recorder_of
+from wingbeat.apps.records import AppRecord, RevisionRecord, everything
 from wingbeat.apps.settings import AppSettings
 from wingbeat.apps.tails import AppLogsApi
 from wingbeat.apps.watches import Watches
@@ -48,6 +49,7 @@ class AppServing:
     ) -> None:
         self._db = db
         self.backend = backend
+        self.recorder = recorder_of(backend)
         self.settings = settings
         projects.setting_checks.append(lambda c: violations(c, settings))
         self.keys = Keys(db, vault)
@@ -76,12 +78,17 @@ class AppServing:
         """The apps that the caller may see."""
         found = [record for record in await everything(self._db) if not record.deleting]
         found = [record for record in found if caller().may(Role.VIEWER, record.id.project)]
-        return [view(record, await self.reconciler.look(record.id), self.settings) for record in found]
+        return await self._views(found)
 
     async def view(self, app: AppId) -> AppView:
         """Raises Missing."""
-        record = await self.lifecycle.get(app)
-        return view(record, await self.reconciler.look(app), self.settings)
+        return (await self._views([await self.lifecycle.get(app)]))[0]
+
+    async def _views(self, found: list[AppRecord]) -> list[AppView]:
+        observed = [(record, await self.reconciler.look(record.id)) for record in found]
+        if self.recorder and found:
+            await self.recorder.refresh()
+        return [view(record, seen, self.settings, self.recorder) for record, seen in observed]
 
     async def revisions(self, app: AppId) -> list[RevisionRecord]:
         """Those that one can roll back to, the newest first. Raises Missing."""

@@ -7,6 +7,7 @@ import datetime as dt
 import functools
 import json
 import os
+import sys
 import time
 import webbrowser
 from collections.abc import Callable
@@ -20,6 +21,8 @@ from click.core import ParameterSource
 from wingbeat._aliases import forward_attributes
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
+from wingbeat.cli.app_logs import parse_since, print_logs
+from wingbeat.cli.app_statistics import statistics_text
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_FAILED, CliError, command
@@ -196,7 +199,7 @@ def apps(context: click.Context, /, output: str, **values: Any) -> None:
     click.echo(text)
 
 
-def _table(server: Server, found: list[Json]) -> str:
+def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
     if not found:
         return "No apps yet. Serve one:\n  " + command("flyte", *server.client, "serve", "FILE.py", "ENV")
     head = ("APP", "STATE", "REPLICAS", "REVISION", "REQUESTS", "LAST WAKE", "URL")
@@ -214,7 +217,13 @@ def _table(server: Server, found: list[Json]) -> str:
     widths = [max(len(row[i]) for row in (head, *rows)) for i in range(len(head))]
     lines = [_line(head, widths, bold=True)]
     for app, row in zip(found, rows, strict=True):
-        lines.append(_line(row, widths, fg=_COLOURS.get(app["state"])))
+        warning = app.get("warning")
+        lines.append(
+            _line(row, widths, fg="yellow" if warning and app["state"] != "failed" else _COLOURS.get(app["state"]))
+        )
+        if warning:
+            see = f"; see: wingbeat apps show {row[0]}" if hint else ""
+            lines.append(click.style(f"  {warning} in the last hour{see}", fg="yellow"))
         if app["browser_url"] != app["url"]:
             lines.append(f"  in a browser: {app['browser_url']}")
         lines += [f"  {line}" for line in app["note"].splitlines()]
@@ -365,6 +374,19 @@ def _numbers(text: str, form: str) -> tuple[int, int]:
     return int(revision), int(percent)
 
 
+@apps.command()
+@click.argument("app")
+@output_option
+@on_server
+def show(server: Server, app: str, output: str) -> None:
+    """Show an app's status codes, latency, cold starts, memory and restarts in the last hour, by revision."""
+    found = server.ask("show", **server.identity(app))
+    if output == "json":
+        click.echo(json.dumps(found, indent=2))
+    else:
+        click.echo(f"{_table(server, [found], hint=False)}\n\n{statistics_text(found)}")
+
+
 @apps.command("open")
 @click.argument("app")
 @on_server
@@ -379,35 +401,29 @@ def open_app(server: Server, app: str) -> None:
 @click.argument("app")
 @click.option("--follow", "-f", is_flag=True, help="Stream new lines until Ctrl-C.")
 @click.option("--replica", default="", help="Show only this replica's logs.")
+@click.option("--since", default="", metavar="TIME", help="Skip older lines, as in 10m or 2026-05-01T14:30.")
+@click.option("--tail", type=click.IntRange(0, 100_000), metavar="N", help="Start with the last N lines.")
+@click.option("--timestamps/--no-timestamps", "-t", default=None, help="Show each line's time. Default: on a terminal.")
 @on_server
-def logs(server: Server, app: str, follow: bool, replica: str) -> None:
-    """Print an app's logs, including those of terminated replicas."""
-    from connectrpc.errors import ConnectError
-    from flyteidl2.app.app_definition_pb2 import Identifier
-    from flyteidl2.app.app_logs_payload_pb2 import TailLogsRequest
-    from flyteidl2.app.app_logs_service_connect import AppLogsServiceClientSync
-    from flyteidl2.app.replica_definition_pb2 import ReplicaIdentifier
-    from flyteidl2.logs.dataplane.payload_pb2 import SYSTEM, LogsSource
+def logs(
+    server: Server,
+    app: str,
+    follow: bool,
+    replica: str,
+    since: str = "",
+    tail: int | None = None,
+    timestamps: bool | None = None,
+) -> None:
+    """Print an app's logs, including those of terminated replicas.
 
-    request = TailLogsRequest(source=LogsSource.LIVE_OR_PERSISTED if follow else LogsSource.PERSISTED_ONLY)
-    id = Identifier(**server.identity(app))
-    if replica:
-        request.replica_id.CopyFrom(ReplicaIdentifier(app_id=id, name=replica))
-    else:
-        request.app_id.CopyFrom(id)
-    names: set[str] = set()
-    try:
-        for response in AppLogsServiceClientSync(server.endpoint).tail_logs(request, headers=server.headers):
-            names |= {each.name for each in response.replicas.replicas}
-            for batch in response.batches.logs:
-                before = f"{batch.replica_id.name} | " if len(names) > 1 else ""
-                for line in batch.structured_lines:
-                    text = click.style(line.message, dim=True) if line.originator == SYSTEM else line.message
-                    click.echo(f"{click.style(before, fg='cyan')}{text}")
-    except ConnectError as error:
-        raise CliError(error.message, "") from None
-    except KeyboardInterrupt:
-        return
+    Without --since or --tail, it starts with the last 1,000 lines of each replica."""
+    identity, start = server.identity(app), parse_since(since) if since else None
+    if (start or tail is not None) and "statistics" not in server.ask("show", **identity):
+        raise CliError("the running server is too old for --since and --tail; upgrade and restart it", server.stop)
+    times = sys.stdout.isatty() if timestamps is None else timestamps
+    print_logs(
+        server.endpoint, server.headers, identity, replica, follow=follow, timestamps=times, since=start, tail=tail
+    )
 
 
 @apps.group(invoke_without_command=True)

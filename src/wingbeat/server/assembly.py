@@ -254,7 +254,9 @@ class Assembly(ABC):
         self._stack.push_async_callback(self.supervisor.resign)
         services, pages = await self._start_control_plane() if self.has_control_plane else ([], [])
         build = self.access.application if self.access else Application
-        application = build(services, [*health_pages(self.checks, degraded=self._dependencies.problems), *pages])
+        apps = self.apps.recorder if self.has_control_plane else None
+        health = health_pages(self.checks, degraded=self._dependencies.problems, apps=apps)
+        application = build(services, [*health, *pages])
         publish(lambda: self.controller, application, REGISTRY)
         http = HttpServer(
             application,
@@ -267,7 +269,7 @@ class Assembly(ABC):
         await http.start()
         self._stack.push_async_callback(http.stop)
         if settings.metrics_port:
-            plain = Application([], health_pages({}))
+            plain = Application([], health_pages({}, apps=apps))
             metrics = HttpServer(plain, host=settings.host, port=settings.metrics_port, gate=Gate(allow_remote=True))
             await metrics.start()
             self._stack.push_async_callback(metrics.stop)

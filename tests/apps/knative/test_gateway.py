@@ -18,6 +18,7 @@ from wingbeat.apps.knative import admission, gateway
 from wingbeat.apps.knative.ext_authz import Authorization
 from wingbeat.apps.local.dataplane import DataPlaneUnavailable
 from wingbeat.apps.local.ports import free_port
+from wingbeat.apps.recorder import Recorder
 from wingbeat.apps.settings import Addresses
 from wingbeat.database import DatabaseUnavailable
 from wingbeat.execution import Contract
@@ -49,13 +50,13 @@ async def serving(start):
 @pytest.fixture
 def gateway_to(serving, tmp_path):
     @contextlib.asynccontextmanager
-    async def run(upstream, login=None, drain=10):
+    async def run(upstream, login=None, drain=10, recorder=None):
         apps, port = serving.serving, free_port()
         check = admission.Admission(serving.db, apps.keys, apps.settings, login, f"127.0.0.1:{upstream}")
         server = HttpServer(Application([Authorization(check.check)]))
         try:
             async with (
-                gateway.running(tmp_path / "gateway", "127.0.0.1", port, (await server.start())[1], drain),
+                gateway.running(tmp_path / "gateway", "127.0.0.1", port, (await server.start())[1], drain, recorder),
                 httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}", headers={"host": HOST}, **AS_KOURIER) as client,
             ):
                 yield client
@@ -98,6 +99,32 @@ async def test_each_public_name_leads_to_its_cluster_local_name_and_no_other_doe
             assert (await client.get("/", headers={"host": host})).status_code == 404
         await serving.update(await serving.get("web"), Spec.DESIRED_STATE_STOPPED)
         assert (await client.get("/")).status_code == 404
+
+
+async def test_responses_are_counted_by_app_and_by_tag_even_if_refused(serving, make, gateway_to):
+    def counted(name):
+        return {each.revision: each.responses for each in recorder.statistics(serving.id(name)).revisions}
+
+    recorder = Recorder()
+    for name, spec in (("web", make.spec(security_context=ANONYMOUS)), ("closed", make.spec())):
+        await serving.deploy(name, spec)
+        recorder.track(serving.id(name))
+    await serving.serving.lifecycle.share(serving.id("web"), [Share(revision=1, tag="old")])
+    async with contextlib.AsyncExitStack() as app:
+        port = await app.enter_async_context(running(mirror))
+        async with gateway_to(port, recorder=recorder) as client:
+            for host in (HOST, f"old-{HOST}", HOST.replace("web", "closed"), "other.example.org"):
+                response = await client.get("/", headers={"host": host})
+                assert "x-wingbeat-target" not in f"{response.headers} {response.text}"
+            await app.aclose()
+            assert (await client.get("/")).status_code == 503
+            async with asyncio.timeout(60):
+                while "503" not in counted("web").get(0, ()):
+                    await asyncio.sleep(0.1)
+                    await recorder.refresh()
+    assert counted("web") == {0: {"200": 1, "503": 1}, 1: {"200": 1}}
+    assert counted("closed") == {0: {"401": 1}}
+    assert "this server replica" in recorder.coverage
 
 
 async def test_a_client_cannot_set_the_user_or_steer_the_gateway(serving, make, gateway_to):

@@ -15,6 +15,7 @@ import secrets
 import socket
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from urllib.parse import urlsplit
 
 import msgspec
@@ -24,9 +25,10 @@ from wingbeat.apps.addresses import find_owner
 from wingbeat.apps.backend import AppId, Timeouts
 from wingbeat.apps.editors import LABEL_PREFIX, Editors, Session, run_of
 from wingbeat.apps.knative.editors import HEADER as EDITOR_HEADER
-from wingbeat.apps.knative.ext_authz import ADDRESS, Request
+from wingbeat.apps.knative.ext_authz import ADDRESS, TARGET, Request
 from wingbeat.apps.knative.gateway import PROTOCOL
 from wingbeat.apps.knative.ingress import MOVED
+from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.forward_auth import CALLER_TOKEN, UNAVAILABLE, AuthRequest, AuthResponse
 from wingbeat.apps.local.wording import NOBODY
 from wingbeat.apps.settings import AppSettings
@@ -51,6 +53,8 @@ class _Target(msgspec.Struct, frozen=True):
     editor: Session | None = None
     moved_host: str = ""
     """With a namespace per project: `host` in that namespace."""
+    counted_as: str = ""
+    """The value of `TARGET`. Without a tag, Knative chooses the revision, which is then 0."""
 
 
 class Admission:
@@ -86,6 +90,11 @@ class Admission:
             return AuthResponse(503, UNAVAILABLE)
         if target is None:
             return AuthResponse(404, NOBODY)
+        response = await self._admit(request, target, authority)
+        return msgspec.structs.replace(response, headers=response.headers | {TARGET: target.counted_as})
+
+    async def _admit(self, request: Request, target: _Target, authority: str) -> AuthResponse:
+        sent = request.headers
         if target.moved_host and MOVED in sent:
             target = msgspec.structs.replace(target, host=target.moved_host)
         scheme = "https" if sent.get("x-forwarded-proto") == "https" else "http"
@@ -175,10 +184,12 @@ class Admission:
             for contract in (self._settings.contract, self._settings.contract_of(record.id.project))
         )
         h2c, timeout = specs.speaks_h2c(record.id, spec), timeout or Timeouts().request
+        tagged = next((share.revision for share in record.traffic if f"{share.tag}-" == tags.get(host)), 0)
+        target = partial(_Target, counted_as=Target(record.id, tagged).name)
         if alias:  # Only the app's own project knows this name.
-            return _Target(record.id, now, None, h2c, timeout)
+            return target(record.id, now, None, h2c, timeout)
         accepted = await self._keys.accepted(record.id) if protected else None
-        return _Target(record.id, before, accepted, h2c, timeout, specs.acts_as_caller(record.id, spec), moved_host=now)
+        return target(record.id, before, accepted, h2c, timeout, specs.acts_as_caller(record.id, spec), moved_host=now)
 
     def _aliased(self, c: Connection, host: str, name: str) -> AppId | None:
         for row in c.query("SELECT org, project, domain, name FROM apps WHERE lower(name) = ?", (name,)):

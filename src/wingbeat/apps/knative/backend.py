@@ -31,7 +31,9 @@ from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Obje
 from wingbeat.apps.knative.parts import Parts
 from wingbeat.apps.knative.refusals import maximum_timeout, refusal
 from wingbeat.apps.knative.scale_down import ScaleDown
+from wingbeat.apps.knative.statistics import PodStatistics
 from wingbeat.apps.knative.template import Json
+from wingbeat.apps.recorder import Recorder
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
 from wingbeat.kubernetes.client import MERGE
@@ -63,7 +65,10 @@ class KnativeBackend:
         ingress_problem: Callable[[], Awaitable[str]] | None = None,
         *,
         gateway: ingress.Gateway | None = None,
+        recorder: Recorder | None = None,
     ) -> None:
+        self.recorder = recorder or Recorder()
+        self._statistics = PodStatistics(client, namespace, self.recorder)
         self._gateway = gateway
         self.addresses = AppAddresses(client, namespace, gateway, self._part_changed)
         self._ingresses = self.addresses.ingresses
@@ -350,6 +355,7 @@ class KnativeBackend:
             nothing_to_restart = RestartStatus(id=restart, done=True) if restart else None
             return Observation(revisions=(refused,) if refused else (), restart=nothing_to_restart)
         name = service.metadata.name
+        self._statistics.update(app, service, self._revisions.of(name), self._pods.of(name))
         seen = observed_status.see(app, service, self._revisions.of(name), self._pods.of(name))
         if restart:
             progress = restarts.progress(restart, service, self._revisions.of(name), self._pods.of(name))
@@ -426,6 +432,8 @@ class KnativeBackend:
             self._tell(app)
 
     def _tell(self, app: AppId) -> None:
+        if app not in self._apps:
+            self._statistics.remove(app)
         for listener in self._listeners:
             listener.add(app)
 

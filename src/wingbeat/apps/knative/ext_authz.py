@@ -16,6 +16,8 @@ SERVICE = "envoy.service.auth.v3.Authorization"
 PERMISSION_DENIED = 7
 ADDRESS = "x-wingbeat-address"
 """Among the headers of an admitted request, this one goes to Envoy as dynamic metadata instead."""
+TARGET = "x-wingbeat-target"
+"""So does this one, also for a refused request: the name of the `Target` that it counts for."""
 _MESSAGES = {
     # Each field has its number and type; `*` marks a repeated one. A map is a repeated pair on the wire.
     "Pair": {"key": (1, "string"), "value": (2, "string")},
@@ -96,10 +98,13 @@ class Authorization(ConnectASGIApplication[Any]):  # type: ignore[misc]
             )
         )
         changes = answer.headers if answer.status == 200 else answer.headers | {"cache-control": "no-store"}
-        headers = [{"header": {"key": k, "value": value}} for k, value in changes.items() if value and k != ADDRESS]
+        fields = [{"key": k, "value": {"string_value": changes.get(k, "")}} for k in (ADDRESS, TARGET)]
+        changes = {name: value for name, value in changes.items() if name not in (ADDRESS, TARGET)}
+        headers = [{"header": {"key": k, "value": value}} for k, value in changes.items() if value]
         if answer.status == 200:
             ok = {"headers": headers, "headers_to_remove": [name for name, value in changes.items() if not value]}
-            address = {"key": ADDRESS, "value": {"string_value": changes.get(ADDRESS, "")}}
-            return CheckResponse(status={}, ok_response=ok, dynamic_metadata={"fields": [address]})
+            return CheckResponse(status={}, ok_response=ok, dynamic_metadata={"fields": fields})
         denied = {"status": {"code": answer.status}, "headers": headers, "body": answer.text}
-        return CheckResponse(status={"code": PERMISSION_DENIED}, denied_response=denied)
+        return CheckResponse(
+            status={"code": PERMISSION_DENIED}, denied_response=denied, dynamic_metadata={"fields": fields}
+        )

@@ -11,16 +11,19 @@ import contextlib
 import socket
 import tempfile
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import structlog
 
-from wingbeat.apps.knative.ext_authz import ADDRESS
+from wingbeat.apps.knative.ext_authz import ADDRESS, TARGET
 from wingbeat.apps.local.envoy.admin import AdminError
 from wingbeat.apps.local.envoy.bootstrap import ADMIN_SOCKET, RUNTIME
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, breakers, connection_manager, protocol, typed
 from wingbeat.apps.local.envoy.process import EnvoyProcess
+from wingbeat.apps.local.envoy.responses import ResponseLog, response_logger
 from wingbeat.apps.local.forwarding import RESERVED
+from wingbeat.apps.recorder import Recorder
 from wingbeat.supervisor import cancel, supervise
 
 log = structlog.get_logger("wingbeat.apps")
@@ -29,6 +32,7 @@ PROTOCOL = "x-wingbeat-protocol"
 """The check sets it to `http1` or `h2c`, which are also the names of the two clusters."""
 CHECK_SECONDS, DRAIN_SECONDS = 15, 10
 WORKERS = 2
+COVERAGE = "Only requests through the gateway of this server replica are counted, not calls inside the cluster."
 _AUTHZ = "envoy.filters.http.ext_authz"
 _ACTIVE = "downstream_rq_active"
 _STRIPPED = f"{RESERVED}|{PROTOCOL}|x-envoy-.*"
@@ -36,7 +40,12 @@ _STRIPPED = f"{RESERVED}|{PROTOCOL}|x-envoy-.*"
 
 @contextlib.asynccontextmanager
 async def running(
-    folder: Path, host: str, port: int, check_port: int, drain_seconds: float = DRAIN_SECONDS
+    folder: Path,
+    host: str,
+    port: int,
+    check_port: int,
+    drain_seconds: float = DRAIN_SECONDS,
+    recorder: Recorder | None = None,
 ) -> AsyncIterator[None]:
     """Serve `host:port`, with the check on the loopback port `check_port`. At the end, requests in progress get
     `drain_seconds` to finish. Raises DataPlaneUnavailable."""
@@ -45,15 +54,17 @@ async def running(
     with tempfile.TemporaryDirectory(prefix="wingbeat-") as sockets:
         admin = Path(sockets, ADMIN_SOCKET)
         envoy = EnvoyProcess(folder, admin, str(folder), log)
-        await envoy.adopt_running(bootstrap(address, port, check_port, admin), workers=WORKERS)
+        await envoy.adopt_running(bootstrap(address, port, check_port, admin, folder), workers=WORKERS)
+        responses = ResponseLog(folder, envoy.admin, recorder or Recorder(), COVERAGE)
         envoy.trim_log()
         try:
             await envoy.restart()  # This also ends the Envoy of a server that was killed.
             restarts = supervise("app gateway", envoy.keep_alive)
+            counting = supervise("app statistics", partial(responses.run, checkpoints=False))
             try:
                 yield
             finally:
-                await cancel(restarts)
+                await cancel(restarts, counting)
                 await _drain(envoy, drain_seconds)
         finally:
             await envoy.end()
@@ -75,12 +86,14 @@ async def _drain(envoy: EnvoyProcess, seconds: float) -> None:
                 log.warning("closing requests to apps that outlasted --apps-drain-timeout", requests=left)
 
 
-def bootstrap(address: str, port: int, check_port: int, admin: Path) -> Json:
+def bootstrap(address: str, port: int, check_port: int, admin: Path, folder: Path | None = None) -> Json:
+    """`folder` is for the log of responses."""
+    loggers = [response_logger(str(folder), f"%DYNAMIC_METADATA({_AUTHZ}:{TARGET})%")] if folder else []
     listener = {
         "name": "gateway",
         "enable_reuse_port": False,
         "address": _address(address, port),
-        "filter_chains": [_chain(check_port)],
+        "filter_chains": [_chain(check_port, loggers)],
     }
     return {
         "node": {"id": "wingbeat", "cluster": "wingbeat"},
@@ -95,7 +108,7 @@ def _address(address: str, port: int) -> Json:
     return {"socket_address": {"address": address, "port_value": port}}
 
 
-def _chain(check_port: int) -> Json:
+def _chain(check_port: int, loggers: list[Json]) -> Json:
     check = typed(
         "extensions.filters.http.ext_authz.v3.ExtAuthz",
         grpc_service={
@@ -119,6 +132,7 @@ def _chain(check_port: int) -> Json:
         skip_xff_append=True,
         max_request_headers_kb=96,
         request_headers_timeout="30s",
+        access_log=loggers,
         early_header_mutation_extensions=[{"name": "strip", "typed_config": strip}],
         route_config={"name": "gateway", "virtual_hosts": [{"name": "apps", "domains": ["*"], "routes": routes}]},
         http_filters=[{"name": _AUTHZ, "typed_config": check}, ROUTER],

@@ -13,6 +13,7 @@ import msgspec
 from wingbeat.apps.backend import AppId, BackendUnavailable, Observation, ReplicaLogLine, Revision, RevisionPhase
 from wingbeat.apps.changes import Changes
 from wingbeat.apps.knative.backend import KnativeBackend
+from wingbeat.apps.recorder import recorder_of
 from wingbeat.control.rpc.errors import NotNow
 from wingbeat.kubernetes import ApiError, Unreachable
 from wingbeat.supervisor import cancel, supervise
@@ -30,6 +31,7 @@ class ProjectApps:
 
     def __init__(self, home: KnativeBackend, backend: Callable[[str], KnativeBackend], namespaces: Namespaces) -> None:
         self._home, self._backend, self._namespaces = home, backend, namespaces
+        self.recorder = recorder_of(home)
         self._backends: dict[str, KnativeBackend] = {}
         self._forwarding: dict[str, asyncio.Task[None]] = {}
         """By project, once its back end has started."""

@@ -20,7 +20,9 @@ from wingbeat.apps.local.launcher import Launcher, LaunchSettings
 from wingbeat.apps.local.reach import route_of
 from wingbeat.apps.local.replica import Replica, ReplicaSettings
 from wingbeat.apps.local.state import AppState, Instance, folder_of, load_all
+from wingbeat.apps.local.statistics import ReplicaStatistics
 from wingbeat.apps.local.supervisor import Supervisor
+from wingbeat.apps.recorder import Recorder, recorder_of
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.machine import APP_TOKEN, LaunchError, Machine
 from wingbeat.resources import ActionId
@@ -51,6 +53,8 @@ class LocalBackend:
         self.no_redirects: str | None = None
         """Why replicas cannot have ports of their own here; empty when they can, None before it is known."""
         self.evictor = evictor_of(machine)
+        self.recorder = recorder_of(data_plane) or Recorder()
+        self._statistics = ReplicaStatistics(self.recorder, [machine, *([batch.machine] if batch else ())])
         self._machine = machine
         self._settings = settings
         self._secrets, self._batch = secrets, batch
@@ -74,6 +78,7 @@ class LocalBackend:
         await self.data_plane.start()
         self.data_plane.on_demand(self._demand)
         states = await asyncio.to_thread(load_all, self._settings.root)
+        self.recorder.track_only({state.app for _, state in states})
         known = {f"{APP_TOKEN}{instance.name}" for _, state in states for instance in state.instances}
         for machine in (self._machine, *([self._batch.machine] if self._batch else ())):
             machine.on_change(self._process_changed)
@@ -123,6 +128,7 @@ class LocalBackend:
             self._preparing()
         supervisor = self._apps.get(revision.app)
         if supervisor is None:
+            self.recorder.track(revision.app)
             folder = folder_of(self._settings.root, revision.app)
             supervisor = self._apps[revision.app] = Supervisor(folder, AppState(app=revision.app), self)
             await supervisor.apply(revision)
@@ -138,6 +144,7 @@ class LocalBackend:
         if app in self._apps:
             await self._apps[app].delete()
             self._apps.pop(app, None)
+            self.recorder.forget(app)
             self.changed(app)
 
     # - what is -
@@ -177,10 +184,18 @@ class LocalBackend:
     # - for the supervisors -
 
     def replica(self, revision: Revision, instance: Instance, log: Path, on_change: Callable[[], None]) -> Replica:
-        rest = self._settings.replicas, log, on_change
+        def changed() -> None:
+            self._statistics.changed(made)
+            on_change()
+
+        rest = self._settings.replicas, log, changed
+        made: Replica
         if revision.queue and (batch := self._batch):
-            return JobReplica(batch.prober, revision, instance, batch.machine, self._launcher_on(batch.machine), *rest)
-        return Replica(revision, instance, self._machine, self._launcher, *rest)
+            made = JobReplica(batch.prober, revision, instance, batch.machine, self._launcher_on(batch.machine), *rest)
+        else:
+            made = Replica(revision, instance, self._machine, self._launcher, *rest)
+        self._statistics.add(made)
+        return made
 
     def free_port(self) -> int:
         taken = {instance.port for app in self._apps.values() for instance in app.state.instances}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import datetime as dt
 import time
 from collections import deque
@@ -13,13 +12,13 @@ from typing import TypedDict
 import msgspec
 
 from wingbeat.apps import AppId, Share
+from wingbeat.apps.backend import ReplicaState
 from wingbeat.apps.keys import ALL
 from wingbeat.apps.overview import AppView
 from wingbeat.apps.records import AppRecord
 from wingbeat.apps.service import AppServing
 from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.errors import InvalidRequest, Missing
-from wingbeat.database import DatabaseUnavailable
 from wingbeat.database.times import from_micros
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.console.logs import LineText, line_text
@@ -91,7 +90,7 @@ class AppRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class AppMonitor:
-    """Each server keeps its own samples, in memory."""
+    """Each server keeps its own samples, in memory. An app without replicas is sampled only while it is viewed."""
 
     def __init__(self, apps: AppServing, *, counts_requests: bool) -> None:
         self._apps, self._counts_requests = apps, counts_requests
@@ -100,15 +99,21 @@ class AppMonitor:
     async def run(self) -> None:
         while True:
             await asyncio.sleep(INTERVAL)
-            with contextlib.suppress(DatabaseUnavailable):
-                self._history = {view.app: self._sample(view) for view in await self._apps.overview()}
+            known, oldest = self._apps.reconciler.all_seen(), time.time() - KEPT_SECONDS
+            self._history = {app: each for app, each in self._history.items() if app in known and each[-1].at > oldest}
+            ending = {app for app, samples in self._history.items() if samples[-1].replicas or samples[-1].rate}
+            for app in ending | {app for app, seen in known.items() if seen.replicas}:
+                seen = await self._apps.backend.observe(app)
+                self._sample(app, sum(each.state is ReplicaState.ACTIVE for each in seen.replicas), seen.requests)
 
-    def _sample(self, view: AppView) -> deque[Sample]:
+    def _sample(self, app: AppId, replicas: int, requests: int) -> deque[Sample]:
         now = time.time()
-        samples = self._history.setdefault(view.app, deque([Sample(now, view.replicas, view.requests, 0)]))
+        samples = self._history.setdefault(app, deque([Sample(now, replicas, requests, 0)]))
+        if now - samples[-1].at > 2 * INTERVAL:  # It was idle until this interval.
+            samples.append(msgspec.structs.replace(samples[-1], at=now - INTERVAL))
         if (elapsed := now - samples[-1].at) >= VIEWED_INTERVAL:
-            rate = max(0, view.requests - samples[-1].requests) / elapsed
-            samples.append(Sample(now, view.replicas, view.requests, round(rate, 2)))
+            rate = max(0, requests - samples[-1].requests) / elapsed
+            samples.append(Sample(now, replicas, requests, round(rate, 2)))
         while samples[0].at < now - KEPT_SECONDS:
             samples.popleft()
         return samples
@@ -119,7 +124,7 @@ class AppMonitor:
             {"number": each.number, "reason": each.reason, "user": each.created_by, "created": each.created_at}
             for each in await self._apps.revisions(view.app)
         ]
-        history = list(self._sample(view))
+        history = list(self._sample(view.app, view.replicas, view.requests))
         return {"view": view, "revisions": revisions, "history": history, "counts_requests": self._counts_requests}
 
     async def log(self, query: AppQuery) -> list[AppLogLine]:

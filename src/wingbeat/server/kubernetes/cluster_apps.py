@@ -19,6 +19,7 @@ from wingbeat.apps.knative.projects import ProjectApps
 from wingbeat.apps.knative.retired_check import RetiredCheck
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.apps.local.dataplane import DataPlaneUnavailable, Ingress
+from wingbeat.apps.recorder import Recorder
 from wingbeat.apps.service import AppServing
 from wingbeat.apps.settings import Addresses, AppSettings
 from wingbeat.control import ControlPlane
@@ -66,7 +67,7 @@ async def app_listeners(
             folder, drain = settings.data_dir / "apps" / "gateway", settings.apps_drain_timeout
             try:
                 await stack.enter_async_context(
-                    gateway.running(folder, settings.host, settings.apps_gateway_port, check_port, drain)
+                    gateway.running(folder, settings.host, settings.apps_gateway_port, check_port, drain, apps.recorder)
                 )
             except DataPlaneUnavailable as error:
                 raise NotInstalled(f"the app gateway cannot serve port {settings.apps_gateway_port}: {error}") from None
@@ -95,11 +96,14 @@ def cluster_apps(
     addresses = Addresses.below(url)
     server, through_gateway = settings.namespace, bool(settings.apps_gateway_port)
     gateway_of = partial(Gateway, addresses.base_domain, settings.apps_tls_secret)
+    recorder = Recorder()
+    recorder.coverage = "Requests are counted only with the app gateway."
 
     def backend_of(namespace: str) -> KnativeBackend:
         if not through_gateway:
-            return KnativeBackend(client, namespace, _no_gateway)
-        return KnativeBackend(client, namespace, gateway=gateway_of("" if namespace == server else server, signing_key))
+            return KnativeBackend(client, namespace, _no_gateway, recorder=recorder)
+        own = gateway_of("" if namespace == server else server, signing_key)
+        return KnativeBackend(client, namespace, gateway=own, recorder=recorder)
 
     home = backend_of(server)
     own_urls = settings.endpoint, settings.public_url, settings.data_endpoint

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime as dt
 from collections import defaultdict
 
 import msgspec
@@ -10,40 +9,18 @@ import msgspec
 from wingbeat.database import Connection, Database
 from wingbeat.database.projection import decode_attempt
 from wingbeat.database.samples import Point, Reading
-from wingbeat.kubernetes.client import ApiError, Client, Resource, Unreachable
+from wingbeat.kubernetes.client import ApiError, Client, Unreachable
+from wingbeat.kubernetes.pod_metrics import POD_METRICS as POD_METRICS
+from wingbeat.kubernetes.pod_metrics import read_pod_metrics
 from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.resources import ActionId, ActionPhase, PodRecord
 
-POD_METRICS = Resource("metrics.k8s.io", "v1beta1", "pods")
 _RUNNING = (
     "SELECT org, project, domain, run, name, attempts, newest_attempt FROM actions "
     "WHERE (org, project, domain, run) IN (SELECT org, project, domain, run FROM actions WHERE parent = '' AND "
     f"phase IN ({', '.join(str(int(phase)) for phase in ActionPhase if not phase.terminal)})) "
     f"AND phase = {int(ActionPhase.RUNNING)} AND newest_attempt IS NOT NULL"
 )
-
-
-class _Named(msgspec.Struct):
-    name: str
-
-
-class _Usage(msgspec.Struct):
-    cpu: str = "0"
-    memory: str = "0"
-
-
-class _Container(_Named):
-    usage: _Usage
-
-
-class _Pod(msgspec.Struct):
-    metadata: _Named
-    timestamp: dt.datetime
-    containers: list[_Container] | None = None
-
-
-class _PodList(msgspec.Struct):
-    items: list[_Pod] | None = None
 
 
 class PodMetrics:
@@ -69,14 +46,13 @@ class PodMetrics:
         return readings
 
     async def _points(self, namespace: str) -> dict[tuple[str, str], Point]:
-        body = await self._client.request("GET", POD_METRICS.path(namespace), timeout=self.interval)
         return {
             (pod.metadata.name, each.name): Point(
                 round(pod.timestamp.timestamp() * 1000),
                 parse_quantity(each.usage.cpu),
                 int(parse_quantity(each.usage.memory)),
             )
-            for pod in msgspec.json.decode(body, type=_PodList).items or ()
+            for pod in await read_pod_metrics(self._client, namespace, self.interval)
             for each in pod.containers or ()
         }
 

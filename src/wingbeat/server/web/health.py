@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from prometheus_client import REGISTRY, CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
+from wingbeat.apps.recorder import Recorder
 from wingbeat.auth.rules import PUBLIC, viewer
+from wingbeat.server.web.app_metrics import AppMetrics
 from wingbeat.server.web.responses import Request, Response, text_response
 from wingbeat.server.web.routing import ANY, Mounts, Routes
 
@@ -23,6 +25,7 @@ class Health:
     checks: Mapping[str, Check]
     registry: CollectorRegistry
     degraded: Mapping[str, str]
+    apps: Recorder | None = None
 
     async def ready(self, request: Request) -> Response:
         if problems := "".join(await asyncio.gather(*(_run(name, check) for name, check in self.checks.items()))):
@@ -31,7 +34,11 @@ class Health:
 
     async def metrics(self, request: Request) -> Response:
         """In a thread, because it counts all live actions."""
-        return Response(await asyncio.to_thread(generate_latest, self.registry), CONTENT_TYPE_LATEST)
+        text = await asyncio.to_thread(generate_latest, self.registry)
+        if self.apps is not None:
+            await self.apps.refresh()
+            text += await asyncio.to_thread(generate_latest, AppMetrics(self.apps))
+        return Response(text, CONTENT_TYPE_LATEST)
 
 
 HEALTH = Routes[Health]()
@@ -41,10 +48,13 @@ HEALTH.raw(ANY, "/metrics", viewer(), Health.metrics)
 
 
 def health_pages(
-    checks: Mapping[str, Check], registry: CollectorRegistry = REGISTRY, degraded: Mapping[str, str] | None = None
+    checks: Mapping[str, Check],
+    registry: CollectorRegistry = REGISTRY,
+    degraded: Mapping[str, str] | None = None,
+    apps: Recorder | None = None,
 ) -> Mounts:
     """`checks` decide readiness. `degraded` has the current errors of shared dependencies, which are only shown."""
-    return HEALTH.bind(Health(checks, registry, {} if degraded is None else degraded))
+    return HEALTH.bind(Health(checks, registry, {} if degraded is None else degraded, apps))
 
 
 async def _run(name: str, check: Check) -> str:

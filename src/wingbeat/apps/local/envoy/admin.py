@@ -29,7 +29,7 @@ class Admin:
             raise AdminError(f"Envoy refused {path}: {body[:200]}")
         return body
 
-    async def statistics(self, pattern: str = "", kind: str = "All") -> dict[str, str]:
+    async def statistics(self, pattern: str = "", kind: str = "All", *, used_only: bool = False) -> dict[str, str]:
         """Names and values of the statistics that match a regular expression."""
-        text = await self.call("GET", f"/stats?type={kind}&filter={pattern}")
+        text = await self.call("GET", f"/stats?type={kind}&filter={pattern}{'&usedonly' * used_only}")
         return {name: value.strip('"') for name, _, value in (line.partition(": ") for line in text.splitlines())}

@@ -9,6 +9,7 @@ from wingbeat.apps.local.callers import CALLER_HEADER
 from wingbeat.apps.local.dataplane import ACCESS_COLUMNS, Ingress
 from wingbeat.apps.local.envoy.filter import DISCARD_BODY, FILTER
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, connection_manager, from_file, mutual_tls, typed
+from wingbeat.apps.local.envoy.responses import response_logger
 from wingbeat.apps.local.envoy.sessions import SESSION_FILTER
 from wingbeat.apps.local.forwarding import stripped_headers
 
@@ -108,7 +109,7 @@ def _chain(name: str, ingress: Ingress, files: str, *, trusted: bool = False) ->
         internal_address_config={"cidr_ranges": [{"address_prefix": "255.255.255.255", "prefix_len": 32}]},
         max_request_headers_kb=64,
         early_header_mutation_extensions=[_strip_headers(trusted=True) if trusted else NOT_BELIEVED, *caller],
-        access_log=[_access_log(name, address, files)],
+        access_log=[_access_log(name, address, files), response_logger(files, "%UPSTREAM_CLUSTER_RAW% %ROUTE_NAME%")],
         rds={"route_config_name": name, "config_source": from_file(f"{files}/{name}.json")},
         http_filters=[
             DISCARD_BODY if name == PUBLIC else NO_BROWSERS,

@@ -13,6 +13,10 @@ from wingbeat.apps.local.envoy.admin import Admin, AdminError
 BUSY_SECONDS = 0.25
 IDLE_SECONDS = 1.0
 """Between two polls, with and without requests in flight."""
+WATCH_SECONDS = 5.0
+"""For which a cluster is polled after its load was last asked for."""
+MAX_NAMED = 100
+"""With more clusters to poll, a pattern of their names costs more than it saves."""
 
 
 class Flow:
@@ -31,34 +35,68 @@ class Flow:
         self.requests += total - self._total if total >= self._total else total
         self.active, self._total, self._at = active, total, now
 
+    def resume(self, now: float) -> None:
+        """The time without polls was idle."""
+        self._at = now
+
 
 @renamed_methods(look="poll")
 class Meter:
-    """Looks often while something is in flight. `Flow.busy` so is a time average, of many looks."""
+    """Polls the clusters that are watched or have requests in flight, so an idle app costs nothing. It polls often
+    while requests are in flight, which makes `Flow.busy` a time average."""
 
     def __init__(self, admin: Admin) -> None:
         self._admin = admin
         self._flows: dict[str, Flow] = {}
+        self._watched: dict[str, float] = {}
+        """Until when."""
+        self._polled: set[str] = set()
+        self._wanted = asyncio.Event()
+        self._complete = False
+        """All clusters have been read once: an adopted Envoy has counts already."""
         self._reading = asyncio.Lock()  # A sample out of order would look like a restart of Envoy.
+
+    def watch(self, keys: list[str]) -> None:
+        now = time.monotonic()
+        for key in keys:
+            if key not in self._watched:
+                self._flows.setdefault(key, Flow(now)).resume(now)
+            self._watched[key] = now + WATCH_SECONDS
+            self._wanted.set()
+
+    def forget(self, key: str) -> None:
+        self._flows.pop(key, None)
+        self._watched.pop(key, None)
 
     async def run(self) -> None:
         while True:
             with contextlib.suppress(AdminError):
                 await self.poll()
-            busy = any(flow.active for flow in self._flows.values())
-            await asyncio.sleep(BUSY_SECONDS if busy else IDLE_SECONDS)
+            now = time.monotonic()
+            self._watched = {key: end for key, end in self._watched.items() if end > now or self._flows[key].active}
+            if not self._watched:
+                self._wanted.clear()
+                await self._wanted.wait()
+            busy = any(self._flows[key].active for key in self._watched)
+            await asyncio.sleep(BUSY_SECONDS if busy or not self._watched.keys() <= self._polled else IDLE_SECONDS)
 
     async def poll(self) -> None:
-        """Read the counters of all apps. Raises AdminError."""
+        """Read the counters of the watched clusters. Raises AdminError."""
         async with self._reading:
-            found = await self._admin.statistics(r"^cluster\.a[0-9a-f]*\.upstream_rq_")
-        now = time.monotonic()
-        for name, value in found.items():
-            if name.endswith(".upstream_rq_active"):
-                key = name.split(".")[1]
-                total = int(found.get(f"cluster.{key}.upstream_rq_total", 0))
-                waiting = int(found.get(f"cluster.{key}.upstream_rq_pending_active", 0))
-                self._flows.setdefault(key, Flow(now)).see(now, int(value) + waiting, total)
+            keys = set(self._watched)
+            if self._complete and not keys:
+                return
+            names = f"({'|'.join(keys)})" if self._complete and len(keys) <= MAX_NAMED else "a[0-9a-f]*"
+            found = await self._admin.statistics(rf"^cluster\.{names}\.upstream_rq_", used_only=True)
+            self._complete = True
+        now, self._polled = time.monotonic(), keys
+        for key in (keys & self._flows.keys()) | {name.split(".")[1] for name in found if name.startswith("cluster.a")}:
+            active, waiting, total = (
+                int(found.get(f"cluster.{key}.upstream_rq_{name}", 0)) for name in ("active", "pending_active", "total")
+            )
+            self._flows.setdefault(key, Flow(now)).see(now, active + waiting, total)
+            if active + waiting:
+                self._watched.setdefault(key, now)
 
     look = poll  # its released name
 

@@ -32,9 +32,11 @@ from wingbeat.apps.local.envoy.listeners import ACCESS_LOG, CERTIFICATE, INTERNA
 from wingbeat.apps.local.envoy.meter import Meter
 from wingbeat.apps.local.envoy.parts import Json, Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
+from wingbeat.apps.local.envoy.responses import ResponseLog
 from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, table
 from wingbeat.apps.local.envoy.sessions import Pin, pins
 from wingbeat.apps.local.wording import port_taken
+from wingbeat.apps.recorder import Recorder
 from wingbeat.supervisor import supervise
 
 FILE_SECONDS = 10.0
@@ -66,6 +68,8 @@ class EnvoyDataPlane:
             self._demand, hop_header=HOP_HEADER, address_header=ADDRESS_HEADER, max_held=max_held
         )
         self._meter = Meter(self._admin)
+        self.recorder = Recorder()
+        self._responses = ResponseLog(folder, self._admin, self.recorder)
         self._list: list[Route] = []
         self._routes: dict[Target, Route] = {}
         """By each revision that requests may go to."""
@@ -110,7 +114,9 @@ class EnvoyDataPlane:
             raise DataPlaneUnavailable(self._why_no_listener(str(error))) from None
         await self._limiter.start(needed=self._ingress.workers > 1)
         self._clusters = self._process.stored_clusters()
+        self._responses.restore()
         self._tasks = [
+            supervise("app statistics", self._responses.run),
             supervise("app proxy", self._process.keep_alive),
             supervise("app proxy metrics", self._meter.run),
             supervise("app proxy files", self._look_after_files),
@@ -122,6 +128,8 @@ class EnvoyDataPlane:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         if not keep:
             await self._process.end()
+        await self._responses.read()
+        self._responses.save()
         await self._limiter.close(keep=keep)
         await self._activator.close()
 
@@ -210,11 +218,12 @@ class EnvoyDataPlane:
                 self._activator.refuse(target.key, why)
 
     async def load(self, app: AppId, *, fresh: bool = False) -> Load:
+        # The streams of a retired revision are no reason to scale its successor.
+        keys = [x.key for x, route in self._routes.items() if x.app == app and x.revision in _revisions(route)]
+        self._meter.watch(keys)
         if fresh:
             with contextlib.suppress(AdminError):
                 await self._meter.poll()
-        # The streams of a retired revision are no reason to scale its successor.
-        keys = [x.key for x, route in self._routes.items() if x.app == app and x.revision in _revisions(route)]
         return self._meter.load(keys, sum(self._activator.held(key) for key in keys))
 
     def _demand(self, key: str) -> None:
@@ -237,6 +246,8 @@ class EnvoyDataPlane:
             self._activator.open(target.key, Way(local, route.h2c, through, route.sticky))
         else:
             self._activator.shut(target.key)
+        replaced = ports and ports == main and target.revision not in self._draining.get(route.app, ())
+        self.recorder.redirect(route.app, target.revision, route.revision if replaced else target.revision)
 
     def _timeout(self, target: Target) -> float:
         # A little less than Envoy waits, so that the client is told why.
@@ -314,6 +325,7 @@ class EnvoyDataPlane:
             self._retired = {name: since for name, since in self._retired.items() if name not in due}
             for target in [each for each in self._written if each.name in due]:
                 self._written.discard(target)
+                self._meter.forget(target.key)
                 self._endpoints_file(target).unlink(missing_ok=True)
 
     def _write_first(self) -> str:

@@ -179,7 +179,8 @@ def _routes(
 ) -> list[Json]:
     """What happens to the requests of an app. `revision` is 0, or the only one that they may go to."""
     if route.stopped:
-        return [{"match": {"path": prefix} if exact else {"prefix": prefix}, **_stopped(listener, route.app)}]
+        counted = {"name": Target(route.app, revision or route.revision).name}  # It has no cluster to count for.
+        return [{"match": {"path" if exact else "prefix": prefix}, **_stopped(listener, route.app), **counted}]
     match = {"path" if exact else "prefix": prefix}
     action: Json = {**_destination(route, revision), "retry_policy": SAFE_RETRIES}
     if route.timeouts.idle:
