@@ -30,11 +30,13 @@ from wingbeat.server.web.http import HttpServer
 from .subprocesses import Subprocesses
 
 LISTEN = """
-import os, socket, sys
+import contextlib, os, socket, sys
 print("hello from", os.environ.get("GREETING", "nobody"), flush=True)
 server = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
 while True:
-    server.accept()[0].close()
+    with server.accept()[0] as client, contextlib.suppress(OSError):
+        client.recv(4096)
+        client.sendall(b"HTTP/1.1 204 No Content\\r\\n\\r\\n")
 """
 """A server that starts in some hundredths of a second."""
 

@@ -8,6 +8,7 @@ import sys
 import threading
 from pathlib import Path
 
+import psutil
 import pytest
 from tests.support.server import Server
 from tests.support.waiting import until
@@ -110,6 +111,28 @@ def test_a_task_reaches_only_its_own_projects_apps(team):
     get = "import httpx, sys; print(httpx.get(sys.argv[1]).status_code)"
     script = "; ".join(f"python -c '{get}' http://127.0.0.1:{url} || echo refused" for url in urls)
     assert run(team, "shell", "--script", script).split() == ["200", "403", "401", "refused"]
+
+
+def test_a_frozen_app_in_a_sandbox_is_replaced(team):
+    def listeners():
+        """Its servers, by their pids on the host."""
+        found = psutil.process_iter(["cmdline"])
+        return [
+            each
+            for each in found
+            if (each.info["cmdline"] or [])[1:] == ["-m", "http.server", "8080", "-d", str(team.data)]
+        ]
+
+    scaling = "flyte.app.Scaling(replicas=(1, 1))"
+    app = f'flyte.app.AppEnvironment("icy", args="python -m http.server 8080 -d {team.data}", scaling={scaling})'
+    (team.data.parent / "icy.py").write_text(f"import flyte.app\nenv = {app}\n")
+    team.flyte("serve", "icy.py", "env", cwd=team.data.parent)
+    (frozen,) = listeners()
+    frozen.suspend()
+    logs = ("wingbeat", "apps", "--data-dir", str(team.data), "logs", "icy")
+    until(lambda: "is frozen" in team.run(*logs).flat, 60, team.log)
+    until(lambda: len(set(listeners()) - {frozen}) == 1, 60, team.log)
+    team.flyte("delete", "app", "icy")
 
 
 def test_downloads_stay_cached_within_a_project_but_home_does_not(team):

@@ -11,13 +11,16 @@ from typing import Any
 
 import msgspec
 import pytest
+from flyte.io import File
 from flyteidl2.app.app_definition_pb2 import Spec
 from flyteidl2.core.tasks_pb2 import Container
+from tests.apps.knative.test_template import downloading
 from tests.apps.local.local_support import HELLO, revision
 from tests.apps.test_backends import ready, until
 
 from wingbeat.apps import Revision, RevisionPhase, Share
 from wingbeat.apps.knative.backend import KnativeBackend
+from wingbeat.apps.knative.launch import READINESS_PORT
 from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES
 from wingbeat.apps.knative.restarts import MARK
 from wingbeat.apps.knative.template import Templates, TemplateSettings
@@ -177,3 +180,21 @@ async def test_a_restart_rolls_the_deployments_of_a_split_and_a_failed_one_is_ro
         await client.request("DELETE", PODS.path(namespace, f"old-{number}"))
     seen = await until(backend, lambda seen: seen.restart.done)
     assert ([each.number for each in seen.revisions], seen.serving) == ([1, 2], 2)
+
+
+async def test_the_init_process_and_its_sidecar_need_no_feature_flag(
+    backend: KnativeBackend, client: Client, namespace: str
+) -> None:
+    spec = Spec(container=Container(image="dev.local/greeter:1", args=downloading((File, "/models/"))))
+    plain = revision(argv=tuple(spec.container.args))
+    app = msgspec.structs.replace(plain, template=Templates(TemplateSettings()).template(plain, spec))
+    await backend.check(app)
+    await backend.apply(app)
+    await ready(backend)
+    await backend.apply(app)
+    found = json.loads(await client.request("GET", Resource("apps", "v1", "deployments").path(namespace)))
+    (deployment,) = found["items"]
+    own, sidecar, proxy = deployment["spec"]["template"]["spec"]["containers"]
+    assert not any(each.get("readOnly") for each in (*own["volumeMounts"], *sidecar["volumeMounts"]))
+    probe = json.loads(next(each["value"] for each in proxy["env"] if each["name"] == "SERVING_READINESS_PROBE"))
+    assert (probe["httpGet"]["host"], probe["httpGet"]["port"]) == ("127.0.0.1", READINESS_PORT)

@@ -125,7 +125,7 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     h2c: bool = False
     """It speaks HTTP/2 without TLS (gRPC)."""
     readiness_path: str = ""
-    """Empty: ready when it accepts a connection."""
+    """Empty: ready once it has given any response."""
     liveness_path: str = ""
     """Asked from time to time; a replica that does not answer there is replaced. Empty: when it accepts none."""
     cpus: float = 0.0

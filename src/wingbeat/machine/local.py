@@ -310,6 +310,14 @@ class LocalMachine:
         pids = [process.pid for process in table.tree(self._memory.root(handle.launch))]
         return await asyncio.to_thread(host.listening_ports, pids)
 
+    async def first_processes(self, token: str) -> list[int]:
+        """Those of a launch that its others descend from. In a sandbox, they are no children of `ProcessStatus.pid`."""
+        if (handle := self._launches.get(token)) is None:
+            return []
+        tree = (await asyncio.to_thread(ProcessTable.read, self._marker)).tree(self._memory.root(handle.launch))
+        pids = {process.pid for process in tree}
+        return [process.pid for process in tree if process.parent not in pids]
+
     async def usage(self, *, started_before: float) -> list[tuple[Launch, TreeUsage]]:
         """Measure running attempts and reusable workers. Of a container, only the engine's client would be seen."""
         launches = [

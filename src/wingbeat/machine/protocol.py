@@ -229,6 +229,8 @@ class ProcessStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Of its `Service`."""
     terminating: bool = False
     """Its host has begun to terminate it."""
+    frozen: bool = False
+    """The program of its `Service` is stopped, though its job runs."""
     cause: Cause = Cause.EXITED
     """This field and those below are as in the contract's `Exit`. A `detail` without a cause describes a loss."""
     detail: str = ""

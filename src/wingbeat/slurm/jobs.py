@@ -125,6 +125,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
     memory: int = 0
     """Of the last `usage`, which is cleared when it is read."""
     ports: list[int] = []
+    frozen: bool = False
 
     @property
     def title(self) -> str:
@@ -156,6 +157,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
             started_at=_time(record.started_at),
             deadline=_time(record.deadline),
             address=record.address,
+            frozen=self.frozen,
             terminating=record.terminating or (end is not None and end.needs_cause),
         )
         if end is not None and self.ended.is_set():

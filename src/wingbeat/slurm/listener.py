@@ -154,6 +154,9 @@ class Listener:
         if message["event"] == "ports":
             job.ports = message["ports"]
             return
+        if message["event"] == "frozen":
+            job.frozen = message["frozen"]
+            return
         if message["event"] == "listens":
             self._table.notify(job.record.action)
             return

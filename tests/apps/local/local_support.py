@@ -164,9 +164,11 @@ class House:
             await self.backend.close(keep=keep)
             await self.machine.stop(keep=keep)
 
-    async def seen(self, condition: Callable[[Observation], Any], app: AppId = HELLO) -> Observation:
+    async def seen(
+        self, condition: Callable[[Observation], Any], app: AppId = HELLO, seconds: float = 30
+    ) -> Observation:
         """What is seen of the app once the condition holds."""
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + seconds
         while True:
             seen = await self.backend.observe(app)
             if condition(seen):

@@ -121,6 +121,9 @@ DRAINS = """
 import os, signal, socket, time
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 listener = socket.create_server(("", int(os.environ["PORT"])))
+with listener.accept()[0] as probe:
+    probe.recv(4096)
+    probe.sendall(b"HTTP/1.1 204 No Content\\r\\n\\r\\n")
 signal.sigwait([signal.SIGTERM])
 time.sleep(0.3)
 print("drained", flush=True)

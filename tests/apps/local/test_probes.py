@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 from local_support import HELLO, SERVE, House, phase, revision
 
+from wingbeat.apps.backend import Timeouts
 from wingbeat.apps.local import replica
 from wingbeat.machine import LocalMachine
 
@@ -103,7 +104,7 @@ async def test_an_app_that_ignores_the_request_to_end_is_killed_with_all_that_fo
         "http.server.Threading", "subprocess.Popen(['setsid', 'sleep', '600'])\nhttp.server.Threading"
     )
     async with house.open(grace=0.3) as backend:
-        await backend.apply(revision(source=source))
+        await backend.apply(revision(source=source, timeouts=Timeouts(request=0.3)))
         await house.ready()
         await backend.stop(HELLO)
         await house.seen(lambda seen: not seen.replicas)  # the fixture sees to it that nothing is left

@@ -25,7 +25,7 @@ from wingbeat.apps.backend import (
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import ingress, logs, objects, observed_status, restarts, routing
+from wingbeat.apps.knative import ingress, launch, logs, objects, observed_status, restarts, routing
 from wingbeat.apps.knative.addresses import AppAddresses
 from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.parts import Parts
@@ -145,7 +145,7 @@ class KnativeBackend:
     async def check(self, revision: Revision) -> None:
         """Has the cluster judge the Service without keeping it."""
         try:
-            await self._dry_run(revision)
+            await self._dry_run(msgspec.structs.replace(revision, template=launch.template(revision, {})))
             if self._gateway:
                 ingress.check_hosts(revision)
             else:
@@ -207,11 +207,10 @@ class KnativeBackend:
         if gateway:
             template = objects.with_stream_timeout(revision.template, revision, await self._stream_seconds(revision))
             revision = msgspec.structs.replace(revision, template=template)
-        wanted = objects.service(revision, self._namespace, traffic, gateway=bool(gateway))
         pinned = {each.get("revisionName") for each in traffic}
         await self._scale_down.restore([it for it in self._revisions.of(revision.label) if it.metadata.name in pinned])
         try:
-            uid = await self._retrying(lambda: self._write(revision, wanted))
+            uid = await self._retrying(lambda: self._write(revision, traffic))
         except ApiError as error:
             if error.status not in (400, 403, 422):
                 raise
@@ -250,7 +249,11 @@ class KnativeBackend:
             return maximum_timeout(error) or STREAM_SECONDS
         return STREAM_SECONDS
 
-    async def _write(self, revision: Revision, wanted: Json) -> str:
+    def _service(self, revision: Revision, traffic: list[Json], current: Json) -> Json:
+        launched = msgspec.structs.replace(revision, template=launch.template(revision, current))
+        return objects.service(launched, self._namespace, traffic, gateway=bool(self._gateway))
+
+    async def _write(self, revision: Revision, traffic: list[Json]) -> str:
         """Returns the Service's uid, or nothing if it is somebody else's."""
         name = revision.label
         try:
@@ -258,6 +261,7 @@ class KnativeBackend:
         except ApiError as error:
             if error.status != 404:
                 raise
+            wanted = self._service(revision, traffic, {})
             created = await self._client.request("POST", SERVICES.path(self._namespace), body=wanted)
             return objects.decode(created).metadata.uid
         if objects.owner(old["metadata"].get("annotations") or {}) != revision.app:
@@ -265,7 +269,7 @@ class KnativeBackend:
                 revision, f"Service {name!r} already exists in the cluster and does not belong to this app; delete it"
             )
             return ""
-        body = objects.replaced(old, wanted)
+        body = objects.replaced(old, self._service(revision, traffic, old["spec"]["template"]))
         if body is not None:
             await self._client.request("PUT", self._path(name), body=body)
         return str(old["metadata"]["uid"])

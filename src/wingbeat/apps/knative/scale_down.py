@@ -51,7 +51,7 @@ class ScaleDown:
             await self._send("PATCH", REVISIONS.path(self._namespace, name), body)
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
-        """Knative uses the long timeout for streams as the grace period too. Shorten that to the request timeout."""
+        """Knative uses the long timeout for streams as the grace period too. Shorten that to `GRACE`."""
         if new is None or new.metadata.deletion_timestamp is None or (old and old.metadata.deletion_timestamp):
             return
         if (seconds := new.metadata.annotations.get(GRACE, "")).isdecimal():

@@ -36,6 +36,8 @@ from wingbeat.sdk import passthrough
 Json = dict[str, Any]
 
 CONTAINER = "app"
+MOUNT_VOLUME = "wingbeat-mount-"
+"""The names of the volumes for mounted parameters begin with it."""
 AUTOSCALING = "autoscaling.knative.dev"
 SHORTEST_WINDOW, LONGEST_WINDOW = 6, 3600
 """Seconds that Knative can look back to decide about the scale."""
@@ -174,14 +176,19 @@ def _variables(revision: Revision, given: list[Json]) -> list[Json]:
     return [*filled, *({"name": name, "value": value} for name, value in revision.env.items())]
 
 
+def primary_container(pod: Json, name: str) -> Json:
+    containers: list[Json] = pod["containers"]
+    return next(each for each in containers if each.get("name") == (name or CONTAINER) or len(containers) == 1)
+
+
 def _mount_volumes(pod: Json, primary: str, revision: Revision) -> None:
     """A container's files are private already, but a user other than root can write to few folders. An `emptyDir` is
-    writable, but hides what the image has there, so only a folder that the app names for its downloads gets one."""
+    writable, but `launch` has to copy the image's files into it, so only a folder named for downloads gets one."""
     try:
         mounts = private_mounts(revision.argv, revision.env)
     except ValueError:
         return  # The image's `fserve` may be able to read them, and reports it otherwise.
-    own = next(each for each in pod["containers"] if each.get("name") == primary or len(pod["containers"]) == 1)
+    own = primary_container(pod, primary)
     folders = {PurePosixPath("/", posixpath.normpath(each.path).lstrip("/")) for each in mounts if each.is_folder}
     for number, folder in enumerate(sorted(folders)):
         mounted = own.get("volumeMounts") or []
@@ -192,7 +199,7 @@ def _mount_volumes(pod: Json, primary: str, revision: Revision) -> None:
             or any(folder.is_relative_to(each.get("mountPath", "")) for each in mounted)
         ):
             continue
-        name = f"wingbeat-mount-{number}"
+        name = f"{MOUNT_VOLUME}{number}"
         pod["volumes"] = [*(pod.get("volumes") or []), {"name": name, "emptyDir": {}}]
         own["volumeMounts"] = [*mounted, {"name": name, "mountPath": str(folder)}]
 

@@ -3,28 +3,25 @@
 from __future__ import annotations
 
 import datetime as dt
+import math
 from typing import Any
 
-import structlog
-
-from wingbeat.apps.backend import ReplicaState
 from wingbeat.apps.local import probes
 from wingbeat.apps.local.dataplane import Endpoint, NodeAddress
-from wingbeat.apps.local.replica import Replica
+from wingbeat.apps.local.replica import FROZEN, Replica
 from wingbeat.machine import ProcessState, ProcessStatus
 from wingbeat.machine.protocol import DRAINING_AFTER, EXPIRING_AFTER
 from wingbeat.machine.system import host
 
-HEARTBEAT_SECONDS = 1.0
-"""Between two connections to its node. The kernel accepts them, so a busy node does not look like a failed one."""
-log = structlog.get_logger("wingbeat.apps")
+NO_ANSWER = "does not answer"
+"""Its node has failed, or its whole job is suspended."""
 
 
 class JobReplica(Replica):
     def __init__(self, prober: probes.NodeProber, *arguments: Any) -> None:
         """The other arguments are those of `Replica`."""
         super().__init__(*arguments)
-        self._prober, self._placement = prober, ""
+        self._prober = prober
 
     @property
     def endpoint(self) -> Endpoint:
@@ -63,15 +60,22 @@ class JobReplica(Replica):
         return await self._prober.answers(self.instance.host, self.instance.port, path)
 
     def _connections(self) -> int:
-        return 0 if self.unreachable else host.connections_to_host(self.instance.host, self.instance.port)
+        return host.connections_to_host(self.instance.host, self.instance.port)
 
-    async def _rest(self) -> None:
-        if self.unreachable:
-            self._is(ReplicaState.PENDING, f"the replica {self._placement} does not answer")
-        else:
-            self._is(ReplicaState.ACTIVE, self._placement)
-        if not await self._wait(HEARTBEAT_SECONDS):
-            was, self.unreachable = self.unreachable, not await probes.accepts(self.instance.port, self.instance.host)
-            if self.unreachable and not was:
-                self._on_change()
-                log.warning("a replica does not answer, and gets no requests", replica=self.name, job=self._placement)
+    async def _responds(self, seconds: float) -> str:
+        if problem := await self._answers(""):  # The gateway accepts connections whether or not the app does.
+            return problem
+        address, tls = (self.instance.host, self.instance.port), self._prober.for_requests
+        return await probes.responds(*address, tls, h2c=self.revision.h2c, replaces=self.replaces, seconds=seconds)
+
+    async def _freeze(self, status: ProcessStatus) -> str:
+        runs = await probes.gateway_runs(self.instance.host, self.instance.port)
+        if runs is False and not self._health.freeze:  # An overloaded node gets a second chance.
+            runs = await probes.gateway_runs(self.instance.host, self.instance.port)
+        if not runs:
+            return NO_ANSWER
+        return FROZEN if status.frozen else ""
+
+    def _frozen_seconds(self) -> float:
+        """A suspended job may be resumed sooner than its successor starts."""
+        return math.inf if self._health.freeze == NO_ANSWER and not self.leaving else super()._frozen_seconds()

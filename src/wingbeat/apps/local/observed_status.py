@@ -86,9 +86,9 @@ def _status(revision: Revision, snapshot: Snapshot) -> RevisionStatus:
 
 def _hindrance(there: list[Replica], crash_loop: CrashLoop | None, snapshot: Snapshot) -> str:
     """Why a revision that works has no replica now, though it shall have one."""
+    lost = [x.reason for x in snapshot.replicas if x.unreachable]
     if not snapshot.state.count or any(x.state is ReplicaState.ACTIVE for x in there):
-        return ""
-    lost = [x.reason for x in there if x.unreachable]
+        return "; ".join(filter(None, lost))
     waits_for = next((x.reason for x in there if x.reason and not x.unreachable), "")
     return "; ".join(filter(None, (*lost, waits_for))) or (crash_loop.message if crash_loop else "")
 

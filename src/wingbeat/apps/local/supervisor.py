@@ -42,6 +42,8 @@ LONGEST_DRAIN = 3600.0
 """The same where the app sets no limit to its requests and is only updated or scaled down."""
 END_DRAIN = 5.0
 """The same when it is deleted or the server ends: who does that, waits."""
+END_SECONDS = 60.0
+"""How long they wait at most."""
 CLOSE_SECONDS = 10.0
 """How long the end of a round is waited for."""
 _LETTERS = "bcdfghjklmnpqrstvwxz2456789"
@@ -165,8 +167,10 @@ class Supervisor:
         for number in list(self._endpoints):
             await self._set_endpoints(number, [])
         for replica in self._replicas.values():
-            replica.leave(END_DRAIN, why)
-        await asyncio.gather(*(replica.ended.wait() for replica in self._replicas.values()))
+            replica.leave(END_DRAIN, why, urgent=True)
+        with contextlib.suppress(TimeoutError):  # Nothing can kill a process in a frozen cgroup of version 1.
+            async with asyncio.timeout(END_SECONDS):
+                await asyncio.gather(*(replica.ended.wait() for replica in self._replicas.values()))
 
     async def close(self) -> None:
         """Stop looking after it; replicas live on."""
@@ -277,7 +281,9 @@ class Supervisor:
             drain = replica.revision.timeouts.request or LONGEST_DRAIN
             if state.stopped:
                 replica.leave(min(drain, STOP_DRAIN), "the app was stopped")
-            elif replica.withdrawn or replica.expiring or replica.unreachable:
+            elif replica.unreachable:
+                replica.leave(drain, "it does not answer")
+            elif replica.withdrawn or replica.expiring:
                 replica.leave(drain, "its job is ending")
             elif state.predates_restart(replica.instance):
                 replica.leave(drain, "the app was restarted")
@@ -341,6 +347,8 @@ class Supervisor:
         log = logs.log_of(self.folder / "logs", instance.name)
         replica = self._house.replica(revision, instance, log, self.wake)
         self._replicas[instance.name] = replica
+        serving = self.state.serving
+        replica.replaces = serving is not None and (revision.number > serving.number or bool(self.state.restart))
         if launched:
             replica.start(launched=True)
         return replica

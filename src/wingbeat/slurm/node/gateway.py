@@ -42,7 +42,8 @@ class Gateway:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         with theirs, socket.create_server((host, 0), family=family, backlog=BACKLOG) as listener:
             self.port: int = listener.getsockname()[1]
-            if os.fork() == 0:
+            self.pid = os.fork()
+            if self.pid == 0:
                 exit_after(lambda: _main(listener, theirs, certificate, probe, too_old))
         said = self._control.recv(4096)
         self.problem = "" if said == _ISOLATED else said.decode() or "its gateway has exited"

@@ -14,6 +14,7 @@ The supervisor connects with TLS and sends the server's key, then one JSON objec
     -> terminating    number: the job of an app got SIGTERM
     -> listens    the app is about to accept connections
     -> ports      ports: those that the app listens on in the node's own network
+    -> frozen     frozen: whether the app's server is stopped; sent every second
     -> usage      cpus, memory
 
 After a `Hello` with `worker`, the connection carries the protocol of sdk/reusable/server.py instead.

@@ -20,6 +20,7 @@ from wingbeat.machine.forkserver.monitor import Child
 from wingbeat.machine.system import host, limits, mount_namespace
 from wingbeat.machine.system.kill import Killer
 from wingbeat.machine.system.processes import ProcessTable, Root
+from wingbeat.sdk.freezes import FreezeDetector
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm.node import protocol, tunnel
 from wingbeat.slurm.node.client import JobClient
@@ -91,6 +92,8 @@ class JobSupervisor(JobClient):
         self._child.log.note(f"in Slurm job {self._hello.id} on {self._hello.host}")
         if (gateway := self._task.gateway) and gateway.problem:
             self._child.log.note(f"other users of this node can reach the app's port: {gateway.problem}")
+        if gateway:
+            self._spawn(self._report_freezes(FreezeDetector([self._child.pid], [*gateway.ports.values()], gateway.pid)))
         self._spawn(self._read_output())
         if request["socket"]:
             self._spawn(self._relay_worker(request["socket"]))
@@ -188,6 +191,11 @@ class JobSupervisor(JobClient):
                 if self._task.gateway:
                     link.tell(event="ports", ports=await asyncio.to_thread(self._listening_ports))
                 measured = now
+
+    async def _report_freezes(self, detector: FreezeDetector) -> None:
+        while not self._done.is_set():
+            await asyncio.sleep(1.0)
+            self._link.tell(event="frozen", frozen=bool(await asyncio.to_thread(detector.frozen)))
 
     def _listening_ports(self) -> list[int]:
         tree = ProcessTable.read(self._request["marker"]).tree(self._root())

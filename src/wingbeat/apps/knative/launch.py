@@ -1,0 +1,86 @@
+"""Puts `wingbeat.sdk.app_init` in front of the SDK's `fserve`, when a Service is written. Pure.
+
+That is no part of a revision's hash, so an upgrade makes no new revision. A Service that an earlier release wrote keeps
+its template until the app is deployed with a change, unless that template hides files of the image.
+"""
+
+from __future__ import annotations
+
+import base64
+import copy
+import json
+from pathlib import Path
+
+from wingbeat.apps import shutdown
+from wingbeat.apps.backend import Revision
+from wingbeat.apps.knative.objects import GRACE, NUMBER
+from wingbeat.apps.knative.template import MOUNT_VOLUME, Json, primary_container
+from wingbeat.apps.specs import parse
+from wingbeat.sdk import app_init
+from wingbeat.sdk.bundle import bundle
+
+INIT = "wingbeat.dev/init"
+"""On a template that has the init process: whether its revision `replaces` another, or was the `first`."""
+SIDECAR = "wingbeat-files"
+READINESS_PORT = 28012
+UNROUTE_SECONDS = 30
+"""Knative keeps a terminating pod's app running for at least this long, and the pod's grace period includes that."""
+_VOLUMES = "/.wingbeat"
+
+
+def template(revision: Revision, current: Json) -> Json:
+    """`current` is the Service's template now, and empty for a new one."""
+    if revision.argv[:1] != ("fserve",):  # Nothing is known about the image, not even that it has Python.
+        return revision.template
+    result = copy.deepcopy(revision.template)
+    own = primary_container(result["spec"], parse(revision.spec).pod.primary_container_name)
+    covered = [each for each in own.get("volumeMounts") or [] if each["name"].startswith(MOUNT_VOLUME)]
+    before = current.get("metadata") or {}
+    role = "replaces" if current else "first"
+    if (before.get("labels") or {}).get(NUMBER) == str(revision.number):
+        role = (before.get("annotations") or {}).get(INIT, "first" if covered else "")
+    if not role:
+        return revision.template
+
+    seconds = shutdown.exit_seconds(revision.timeouts)
+    annotations = result.setdefault("metadata", {}).setdefault("annotations", {})
+    annotations[INIT] = role
+    if GRACE in annotations:
+        annotations[GRACE] = str(int(UNROUTE_SECONDS + revision.timeouts.request + seconds))
+    port = 0 if own.get("readinessProbe") else READINESS_PORT + (revision.port == READINESS_PORT)
+    if port:
+        timing = {"periodSeconds": 1, "timeoutSeconds": 2, "failureThreshold": 3}
+        own["readinessProbe"] = {"httpGet": {"path": "/", "port": port}, **timing}
+    settings = {
+        "readiness_port": port,
+        "h2c": revision.h2c,
+        "replaces": role == "replaces",
+        "exit_seconds": seconds,
+        "out_of_time": shutdown.out_of_time(seconds),
+        "folders": {each["mountPath"]: f"{_VOLUMES}/{each['name']}" for each in covered},
+        "copied": f"{_VOLUMES}/{SIDECAR}/copied" if covered else "",
+    }
+    # In base64 for the same reasons as the bundle.
+    init = [
+        "python3",
+        "-ISc",
+        bundle(Path(app_init.__file__)),
+        base64.b64encode(json.dumps(settings).encode()).decode(),
+    ]
+    part = "command" if own.get("command") else "args"  # The image's entry point stays in front.
+    own[part] = [*init, *own[part]]
+    if covered:
+        _add_sidecar(result["spec"], own, {part: init}, [each["name"] for each in covered])
+        own["ports"] = own.get("ports") or [{"containerPort": revision.port}]  # It marks the container that serves.
+    return result
+
+
+def _add_sidecar(pod: Json, own: Json, command: Json, volumes: list[str]) -> None:
+    """It sees the image's folders, because it mounts the volumes elsewhere. Init containers need a feature flag."""
+    mounts = [{"name": name, "mountPath": f"{_VOLUMES}/{name}"} for name in (SIDECAR, *volumes)]
+    inherited: Json = {name: own[name] for name in ("image", "imagePullPolicy", "securityContext") if name in own}
+    resources = {"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"cpu": "1", "memory": "256Mi"}}
+    sidecar: Json = {"name": SIDECAR, **inherited, **command, "volumeMounts": mounts, "resources": resources}
+    pod["containers"].append(sidecar)
+    pod["volumes"].append({"name": SIDECAR, "emptyDir": {}})
+    own["volumeMounts"].append(mounts[0])
