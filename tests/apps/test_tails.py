@@ -132,3 +132,17 @@ async def test_more_streams_than_allowed_are_refused_until_one_ends_a17_42(servi
             break
         except ConnectError as error:
             assert error.code is Code.RESOURCE_EXHAUSTED
+
+
+async def test_following_from_the_last_lines_goes_on_without_a_gap(serving, make):
+    counting = "import time\nfor number in range(400): print(number, flush=True); time.sleep(0.005)\n"
+    await serving.deploy("web", make.spec(counting))
+    request, numbers = TailLogsRequest(app_id=make.identifier("web")), []
+    await read(serving, request, until="50")
+    async with aclosing(serving.logs.tail_logs(request, headers={"x-wingbeat-tail": "5"})) as stream:
+        async for response in stream:
+            texts = [line.message for batch in response.batches.logs for line in printed(batch)]
+            numbers += [int(text) for text in texts if text.isdigit()]
+            if 399 in numbers:
+                break
+    assert numbers[0] > 40 and numbers == list(range(numbers[0], 400))
