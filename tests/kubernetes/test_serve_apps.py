@@ -124,6 +124,11 @@ async def test_an_app_is_served_stopped_started_and_deleted(
     assert f"http://greeter-default-development.{DOMAIN}" in await flyte_command("get", "app", "greeter")
     async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}") as http:
         assert (await http.get("/")).json() == "hello"
+        shown = await flyte_command("show", "greeter", apps=True)
+        assert "100 %    n/a" in shown and "counted only with the app gateway" in shown
+        assert (
+            len((await flyte_command("logs", "greeter", "--since", "1h", "--tail", "1", apps=True)).splitlines()) == 1
+        )
         await flyte_command("update", "app", "greeter", "--deactivate", "--wait")
         async with asyncio.timeout(60):
             while True:
