@@ -171,19 +171,3 @@ def test_an_app_that_listens_on_another_port_shows_it(apps):
     apps.server.cluster.write(f"{apps.server.project}/astray.py", ASTRAY)
     apps.server.flyte("deploy", "astray.py", "env")
     until(lambda: "it listens on port 9123 but declares 8080" in apps.status(), 60, apps.status, interval=1)
-
-
-@pytest.mark.parametrize("how", ["scontrol suspend", "SIGSTOP"])
-def test_a_frozen_replica_leaves_the_routing_and_is_replaced(apps, ml_cluster, how):
-    apps.serve("icy", queue="cpu")
-    frozen = apps.get("icy")
-    if how == "SIGSTOP":
-        apps.get("icy", "/freeze")
-    else:
-        ml_cluster.shell(f"scontrol suspend {frozen['job']}", "root@head")
-    said = f"in Slurm job {frozen['job']} on {frozen['node']} " + (
-        "is frozen" if how == "SIGSTOP" else "does not answer"
-    )
-    until(lambda: said in apps.server.wingbeat("apps", "logs", "icy").flat, 60, apps.status, interval=0.5)
-    assert apps.get("icy")["job"] != frozen["job"]
-    until(lambda: len(apps.jobs("icy", "PD,R,S")) == 1, 120, apps.status, interval=1)

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import signal
 import socket
 import urllib.request
 
@@ -43,11 +42,6 @@ async def who(seconds: float = 0) -> dict:
     await asyncio.sleep(seconds)
     job = os.environ.get("SLURM_JOB_ID", "")
     return {"name": env.name, "version": CHOSEN.get("version", 1), "job": job, "node": socket.gethostname()}
-
-
-@app.get("/freeze")
-async def freeze() -> None:
-    asyncio.get_running_loop().call_later(1, os.kill, os.getpid(), signal.SIGSTOP)
 
 
 @app.get("/call")
