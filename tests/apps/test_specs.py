@@ -91,6 +91,7 @@ def test_scaling_and_timeouts_are_read(convert):
 OPTIONS = {
     "PRIVATE": ("1", ["yes", "2"]),
     "STICKY": ("true", ["no"]),
+    "CORS_PREFLIGHTS": ("0", ["no"]),
     "MAX_CONCURRENCY": ("4", ["0", "-1", "many", "1001", "²", "1.5"]),
     "FIRST_BYTE_TIMEOUT": ("1.5", ["0", "-1", "1m", "nan", "inf"]),
     "IDLE_TIMEOUT": ("60", ["0", "long"]),
@@ -109,6 +110,7 @@ def test_an_app_says_by_variables_what_the_sdk_has_no_field_for(convert):
     assert (found.scale.limit, found.timeouts) == (4, Timeouts(request=300, first_byte=1.5, idle=60, websocket=7200))
     assert (found.readiness_path, found.liveness_path) == ("/health?full=1", "/alive")
     assert (found.sticky, made().sticky) == (True, False)
+    assert (found.preflights, made().preflights) == (False, True)
     assert (found.public, parse(found.spec).ingress.private, made(PRIVATE="0").public) == (False, True, True)
     for name, (_, wrong) in OPTIONS.items():
         for value in wrong:

@@ -1,5 +1,6 @@
 """Apps with `requires_auth` admit the server's users, behind Envoy and behind the fallback proxy."""
 
+import json
 import re
 import sys
 
@@ -27,7 +28,15 @@ class Echo(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(json.dumps(dict(seen, path=self.path, size=size)).encode())
 
-    do_POST = do_GET
+    do_POST = do_PUT = do_OPTIONS = do_GET
+
+    def end_headers(self):
+        if self.headers.get("origin", "").startswith("https://open-"):
+            self.send_header("access-control-allow-origin", self.headers["origin"])
+            self.send_header("access-control-allow-credentials", "true")
+            self.send_header("access-control-allow-methods", "PUT")
+            self.send_header("access-control-allow-headers", "authorization, x-wingbeat-key")
+        super().end_headers()
 
 http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Echo).serve_forever()
 """
@@ -58,6 +67,7 @@ def team(request, tmp_path_factory, starts_processes):
             )
             until(lambda id=id: "STATUS_ACTIVE" in str(server.rpc(server.owner, "app.AppService/Get", appId=id)))
         assert ("apps_without_envoy" in (server.data / "server.log").read_text()) == (request.param == "fallback")
+        server.has_envoy = request.param == "envoy"
         yield server
     finally:
         server.stop()
@@ -113,10 +123,53 @@ async def test_logging_in_to_an_app_in_a_real_browser(team, http, tmp_path):
     async with browser.started(tmp_path) as chromium:
         tab = await chromium.tab()
         await tab.call("Security.setIgnoreCertificateErrors", ignore=True)
-        await tab.go(f"https://closed-default-development.localhost:{http.base_url.port}/")
+        await tab.go(link := f"https://closed-default-development.localhost:{http.base_url.port}/page?a=b#part/1")
         await tab.run(f"document.querySelector('#key').value = '{key}'; document.forms[0].submit()")
         await tab.until(f"document.body?.innerText.includes('{name}')")
         assert await tab.run("fetch('/', {method: 'POST'}).then(r => r.json()).then(r => r['x-flyte-user'])") == name
+        assert await tab.run("location.href") == link
+
+        # The user is logged in now. This app has a key, so it first offers its key page.
+        team.wingbeat("apps", "keys", "add", "watch", "--app", "keyed")
+        until(lambda: http.get("/keyed/", headers=HTML).status_code == 401)
+        await tab.go(link := link.replace("closed", "keyed").replace("part", "other"))
+        await tab.run("document.querySelector('a').click()")
+        await tab.until(f"document.body?.innerText.includes('{name}')")
+        assert await tab.run("location.href") == link
+
+
+@pytest.mark.browser
+async def test_a_page_of_an_allowed_origin_calls_a_protected_app_with_a_key_but_not_with_the_login(
+    team, http, tmp_path
+):
+    name, key = team.user({"default": "viewer"})
+    closed = f"https://closed-default-development.localhost:{http.base_url.port}/"
+    async with browser.started(tmp_path) as chromium:
+        tab = await chromium.tab()
+        await tab.call("Security.setIgnoreCertificateErrors", ignore=True)
+
+        async def fetch(**options):
+            call = f"fetch('{closed}?q=1', {json.dumps(options)})"
+            return await tab.run(f"{call}.then(async r => r.ok ? r.json() : r.status, () => 'blocked')")
+
+        await tab.go(closed)
+        await tab.run(f"document.querySelector('#key').value = '{key}'; document.forms[0].submit()")
+        await tab.until(f"document.body?.innerText.includes('{name}')")
+        await tab.go(closed.replace("closed", "open"))
+        assert await fetch() == 401
+        assert await fetch(credentials="include") == "blocked"
+        assert await fetch(method="PUT", credentials="include") == "blocked"
+        if not team.has_envoy:
+            assert await fetch(headers=bearer(key)) == "blocked"
+            return
+        seen = await fetch(method="PUT", body="123", headers=bearer(key))
+        assert (seen["x-flyte-user"], seen["size"], seen["path"]) == (name, 3, "/?q=1")
+        seen = await fetch(headers={"x-wingbeat-key": key, **bearer("own")})
+        assert (seen["x-flyte-user"], seen["authorization"], key in str(seen)) == (name, "Bearer own", False)
+        assert await fetch(headers=bearer(key[:-2])) == 401
+        assert await fetch(headers=bearer(team.user({"other": "admin"})[1])) == 403
+        await tab.go(f"{team.apps}/open/")
+        assert await fetch(headers=bearer(key)) == "blocked", "the app does not allow this origin"
 
 
 def test_no_ticket_is_issued_for_another_port(http):

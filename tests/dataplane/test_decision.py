@@ -17,7 +17,8 @@ KEYS = {"wbk_right-1": "phone", "a;b=%": "tablet"}
 AUTH, COOKIE = "authorization", "cookie"
 RIGHT, STALE = "wingbeat-app-key=wbk_right-1", "wingbeat-app-key=wbk_stale"
 SESSIONS = "__Host-wingbeat-session=ui; wingbeat-app-session=s1"
-SHOWN = (AUTH, COOKIE, "x-flyte-user")
+BESIDE, OWN = "x-wingbeat-key", (AUTH, "Bearer own")
+SHOWN = (AUTH, COOKIE, BESIDE, "x-flyte-user")
 
 
 class Case(NamedTuple):
@@ -57,6 +58,19 @@ CASES = {
     "remember a key that needs escaping": Case([(AUTH, "Bearer a;b=%"), REMEMBER], *remembered("a%3Bb%3D%25")),
     "remember a wrong key": Case([(AUTH, "Bearer wbk_wrong"), REMEMBER], *REFUSED),
     "anonymous": Case([(AUTH, "Bearer own")], 200, {AUTH: "Bearer own"}, protected=False),
+    "a key beside the app's token": Case([(BESIDE, "wbk_right-1"), OWN], *admitted("phone", authorization=OWN[1])),
+    "a key in both headers": Case([(BESIDE, "a;b=%"), (AUTH, "Bearer wbk_right-1")], *admitted("tablet")),
+    "a wrong key beside a right one": Case([(BESIDE, "wbk_wrong"), (AUTH, "Bearer wbk_right-1")], *admitted("phone")),
+    "a wrong key beside the app's token": Case([(BESIDE, "wbk_wrong"), OWN], *REFUSED),
+    "two keys beside": Case([(BESIDE, "wbk_wrong"), (BESIDE, "wbk_right-1")], *REFUSED),
+    "anonymous, with a key beside": Case([(BESIDE, "wbk_right-1"), OWN], 200, dict([OWN]), protected=False),
+    "logins: a user's key beside the app's token": Case(
+        [(BESIDE, "wbk_ada"), OWN], *admitted("wbk_ada", authorization=OWN[1]), logins=True
+    ),
+    "logins: users' keys in both headers": Case(
+        [(BESIDE, "wbk_ada"), (AUTH, "Bearer wbk_bob")], *admitted("wbk_ada"), logins=True
+    ),
+    "logins: anonymous, with a key beside": Case([(BESIDE, "wbk_ada")], 200, {}, protected=False, logins=True),
     "logins: no credential": Case([], *REFUSED, logins=True),
     "logins: a user's key": Case([(AUTH, "Bearer wbk_ada")], *admitted("wbk_ada"), logins=True),
     "logins: a session": Case([(COOKIE, f"{SESSIONS}; {STALE}; a=1")], *admitted("s1", cookie="a=1"), logins=True),
@@ -74,6 +88,7 @@ DELEGATED = [
     ({AUTH: "Bearer wbk_ada"}, "Bearer wbc_of-wbk_ada"),
     ({COOKIE: SESSIONS, AUTH: "Bearer own"}, "Bearer wbc_of-s1"),
     ({AUTH: "Bearer wbk_right-1"}, "Bearer wbc_none"),
+    ({BESIDE: "wbk_ada", AUTH: "Bearer own"}, "Bearer wbc_of-wbk_ada"),
     ({COOKIE: RIGHT, AUTH: "Bearer own"}, "Bearer own"),
     ({COOKIE: RIGHT, "origin": "https://example.com"}, None),
 ]

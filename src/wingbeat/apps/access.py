@@ -2,6 +2,7 @@
 
 The fallback proxy and the cluster's gateway call `decide`. `local/envoy/filter.lua` makes the same decision inside
 Envoy, where it works without a server; tests/dataplane/test_decision.py runs one table of cases against both.
+The exception for CORS preflights is in `local/envoy/preflight.lua` alone, because it also filters the response.
 """
 
 from __future__ import annotations
@@ -14,12 +15,14 @@ from urllib.parse import quote, unquote_to_bytes
 import msgspec
 
 from wingbeat.apps.local.forward_auth import APP_COOKIE, SERVER_COOKIES, AuthResponse
-from wingbeat.apps.local.wording import KEY_COOKIE, KEY_NEEDED, KEY_PAGE
+from wingbeat.apps.local.wording import KEY_COOKIE, KEY_HEADER, KEY_NEEDED, KEY_PAGE, READABLE_ANYWHERE
 from wingbeat.execution.credentials import NO_CALLER
 
 Headers = list[tuple[bytes, bytes]]
 """With lowercase names."""
 _APP, _KEY = f"{APP_COOKIE}=".encode(), f"{KEY_COOKIE}=".encode()
+_KEY_HEADER = KEY_HEADER.encode()
+_SERVER_CREDENTIAL = re.compile(rb"wb[a-z]_\S+")
 
 
 class Admit(msgspec.Struct, frozen=True):
@@ -42,6 +45,8 @@ def decide(
 ) -> Admit | CheckLogin | AuthResponse:
     """`keys` maps the app's keys to their names, and is None if it needs no authentication. `logins` says whether the
     server has users. `prefix` is the path that the app is served under. An `AuthResponse` goes to the client."""
+    beside = b",".join(value for name, value in headers if name == _KEY_HEADER)
+    headers = _without(headers, _KEY_HEADER)
     if keys is None and not logins:
         return Admit(headers)
     sent = dict(headers)
@@ -51,15 +56,21 @@ def decide(
     if logins:
         headers, session = take_session(headers)
         headers, bearer = take_bearer(headers)
+        if _SERVER_CREDENTIAL.fullmatch(beside):
+            bearer = beside.decode("latin-1")
     if keys is None:
         return Admit(headers)
     # Comparing digests keeps the time of a lookup independent of the keys.
     names = {_digest(key.encode()): name for key, name in keys.items()}
+    if _digest(presented) in names:
+        headers = _without(headers, b"authorization")
+    if _digest(beside) in names:
+        presented = beside
     if name := names.get(_digest(presented)):
         if b"x-wingbeat-remember" in sent:
             cookie = f"{KEY_COOKIE}={quote(presented, safe='')}; Path={prefix}/; HttpOnly; SameSite=Lax"
             return AuthResponse(204, headers={"set-cookie": cookie + "; Secure" * encrypted})
-        return Admit(_without(headers, b"authorization"), name)
+        return Admit(headers, name)
     # A browser sends one cookie for each matching path, and any of them may be stale.
     for value in remembered:
         if name := names.get(_digest(unquote_to_bytes(value))):
@@ -68,7 +79,8 @@ def decide(
         return CheckLogin(headers, bearer, session)
     page = b"text/html" in sent.get(b"accept", b"")
     kind, text = ("text/html; charset=utf-8", KEY_PAGE) if page else ("text/plain", KEY_NEEDED)
-    return AuthResponse(401, text, {"www-authenticate": "Bearer", "cache-control": "no-store", "content-type": kind})
+    refusal = {"www-authenticate": "Bearer", "cache-control": "no-store", "content-type": kind}
+    return AuthResponse(401, text, refusal if page else refusal | READABLE_ANYWHERE)
 
 
 def with_caller(headers: Headers, token: str, host: str) -> Headers:
@@ -96,7 +108,7 @@ def take_session(headers: Headers) -> tuple[Headers, str]:
 def take_bearer(headers: Headers) -> tuple[Headers, str]:
     """The same for a credential of the server. An app's own bearer token stays."""
     token = _bearer(headers)
-    if not re.match(rb"wb[a-z]_.", token):
+    if not _SERVER_CREDENTIAL.fullmatch(token):
         return headers, ""
     return _without(headers, b"authorization"), token.decode("latin-1")
 

@@ -43,6 +43,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     read_only_parameters: bool = False
     act_as_caller: bool = False
     """For these three, see `Revision`."""
+    cors_preflights: bool = True
+    """With `requires_auth`: they reach the app without a credential."""
 
 
 _WANTED = {
@@ -56,6 +58,7 @@ _WANTED = {
     "liveness_path": "a path such as /health",
     "start_timeout": f"a number of seconds, above 0 and up to {MAX_SECONDS:g}",
     "read_only_parameters": "1 if the app never modifies its parameters' files, or 0",
+    "cors_preflights": "0 to require authentication for CORS preflights too, or 1",
     "act_as_caller": "1 to give the app a token of each request's user, or 0",
 }
 

@@ -145,6 +145,7 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
         start_timeout=more.start_timeout,
         read_only_parameters=more.read_only_parameters,
         act_as_caller=more.act_as_caller,
+        preflights=more.cors_preflights,
     )
     if settings.place is not None:
         made = settings.place(made, spec)
@@ -236,6 +237,12 @@ def acts_as_caller(app: AppId, spec: Any) -> bool:
     """For a spec that a cluster has accepted."""
     given = _container(app, spec, on_cluster=True).variables.get(name := "WINGBEAT_ACT_AS_CALLER", "")
     return options(app, {name: given}, spec.profile.type).act_as_caller
+
+
+def admits_preflights(app: AppId, spec: Any) -> bool:
+    """For a spec that a cluster has accepted."""
+    given = _container(app, spec, on_cluster=True).variables.get(name := "WINGBEAT_CORS_PREFLIGHTS", "")
+    return options(app, {name: given}).cors_preflights
 
 
 def check_gpus(newest: Revision, others: Sequence[Revision], available: int) -> None:

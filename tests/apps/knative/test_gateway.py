@@ -29,6 +29,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "dataplane"))
 
 from dataplane_support import mirror, running
 from test_decision import CASES, DELEGATED, KEYS, log_in, outcome
+from test_preflights import QUESTION, CarelessApp, check_preflights
 
 HOST = "web-default-development.apps.example.com"
 INTERNAL = "web-default-development.team.svc.cluster.local"
@@ -84,6 +85,25 @@ async def test_the_gateway_makes_the_same_decisions_as_the_proxies(serving, make
         for sent, expected in DELEGATED if logins else ():
             assert (await client.get("/", headers=sent)).json()["headers"].get("authorization") == expected
     assert found == {name: (case.status, case.result) for name, case in cases.items()}
+
+
+@pytest.mark.parametrize("logins", [False, True], ids=["keys", "logins"])
+async def test_the_gateway_admits_the_same_preflights(serving, make, gateway_to, monkeypatch, logins):
+    async def accepted(app):
+        return KEYS
+
+    monkeypatch.setattr(serving.serving.keys, "accepted", accepted)
+    await serving.deploy("web", make.spec(profile={"type": "FlyteMCPApp"}))
+    await serving.deploy("open", make.spec(security_context=ANONYMOUS))
+    strict = make.spec()
+    strict.container.env.add(key="WINGBEAT_CORS_PREFLIGHTS", value="0")
+    await serving.deploy("strict", strict)
+    async with running(app := CarelessApp()) as port, gateway_to(port, log_in if logins else None) as client:
+        await check_preflights(client, app)
+        refused = await client.options("/", headers=QUESTION | {"host": HOST.replace("web", "strict")})
+        ordinary = await client.options("/", headers=QUESTION | {"host": HOST.replace("web", "open")})
+    assert (refused.status_code, ordinary.headers["x-private"]) == (401, "1")
+    assert [name for name, _ in app.seen[0]["headers"] if name.startswith(b"x-wingbeat")] == []
 
 
 async def test_each_public_name_leads_to_its_cluster_local_name_and_no_other_does(serving, make, gateway_to):

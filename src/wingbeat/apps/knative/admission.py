@@ -26,11 +26,11 @@ from wingbeat.apps.backend import AppId, Timeouts
 from wingbeat.apps.editors import LABEL_PREFIX, Editors, Session, run_of
 from wingbeat.apps.knative.editors import HEADER as EDITOR_HEADER
 from wingbeat.apps.knative.ext_authz import ADDRESS, TARGET, Request
-from wingbeat.apps.knative.gateway import PROTOCOL
+from wingbeat.apps.knative.gateway import PREFLIGHT, PROTOCOL
 from wingbeat.apps.knative.ingress import MOVED
 from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.forward_auth import CALLER_TOKEN, UNAVAILABLE, AuthRequest, AuthResponse
-from wingbeat.apps.local.wording import NOBODY
+from wingbeat.apps.local.wording import KEY_HEADER, NOBODY
 from wingbeat.apps.settings import AppSettings
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 
@@ -39,6 +39,7 @@ CACHE_SECONDS = 1.0
 DNS_SECONDS, DNS_WAIT_SECONDS = 30.0, 8.0
 """How often an address is refreshed, and how long a request waits for the DNS record of a new app."""
 _ALIAS = re.compile(r"app-[0-9a-f]{24}-([-a-z0-9]+)\.[-a-z0-9]+\.svc\.cluster\.local")
+_CREDENTIALS = ("authorization", "cookie", KEY_HEADER)
 Login = Callable[[AuthRequest], Awaitable[AuthResponse]]
 
 
@@ -50,6 +51,8 @@ class _Target(msgspec.Struct, frozen=True):
     h2c: bool
     timeout: float
     act_as_caller: bool = False
+    preflights: bool = False
+    """It requires authentication, except for CORS preflights."""
     editor: Session | None = None
     moved_host: str = ""
     """With a namespace per project: `host` in that namespace."""
@@ -99,7 +102,12 @@ class Admission:
             target = msgspec.structs.replace(target, host=target.moved_host)
         scheme = "https" if sent.get("x-forwarded-proto") == "https" else "http"
         headers = [(name.encode(), value.encode()) for name, value in sent.items()]
-        decision = access.decide(headers, target.keys, logins=self._login is not None, encrypted=scheme == "https")
+        preflight = target.preflights and PREFLIGHT in sent
+        decision = (
+            access.Admit([])
+            if preflight
+            else access.decide(headers, target.keys, logins=self._login is not None, encrypted=scheme == "https")
+        )
         if isinstance(decision, AuthResponse):
             return decision
         if isinstance(decision, access.CheckLogin):
@@ -120,7 +128,10 @@ class Admission:
         headers = access.with_caller(decision.headers, token, authority) if target.act_as_caller else decision.headers
         headers = access.with_cookie(headers, target.editor.cookie if target.editor else "")
         kept = {name.decode(): value.decode() for name, value in headers}
-        changes = {name: kept.get(name, "") for name in ("authorization", "cookie") if kept.get(name) != sent.get(name)}
+        changes = {name: kept.get(name, "") for name in _CREDENTIALS if kept.get(name) != sent.get(name)}
+        if PREFLIGHT in sent and not preflight:
+            changes[PREFLIGHT] = ""
+        endless = _is_stream(sent) and not preflight
         if sent.get("upgrade", "").lower() == "websocket" and "sec-websocket-key" not in sent:
             # A WebSocket that began on HTTP/2 (RFC 8441) has no key, and the app's HTTP/1.1 handshake requires one.
             changes["sec-websocket-key"] = base64.b64encode(secrets.token_bytes(16)).decode()
@@ -131,7 +142,7 @@ class Admission:
                 "x-flyte-user": user,
                 ":authority": target.host,
                 "k-original-host": authority,  # Knative's sidecar turns it back into Host.
-                "x-envoy-upstream-rq-timeout-ms": "" if _is_stream(sent) else str(max(1, int(target.timeout * 1000))),
+                "x-envoy-upstream-rq-timeout-ms": "" if endless else str(max(1, int(target.timeout * 1000))),
                 PROTOCOL: "h2c" if target.h2c and "upgrade" not in sent else "http1",
                 ADDRESS: address,
             },
@@ -189,7 +200,8 @@ class Admission:
         if alias:  # Only the app's own project knows this name.
             return target(record.id, now, None, h2c, timeout)
         accepted = await self._keys.accepted(record.id) if protected else None
-        return target(record.id, before, accepted, h2c, timeout, specs.acts_as_caller(record.id, spec), moved_host=now)
+        delegate, preflights = specs.acts_as_caller(record.id, spec), specs.admits_preflights(record.id, spec)
+        return target(record.id, before, accepted, h2c, timeout, delegate, protected and preflights, moved_host=now)
 
     def _aliased(self, c: Connection, host: str, name: str) -> AppId | None:
         for row in c.query("SELECT org, project, domain, name FROM apps WHERE lower(name) = ?", (name,)):

@@ -19,6 +19,7 @@ import structlog
 from wingbeat.apps.knative.ext_authz import ADDRESS, TARGET
 from wingbeat.apps.local.envoy.admin import AdminError
 from wingbeat.apps.local.envoy.bootstrap import ADMIN_SOCKET, RUNTIME
+from wingbeat.apps.local.envoy.filter import preflight_filter
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, breakers, connection_manager, protocol, typed
 from wingbeat.apps.local.envoy.process import EnvoyProcess
 from wingbeat.apps.local.envoy.responses import ResponseLog, response_logger
@@ -30,12 +31,32 @@ log = structlog.get_logger("wingbeat.apps")
 
 PROTOCOL = "x-wingbeat-protocol"
 """The check sets it to `http1` or `h2c`, which are also the names of the two clusters."""
+PREFLIGHT = "x-wingbeat-preflight"
+"""Marks a CORS preflight for the check, which removes it unless it admits the request without a credential."""
 CHECK_SECONDS, DRAIN_SECONDS = 15, 10
 WORKERS = 2
 COVERAGE = "Only requests through the gateway of this server replica are counted, not calls inside the cluster."
 _AUTHZ = "envoy.filters.http.ext_authz"
 _ACTIVE = "downstream_rq_active"
-_STRIPPED = f"{RESERVED}|{PROTOCOL}|x-envoy-.*"
+_STRIPPED = f"{RESERVED}|{PROTOCOL}|{PREFLIGHT}|x-envoy-.*"
+_MARK_PREFLIGHT = preflight_filter(
+    "mark_preflight",
+    f"""
+    function envoy_on_request(handle)
+      if preflight.matches(handle) then handle:headers():replace("{PREFLIGHT}", "1") end
+    end
+    """,
+)
+_REDUCE_PREFLIGHT = preflight_filter(
+    "reduce_preflight",
+    f"""
+    function envoy_on_request(handle)
+      local own = "{PROTOCOL} k-original-host x-envoy-upstream-rq-timeout-ms"
+      if handle:headers():get("{PREFLIGHT}") then preflight.reduce_request(handle, own) end
+    end
+    function envoy_on_response(handle) preflight.reduce_response(handle) end
+    """,
+)
 
 
 @contextlib.asynccontextmanager
@@ -124,7 +145,7 @@ def _chain(check_port: int, loggers: list[Json]) -> Json:
         mutations=[{"remove_on_match": {"key_matcher": {"safe_regex": {"regex": _STRIPPED}}}}],
     )
     unchecked = {"match": {"prefix": "/"}, "direct_response": {"status": 503}}
-    routes = [_probe(), _forward("http1"), _forward("h2c"), unchecked]
+    routes = [_probe(), _forward("http1"), _forward("h2c"), _options(unchecked), unchecked]
     return connection_manager(
         "gateway",
         # Kourier is the edge, so its forwarding headers reach the app unchanged.
@@ -135,12 +156,19 @@ def _chain(check_port: int, loggers: list[Json]) -> Json:
         access_log=loggers,
         early_header_mutation_extensions=[{"name": "strip", "typed_config": strip}],
         route_config={"name": "gateway", "virtual_hosts": [{"name": "apps", "domains": ["*"], "routes": routes}]},
-        http_filters=[{"name": _AUTHZ, "typed_config": check}, ROUTER],
+        http_filters=[_MARK_PREFLIGHT, {"name": _AUTHZ, "typed_config": check}, _REDUCE_PREFLIGHT, ROUTER],
     )
 
 
 def _with_header(name: str, value: str) -> Json:
     return {"prefix": "/", "headers": [{"name": name, "string_match": {"exact": value}}]}
+
+
+def _options(unchecked: Json) -> Json:
+    """A request's first route selects its filters, so only OPTIONS requests pay for those of preflights."""
+    enabled = typed("extensions.filters.http.lua.v3.LuaPerRoute")
+    filters = {each["name"]: enabled for each in (_MARK_PREFLIGHT, _REDUCE_PREFLIGHT)}
+    return unchecked | {"match": _with_header(":method", "OPTIONS"), "typed_per_filter_config": filters}
 
 
 def _probe() -> Json:

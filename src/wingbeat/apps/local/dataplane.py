@@ -109,6 +109,8 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     act_as_caller: bool = False
     cookie: str = ""
     """Replaces the cookies of admitted requests, on the public listener only."""
+    preflights: bool = False
+    """With `requires_auth`: CORS preflights reach the app without a credential. Only Envoy supports it."""
 
     def replaceable(self, revision: int) -> bool:
         """Whether the main revision may answer for this one."""

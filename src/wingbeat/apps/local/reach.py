@@ -20,6 +20,7 @@ def reached_like(old: Revision, new: Revision) -> Revision:
         requires_auth=new.requires_auth,
         keys=new.keys,
         sticky=new.sticky,
+        preflights=new.preflights,
         scale=new.scale,
         timeouts=new.timeouts,
         shares=new.shares,
@@ -57,4 +58,5 @@ def route_of(revision: Revision, *, stopped: bool, wanted: Revision | None = Non
         timeouts=revision.timeouts,
         max_concurrency=revision.scale.limit,
         act_as_caller=revision.act_as_caller,
+        preflights=revision.preflights,
     )

@@ -11,6 +11,10 @@ KEY_NEEDED = "This app requires an API key. Send the header `Authorization: Bear
 KEY_PAGE = Path(__file__).with_name("key.html").read_text()
 """For browsers: asks for the key, and has it kept in a cookie."""
 KEY_COOKIE = "wingbeat-app-key"
+KEY_HEADER = "x-wingbeat-key"
+"""For a Wingbeat key beside the app's own `Authorization`."""
+READABLE_ANYWHERE = {"access-control-allow-origin": "*"}
+"""Lets a page of another origin see why it was refused. Browsers do not honour `*` for requests with cookies."""
 
 
 def stopped_text(app: AppId) -> str:

@@ -18,7 +18,7 @@ import msgspec
 from wingbeat.apps.editors import Editors
 from wingbeat.apps.local.dataplane import Ingress
 from wingbeat.apps.local.forward_auth import APP_COOKIE, CALLER_TOKEN, AuthRequest, AuthResponse
-from wingbeat.apps.local.wording import KEY_PAGE
+from wingbeat.apps.local.wording import KEY_PAGE, READABLE_ANYWHERE
 from wingbeat.auth import Denied, Principal, Role, Unauthenticated
 from wingbeat.auth.authenticator import Credentials
 from wingbeat.auth.delegation import Delegation
@@ -27,9 +27,10 @@ from wingbeat.auth.users import KEY_PREFIX, digest, key_id
 from wingbeat.execution.credentials import sign, verify
 from wingbeat.server.access.connection import current_client
 from wingbeat.server.access.guard import REFUSALS, Guard
-from wingbeat.server.web.asgi import TEXT, Receive, Scope, Send
+from wingbeat.server.console.site import onward_page
+from wingbeat.server.web.asgi import Receive, Scope, Send
 from wingbeat.server.web.gate import is_loopback
-from wingbeat.server.web.responses import PAGE_POLICY, Response, text_response
+from wingbeat.server.web.responses import text_response
 
 PATH = "/app-login"
 CALLBACK = "/.wingbeat/login?"
@@ -74,7 +75,8 @@ class AppLogin:
             nonce = request.session if re.fullmatch("[0-9a-f]{32}", request.session) else secrets.token_hex(16)
             return _challenge(request, str(error), self._login_url(ingress, request, nonce), nonce)
         except tuple(REFUSALS) as error:
-            return AuthResponse(next(s for kind, (s, _) in REFUSALS.items() if isinstance(error, kind)), f"{error}\n")
+            status = next(s for kind, (s, _) in REFUSALS.items() if isinstance(error, kind))
+            return AuthResponse(status, f"{error}\n", READABLE_ANYWHERE)
         headers = {"x-flyte-user": principal.name}
         if request.delegate and self._delegation:
             headers[CALLER_TOKEN] = self._delegation.issue(principal, project, request.bearer, session)
@@ -117,10 +119,7 @@ class AppLogin:
         match self._open("request", scope["query_string"].decode("latin-1")):
             case [app, base, target, browser] if cookie:
                 url = base + CALLBACK + self._seal("ticket", TICKET_SECONDS, app, digest(cookie), target, browser)
-                # Not a redirect: after the login form, `form-action` would block one to another origin.
-                answer = Response(
-                    b"Opening the app...\n", TEXT, PAGE_POLICY, more=((b"refresh", f"0; url={url}".encode()),)
-                )
+                answer = onward_page(url)
         await answer.send(send)
 
     def _set_cookie(self, request: AuthRequest, ticket: str) -> AuthResponse:
@@ -147,9 +146,9 @@ def _cookie(request: AuthRequest, value: str) -> dict[str, str]:
 def _challenge(request: AuthRequest, reason: str, login: str, nonce: str) -> AuthResponse:
     headers = {"www-authenticate": "Bearer"}
     if "text/html" not in request.accept or not (login or request.keys):
-        return AuthResponse(401, f"{reason}\n", headers)
+        return AuthResponse(401, f"{reason}\n", headers | READABLE_ANYWHERE)
     if not request.keys:
         return AuthResponse(303, headers={"location": login, **_cookie(request, nonce)})
     headers |= _cookie(request, nonce)
-    link = f'<a href="{html.escape(login)}">Or log in with Wingbeat</a>' if login else ""
-    return AuthResponse(401, KEY_PAGE + link, headers | {"content-type": "text/html; charset=utf-8"})
+    link = f'<a href="{html.escape(login)}" onclick="this.hash = location.hash">Or log in with Wingbeat</a>'
+    return AuthResponse(401, KEY_PAGE + (link if login else ""), headers | {"content-type": "text/html; charset=utf-8"})

@@ -181,7 +181,18 @@ def login_page(target: str, *, sso: bool, error: str = "", status: int = 200) ->
     )
     failure = tag("p", f"Login failed: {error}", role="alert", class_="failed") if error else None
     link = tag("a", "Log in with single sign-on", href="/login/sso" + query(next=target), id="sso") if sso else None
-    return _page("Log in", status, tag("main", tag("h1", "Log in to Wingbeat"), failure, link, form, class_="login"))
+    main = tag("main", tag("h1", "Log in to Wingbeat"), failure, link, form, class_="login")
+    return _page("Log in", status, main, _keep_fragment(data_next=target))
+
+
+def onward_page(url: str) -> Response:
+    """Opens `url` on another origin. After the login form, `form-action` would block a redirect."""
+    page = _page("Opening the app", 200, tag("main", tag("p", "Opening the app...")), _keep_fragment(data_open=url))
+    return msgspec.structs.replace(page, more=((b"refresh", f"0; url={url}".encode()),))
+
+
+def _keep_fragment(**data: str) -> Html:
+    return tag("script", src=_assets()["fragment.js"].address, **data)
 
 
 forward_attributes(__name__)

@@ -4,12 +4,15 @@
 --   sticky  set if the app has sticky sessions
 --   app     PROJECT/DOMAIN/NAME, if the server has logins
 --   delegate  set if the app acts as its caller
+--   preflights  set if CORS preflights pass without a key
 --   astray  set where no app is
+
+-- `preflight` comes from preflight.lua, which precedes this text.
 
 local bit = require("bit")
 local band, bxor, bnot, ror, shr, tobit = bit.band, bit.bxor, bit.bnot, bit.ror, bit.rshift, bit.tobit
 
-local COOKIE, STICKY = "@COOKIE@", "@STICKY@"
+local COOKIE, STICKY, KEY_HEADER = "@COOKIE@", "@STICKY@", "@KEY_HEADER@"
 local PAGE = [==[@PAGE@]==]
 
 -- SHA-256 (FIPS 180-4) --
@@ -68,7 +71,7 @@ local function refuse(handle)
     headers["content-type"] = "text/html; charset=utf-8"
     handle:respond(headers, PAGE)
   else
-    headers["content-type"] = "text/plain"
+    headers["content-type"], headers["access-control-allow-origin"] = "text/plain", "*"
     handle:respond(headers, [==[@NEEDED@]==])
   end
 end
@@ -108,9 +111,12 @@ local function check(handle, keys, prefix, remembered)
   local headers = handle:headers()
   local key = (headers:get("authorization") or ""):match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(%S+)$")
   local name = key and keys[sha256(key)]
+  if name then headers:remove("authorization") end
+  local beside = headers:get(KEY_HEADER)
+  local name_beside = beside and keys[sha256(beside)]
+  if name_beside then key, name = beside, name_beside end
   if name then
     know(handle, name)
-    headers:remove("authorization")
     if headers:get("x-wingbeat-remember") then
       local cookie = COOKIE .. "=" .. key:gsub("[^%w_.~-]", function(c) return ("%%%02X"):format(c:byte()) end)
       cookie = cookie .. "; Path=" .. (prefix or "") .. "/; HttpOnly; SameSite=Lax"
@@ -162,7 +168,7 @@ local function ask_server(handle, app, keys, prefix, session, delegate)
     ["x-auth-host"] = headers:get(":authority"),
     ["x-auth-target"] = headers:get(":path"),
     ["x-auth-prefix"] = prefix,
-    ["x-auth-bearer"] = take_bearer(headers),
+    ["x-auth-bearer"] = (headers:get(KEY_HEADER) or ""):match("^wb%l_%S+$") or take_bearer(headers),
     ["x-auth-origin"] = headers:get("origin"),
     ["x-auth-session"] = session,
     ["x-auth-accept"] = headers:get("accept"),
@@ -233,6 +239,9 @@ function envoy_on_request(handle)
   local delegate, admitted, token = context:get("delegate")
   local session = app and take_session(handle:headers())
   local remembered = (keys or app) and take_cookies(handle:headers(), COOKIE .. "=")
+  if keys and context:get("preflights") and preflight.matches(handle) then
+    return preflight.reduce_request(handle, "")
+  end
   if keys and not check(handle, keys, prefix, remembered) then
     if not app then return refuse(handle) end
     -- Envoy ignores errors in a script and forwards the request.
@@ -254,4 +263,5 @@ function envoy_on_response(handle)
   if context:get("sticky") then
     edit_cookies(handle:headers(), function(cookie) return not starts(cookie, [[@HOP_COOKIE@]]) and cookie end)
   end
+  if context:get("preflights") then preflight.reduce_response(handle) end
 end

@@ -15,7 +15,7 @@ from wingbeat.apps.local.envoy.bootstrap import AGAIN, AGAIN_HEADER
 from wingbeat.apps.local.envoy.filter import ASTRAY, filtered
 from wingbeat.apps.local.envoy.parts import Json, Target, typed
 from wingbeat.apps.local.envoy.sessions import WITH_SESSIONS, Pin, pinned_routes, weights
-from wingbeat.apps.local.wording import NOBODY, stopped_text
+from wingbeat.apps.local.wording import KEY_HEADER, NOBODY, stopped_text
 from wingbeat.apps.names import path_of
 
 SAFE_RETRIES: Json = {
@@ -79,7 +79,11 @@ def table(door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins 
         ],
         "ignore_port_in_host_matching": True,
         "validate_clusters": False,
-        "request_headers_to_remove": ["x-envoy-external-address", *([] if listener.public else [CALLER_HEADER])],
+        "request_headers_to_remove": [
+            "x-envoy-external-address",
+            KEY_HEADER,
+            *([] if listener.public else [CALLER_HEADER]),
+        ],
         "response_headers_to_remove": [AGAIN_HEADER],
         "request_headers_to_add": [_asker(listener, ingress), *tunnelled],
     }
@@ -189,7 +193,9 @@ def _routes(
     keys = route.keys if listener.public and route.requires_auth else None
     limited = needs_limiter(ingress, route)
     app = f"{route.app.project}/{route.app.domain}/{route.app.name}" if ingress.auth_socket else ""
-    common = filtered(app=app, keys=keys, prefix=bare, sticky=route.sticky, delegate=route.act_as_caller)
+    common = filtered(
+        app=app, keys=keys, prefix=bare, sticky=route.sticky, delegate=route.act_as_caller, preflights=route.preflights
+    )
     if route.sticky and not limited:
         common["typed_per_filter_config"] |= WITH_SESSIONS
     more = [_header("x-flyte-user", "%DYNAMIC_METADATA(wingbeat:user)%")] if keys is not None else []
