@@ -133,6 +133,22 @@ async def test_visitors_of_a_split_stay_through_a_restart_of_the_server(planes, 
     assert await visit(visitors) == list("abc") * 8
 
 
+@pytest.mark.real_start
+async def test_a_new_server_keeps_draining_sessions_until_it_is_told_otherwise(planes, client, ports) -> None:
+    plane = await planes.serve(ports["a"], sticky=True)
+    visitor, new = Visitor(client), route(revision=2, sticky=True)
+    await visitor.get()
+    await plane.set_draining(HELLO, {1: [ports["a"]]})
+    await plane.set_endpoints(HELLO, 2, [ports["b"]])
+    await plane.set_routes([new])
+    await plane.set_endpoints(HELLO, 1, [])
+    await plane.close(keep=True)
+    plane = await planes.start(new)
+    assert await visit([visitor, Visitor(client)]) == ["a", "b"]
+    await plane.set_draining(HELLO, {})
+    assert await visitor.get() == "b"
+
+
 @LIMITS
 async def test_visitors_stay_with_replicas_on_nodes(planes, client, limit, tmp_path) -> None:
     tls = tls_context(keep_self_signed(tmp_path / "nodes.pem", "apps"), server=True)

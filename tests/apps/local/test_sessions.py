@@ -106,6 +106,29 @@ async def test_a_page_keeps_its_replica_through_a_scale_down_and_loses_it_when_t
                 await page.get()
 
 
+async def test_a_page_keeps_its_draining_replica_through_a_restart_of_the_server(house: House) -> None:
+    port = house.with_envoy()
+    page, ingress = Page(port), house.plane._ingress
+    async with contextlib.AsyncExitStack() as socket:
+        async with house.open(keep=True) as backend:
+            await backend.apply(sticky(1))
+            await house.ready()
+            old = await page.get()
+            await socket.enter_async_context(page.socket())
+            await backend.apply(sticky(2))
+            await house.seen(lambda seen: "draining" in [replica.state for replica in seen.replicas])
+        assert await page.get() == old
+        house.with_envoy()
+        house.plane._ingress = ingress
+        async with house.open() as backend:
+            await backend.apply(sticky(2))
+            await house.ready(2)
+            assert await page.get() == old
+            await socket.aclose()
+            assert (await page.polls_until_it_leaves(old)).startswith("r2")
+            await house.seen(lambda seen: len(seen.replicas) == 1)
+
+
 async def test_a_websocket_keeps_an_old_revision_only_until_the_drain_ends(house: House) -> None:
     port = house.with_envoy()
     async with house.open() as backend:

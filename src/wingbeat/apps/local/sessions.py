@@ -48,8 +48,8 @@ class DrainingSessions:
         self._data_plane = data_plane if isinstance(data_plane, SessionDataPlane) else None
         self._watches: dict[Replica, StreamWatch] = {}
         self._kept: list[Replica] = []
-        self._in_doubt = False
-        """The last call to the data plane failed."""
+        self._in_doubt = True
+        """The data plane may differ from `_kept`: it was last told by an earlier server, or the last call failed."""
 
     async def update(self, draining: Iterable[Replica]) -> None:
         """Call it about once a second, and before one of `draining` is removed from its revision's endpoints."""

@@ -34,7 +34,7 @@ from wingbeat.apps.local.envoy.parts import Json, Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
 from wingbeat.apps.local.envoy.responses import ResponseLog
 from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, table
-from wingbeat.apps.local.envoy.sessions import Pin, pins
+from wingbeat.apps.local.envoy.sessions import Draining, Pin, load_draining, pins, save_draining
 from wingbeat.apps.local.wording import port_taken
 from wingbeat.apps.recorder import Recorder
 from wingbeat.supervisor import supervise
@@ -45,6 +45,7 @@ LINGER_SECONDS = 15.0
 ACTIVATION_TIMEOUT = 600.0
 """Seconds that a request waits for an app to start when the app has no limit for requests."""
 
+DRAINING = "draining.json"
 LISTENER = "config.listener.v3.Listener"
 SECRET = "extensions.transport_sockets.tls.v3.Secret"
 ROUTES = "config.route.v3.RouteConfiguration"
@@ -74,7 +75,7 @@ class EnvoyDataPlane:
         self._routes: dict[Target, Route] = {}
         """By each revision that requests may go to."""
         self._ports: dict[Target, tuple[Endpoint, ...]] = {}
-        self._draining: dict[AppId, dict[int, tuple[Endpoint, ...]]] = {}
+        self._draining: Draining = {}
         self._pins: dict[AppId, tuple[Pin, ...]] = {}
         """Those in Envoy's routes."""
         self._keys: dict[str, Target] = {}
@@ -114,6 +115,7 @@ class EnvoyDataPlane:
             raise DataPlaneUnavailable(self._why_no_listener(str(error))) from None
         await self._limiter.start(needed=self._ingress.workers > 1)
         self._clusters = self._process.stored_clusters()
+        self._draining = load_draining(self._folder / DRAINING)
         self._responses.restore()
         self._tasks = [
             supervise("app statistics", self._responses.run),
@@ -157,6 +159,9 @@ class EnvoyDataPlane:
     async def set_routes(self, routes: Sequence[Route]) -> None:
         async with self._lock:
             self._list = list(routes)
+            if deleted := self._draining.keys() - {route.app for route in routes}:
+                self._draining = {app: each for app, each in self._draining.items() if app not in deleted}
+                save_draining(self._folder / DRAINING, self._draining)
             await self._reroute()
 
     async def _reroute(self) -> None:
@@ -199,15 +204,19 @@ class EnvoyDataPlane:
                         self._lead(each)
 
     async def set_draining(self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]]) -> None:
+        if not endpoints and app not in self._draining:
+            return
         async with self._lock:
-            before = self._draining.pop(app, {})
-            if endpoints:
-                self._draining[app] = {revision: tuple(each) for revision, each in endpoints.items()}
+            before = self._draining.get(app, {})
+            self._draining[app] = {revision: tuple(each) for revision, each in endpoints.items()}
+            save_draining(self._folder / DRAINING, self._draining)
             if any(route.app == app and self._pins_changed(route) for route in self._list):
                 await self._reroute()
             targets = (Target(app, revision) for revision in {*before, *endpoints})
             known = [target for target in targets if target.name in self._clusters and not self._left(target)]
             await self._endpoints_applied({target: self._write_endpoints(target) for target in known})
+            if not endpoints:  # Only now, so that a call that has failed can be repeated.
+                del self._draining[app]
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         self._callback = callback

@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable, Mapping, Sequence
 from ipaddress import ip_address
+from pathlib import Path
 
 import msgspec
 
@@ -55,6 +56,24 @@ class Pin(msgspec.Struct, frozen=True):
     cookies: tuple[str, ...]
     retired: bool = False
     """The revision gets no new visitors, and these replicas drain."""
+
+
+Draining = dict[AppId, dict[int, tuple[Endpoint, ...]]]
+"""By app and revision, the endpoints that get only their own sessions."""
+
+
+def load_draining(path: Path) -> Draining:
+    """What an earlier server has saved, so that its pins stay until each app has been reconciled."""
+    try:
+        return dict(msgspec.json.decode(path.read_bytes(), type=list[tuple[AppId, dict[int, tuple[Endpoint, ...]]]]))
+    except (OSError, msgspec.DecodeError):
+        return {}
+
+
+def save_draining(path: Path, draining: Draining) -> None:
+    partial = path.with_name(f".{path.name}.tmp")
+    partial.write_bytes(msgspec.json.encode([item for item in draining.items() if item[1]]))
+    partial.replace(path)
 
 
 def pins(
