@@ -425,6 +425,7 @@ class Supervisor:
             if replica.state is ReplicaState.ACTIVE and not replica.leaving and replica.name not in leaving:
                 ports.setdefault(replica.revision.number, []).append(replica.endpoint)
         draining = [x for x in self._replicas.values() if x.leaving or x.name in leaving]
+        draining = [x for x in draining if x.revision.h2c == revision.h2c]  # A route has one protocol.
         await self._sessions.update(draining if revision.sticky and not state.stopped else [])
         main = ports.pop(revision.number)
         await self._set_endpoints(revision.number, main)
