@@ -13,6 +13,7 @@ import datetime as dt
 import itertools
 import json
 import os
+import signal
 import sys
 import tempfile
 from pathlib import Path
@@ -119,6 +120,7 @@ class Node:
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
                 limit=1 << 20,
+                start_new_session=True,
             )
             assert process.stdout is not None
             try:
@@ -127,7 +129,8 @@ class Node:
                 code = await process.wait()
             finally:
                 if process.returncode is None:
-                    process.kill()
+                    with contextlib.suppress(ProcessLookupError):  # A container's processes end with its first.
+                        os.killpg(process.pid, signal.SIGKILL)
                     await process.wait()
                     told = {"exitCode": 137, "reason": "Error", "startedAt": begin, "finishedAt": _now()}
                     with contextlib.suppress(ApiError):
