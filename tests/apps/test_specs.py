@@ -1,5 +1,6 @@
 """What a client sends, as what a back end runs; and what is refused, before anything changes."""
 
+import msgspec
 import pytest
 from flyteidl2.app.app_definition_pb2 import (
     AutoscalingConfig,
@@ -99,6 +100,15 @@ OPTIONS = {
     "READINESS_PATH": ("/health?full=1", ["health", "/a b", "/\n"]),
     "LIVENESS_PATH": ("/alive", ["http://elsewhere/"]),
 }
+
+
+def test_a_server_that_refuses_preflights_admits_them_for_an_app_that_asks_and_makes_no_revision(make):
+    def made(preflights, **variables):
+        spec = Spec(container=container(env=[KeyValuePair(key=name, value=value) for name, value in variables.items()]))
+        return revision(APP, spec, msgspec.structs.replace(make.settings(), preflights=preflights))
+
+    assert (made(False).preflights, made(False, WINGBEAT_CORS_PREFLIGHTS="1").preflights) == (False, True)
+    assert made(False).deployment_id == made(True).deployment_id
 
 
 def test_an_app_says_by_variables_what_the_sdk_has_no_field_for(convert):

@@ -161,7 +161,7 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     """It does not modify its downloaded parameters, so they may be links to the stored files."""
     act_as_caller: bool = False
     """Its requests carry a token for calling the API as their user."""
-    preflights: bool = True
+    preflights: bool = False
     """With `requires_auth`: CORS preflights reach it without a credential."""
     queue: str = ""
     """The queue of a batch scheduler, if its replicas are jobs."""

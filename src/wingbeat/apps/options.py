@@ -63,13 +63,13 @@ _WANTED = {
 }
 
 
-def options(app: AppId, variables: Mapping[str, str], kind: str = "") -> Options:
-    """Those that the app's variables name, over the defaults of its `kind`. Raises InvalidRequest."""
+def options(app: AppId, variables: Mapping[str, str], kind: str = "", *, preflights: bool = True) -> Options:
+    """Those that the app's variables name, over the defaults of its `kind` and the server. Raises InvalidRequest."""
     known = [f"{PREFIX}{name.upper()}" for name in Options.__struct_fields__]
     for variable in variables.keys() - set(known):
         if variable.startswith(PREFIX) and (meant := get_close_matches(variable, known, n=1, cutoff=0.85)):
             raise InvalidRequest(f"the app {app.name!r} sets the unknown option {variable}; use {meant[0]}")
-    given: dict[str, Any] = {"act_as_caller": kind in PASSTHROUGH_APPS}
+    given: dict[str, Any] = {"act_as_caller": kind in PASSTHROUGH_APPS, "cors_preflights": preflights}
     if kind in MODEL_SERVERS:
         given |= {"start_timeout": MODEL_START_SECONDS, "read_only_parameters": True}
     for field in msgspec.structs.fields(Options):

@@ -107,7 +107,7 @@ def _revision(app: AppId, spec: Any, settings: AppSettings, label: str, number: 
             f"the port of the app {app.name!r} is named {protocol!r}; it can be 'http1' or 'h2c' (for gRPC)"
         )
     resources = _resources(app, container.resources)
-    more = options(app, container.variables, spec.profile.type)
+    more = options(app, container.variables, spec.profile.type, preflights=settings.preflights)
     if more.private and not spec.ingress.private:
         spec = Spec.FromString(spec.SerializeToString())
         spec.ingress.private = True
@@ -175,7 +175,7 @@ def _health_path(spec: Any, container: _Container) -> str:
 def _digest(made: Revision) -> str:
     """16 hex digits over all that matters to what runs and how it is reached."""
     fields = _given(made)
-    for name in ("app", "label", "number", "deployment_id", "spec", "keys"):
+    for name in ("app", "label", "number", "deployment_id", "spec", "keys", "preflights"):
         fields.pop(name, None)
     if not made.template:
         del fields["template"]
@@ -239,10 +239,10 @@ def acts_as_caller(app: AppId, spec: Any) -> bool:
     return options(app, {name: given}, spec.profile.type).act_as_caller
 
 
-def admits_preflights(app: AppId, spec: Any) -> bool:
+def admits_preflights(app: AppId, spec: Any, settings: AppSettings) -> bool:
     """For a spec that a cluster has accepted."""
     given = _container(app, spec, on_cluster=True).variables.get(name := "WINGBEAT_CORS_PREFLIGHTS", "")
-    return options(app, {name: given}).cors_preflights
+    return options(app, {name: given}, preflights=settings.preflights).cors_preflights
 
 
 def check_gpus(newest: Revision, others: Sequence[Revision], available: int) -> None:

@@ -329,6 +329,11 @@ class MachineFields:
         description="Whether `requires_auth` is enforced. auto: with --auth, or if local apps are reachable from "
         "other machines.",
     )
+    apps_preflights: Literal["auto", "on", "off"] = Field(
+        "auto",
+        description="Whether CORS preflights reach a protected app without a key, unless it sets "
+        "`WINGBEAT_CORS_PREFLIGHTS`. auto: on, but off in an installation from release 0.3 or earlier.",
+    )
     apps_certificate: str = Field(
         "",
         description="TLS certificate (PEM file) for apps. `local`: issue one from a local certificate authority.",
@@ -444,6 +449,7 @@ NAMES = {
         *_names(CommonFields, ControlPlaneFields, KubernetesFields, ServeFields),
         "apps_auth",
         "apps_own_domains",
+        "apps_preflights",
         "image_build_timeout",
     ),
     "controller": _names(CommonFields, KubernetesFields, ControllerFields),
