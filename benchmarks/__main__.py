@@ -44,6 +44,7 @@ PROGRAMS = (
     "journey",
     "ingress",
     "wake",
+    "many_apps",
     "models",
     "ray_serve",
     "rollout",
@@ -61,6 +62,7 @@ OPTIONS = {
     "journey": ("against", "modes", "rounds", "torch"),
     "growth": ("operations", "shapes", "sizes", "waiting_runs"),
     "backlog": ("install", "rounds"),
+    "many_apps": ("sizes",),
     "slurm": ("install", "rounds"),
 }
 """What a program's `measure` takes besides `quick`."""
@@ -97,7 +99,13 @@ def parse_options() -> argparse.Namespace:
     group = parser.add_argument_group("growth")
     for name, known in (("operations", growth.OPERATIONS), ("shapes", growth.SHAPES)):
         group.add_argument(f"--{name}", type=partial(some_of, known), default=(), help=f"default: {','.join(known)}")
-    group.add_argument("--sizes", type=two_sizes, default=(), metavar="SMALL,LARGE", help="default: 1000,10000")
+    group.add_argument(
+        "--sizes",
+        type=two_sizes,
+        default=(),
+        metavar="SMALL,LARGE",
+        help="default: 1000,10000; also of many_apps: 10,1000",
+    )
     group.add_argument("--waiting-runs", type=int, default=0, metavar="N", help="also the memory with N waiting runs")
     options = parser.parse_intermixed_args()
     if unknown := [*(set(options.names) - set(PROGRAMS)), *(set(options.modes) - set(MODES))]:

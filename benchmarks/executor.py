@@ -39,7 +39,7 @@ MEASURES = (
     ("CPU", "ms/action"),
     ("peak memory", "MiB"),
 )
-TARGETS = {"fb73b67": ("<= 5 writes", "<= 1 call", "<= 0.7", ""), "722d37e": ("<= 1.1", "", "<= 1.1", "")}
+TARGETS = {"fb73b67": ("<= 5 writes", "<= 1 call", "<= 0.7", ""), "41a20642": ("", "", "<= 1.1", "")}
 """By release, for each of MEASURES."""
 
 

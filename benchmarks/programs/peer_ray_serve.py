@@ -1,4 +1,4 @@
-"""A trivial deployment in Ray Serve; prints the median seconds, times N. `peer_ray_serve.py request|wake N`."""
+"""A trivial Ray Serve app; prints the median seconds, times N. `peer_ray_serve.py request|wake[-haproxy] N`."""
 
 import http.client
 import json
@@ -7,10 +7,13 @@ import statistics
 import sys
 import time
 
-import ray
-from ray import serve
+WAKE, COUNT = sys.argv[1].startswith("wake"), int(sys.argv[2])
+if sys.argv[1].endswith("-haproxy"):  # Ray reads these when it is imported.
+    os.environ.update(RAY_SERVE_ENABLE_HA_PROXY="1", RAY_SERVE_THROUGHPUT_OPTIMIZED="1")
 
-WAKE, COUNT = sys.argv[1] == "wake", int(sys.argv[2])
+import ray  # noqa: E402
+from ray import serve  # noqa: E402
+
 SCALING = {"min_replicas": 0, "downscale_delay_s": 0, "upscale_delay_s": 0, "metrics_interval_s": 0.2}
 
 
