@@ -54,6 +54,7 @@ docs: $(STAMP)
 	@$(BIN)/python scripts/stages_page.py
 	@$(BIN)/python scripts/outcomes_page.py
 	@$(BIN)/python -m tests.contract.differences
+	@$(BIN)/python -m tests.app_contract.differences
 	@$(BIN)/python -m benchmarks.report
 
 site: $(STAMP)

@@ -28,6 +28,8 @@ from kubernetes_node import PROGRAMS, Node, host_address
 from kubernetes_server import ApiServer, build, end_with_parent
 from s3_server import BUCKET, S3, find_server
 
+from wingbeat.apps.local.certificates import Certificates
+from wingbeat.apps.local.dataplane import Ingress
 from wingbeat.resources.crd import definition
 
 NAMESPACE = "flyte"
@@ -156,6 +158,37 @@ def serving(
         server.app_gateway = address, options["apps-gateway-port"]
         yield server
         server.close()
+
+
+def create(server: Any, path: str, name: str, **body: Any) -> None:
+    server.api.request("POST", path, {**body, "metadata": {"name": name, **body.get("metadata", {})}})
+
+
+@contextlib.contextmanager
+def serving_apps(server: Any, kourier_settings: dict[str, str] | None = None) -> Iterator[str]:
+    """Adds Knative and Kourier to the cluster of `serving`, and yields Kourier's address."""
+    import knative_node
+
+    core, (address, port) = f"/api/v1/namespaces/{NAMESPACE}", server.app_gateway
+    (server.home / "tls").mkdir()
+    names = Ingress(port=443, internal_port=0, base_domain="apps.example.com", authority=True)
+    chain, key = Certificates(server.home / "tls").current(names, ())
+    create(server, f"{core}/secrets", "apps-tls", stringData={"tls.crt": chain, "tls.key": key})
+    create(
+        server, f"{core}/services", "wingbeat-apps", spec={"ports": [{"name": "h2c", "port": 80, "targetPort": port}]}
+    )
+    create(
+        server,
+        f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices",
+        "wingbeat-apps",
+        metadata={"labels": {"kubernetes.io/service-name": "wingbeat-apps"}},
+        addressType="IPv4",
+        endpoints=[{"addresses": [address], "conditions": {"ready": True}}],
+        ports=[{"name": "h2c", "port": port}],
+    )
+    folder = server.home / "knative"
+    with knative_node.serving(server.api, server.node, folder, KOURIER_INTERNAL, kourier_settings or {}) as found:
+        yield found
 
 
 def _pods(api: ApiServer, run: str) -> list[str]:

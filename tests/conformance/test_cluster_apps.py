@@ -18,24 +18,18 @@ from socket import create_connection
 import base_image
 import httpx
 import pytest
-from cluster import KOURIER_INTERNAL, NAMESPACE
+from cluster import KOURIER_INTERNAL, NAMESPACE, create, serving_apps
 from kubernetes_server import build
 from websockets.sync.client import connect
 
 from wingbeat.apps.conditions import IDLE
 from wingbeat.apps.knative.kourier_config import kourier_settings
 from wingbeat.apps.knative.objects import KOURIER, PRIVATE, VISIBILITY
-from wingbeat.apps.local.certificates import Certificates
-from wingbeat.apps.local.dataplane import Ingress
 
 ROOT = pathlib.Path(__file__).parents[2]
 SERVING = pathlib.Path(__file__).parent / "programs" / "serving"
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=serving.knative.dev%2Fservice%3Dsleeper-default-development"
 PATIENCE_SECONDS = 180
-
-
-def create(server, path, name, **body):
-    server.api.request("POST", path, {**body, "metadata": {"name": name, **body.get("metadata", {})}})
 
 
 def kubectl(server, *arguments):
@@ -51,27 +45,7 @@ def configure(server, name, data):
 @pytest.fixture(scope="module")
 def kourier(server):
     """Its address. It starts with the check of earlier releases, because only turning that off needs no restart."""
-    from knative_node import serving
-
-    core, (address, port) = f"/api/v1/namespaces/{NAMESPACE}", server.app_gateway
-    (server.home / "tls").mkdir()
-    names = Ingress(port=443, internal_port=0, base_domain="apps.example.com", authority=True)
-    chain, key = Certificates(server.home / "tls").current(names, ())
-    create(server, f"{core}/secrets", "apps-tls", stringData={"tls.crt": chain, "tls.key": key})
-    create(
-        server, f"{core}/services", "wingbeat-apps", spec={"ports": [{"name": "h2c", "port": 80, "targetPort": port}]}
-    )
-    create(
-        server,
-        f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices",
-        "wingbeat-apps",
-        metadata={"labels": {"kubernetes.io/service-name": "wingbeat-apps"}},
-        addressType="IPv4",
-        endpoints=[{"addresses": [address], "conditions": {"ready": True}}],
-        ports=[{"name": "h2c", "port": port}],
-    )
-    old = kourier_settings(server.authorizer)
-    with serving(server.api, server.node, server.home / "knative", KOURIER_INTERNAL, old) as found:
+    with serving_apps(server, kourier_settings(server.authorizer)) as found:
         yield found
 
 

@@ -31,6 +31,9 @@ PREFERENCES = {
     "toolkit.telemetry.enabled": False,
 }
 KEYS = {"Shift": "\ue008", "Control": "\ue009", "ArrowUp": "\ue013", "ArrowRight": "\ue014", "Space": " "}
+KEYS["Enter"] = "\ue007"
+OFFLINE = {"network.dns.forceResolve": "127.0.0.1", "network.trr.mode": 5}
+"""Every host name means this machine, so Firefox needs no network namespace."""
 TIMEOUT = 60
 _FIND = """(selector, text) => [...document.querySelectorAll(selector)].find(
     (each) => each.checkVisibility() && !each.disabled && each.textContent.includes(text))"""
@@ -45,7 +48,7 @@ class Firefox:
         self._socket, self._ids = socket, itertools.count()
         self.errors: list[str] = []
         """Uncaught exceptions of the page."""
-        self._call("session.new", capabilities={})
+        self._call("session.new", capabilities={"alwaysMatch": {"acceptInsecureCerts": True}})
         self._call("session.subscribe", events=["log.entryAdded"])
         self._tab = self._call("browsingContext.getTree")["contexts"][0]["context"]
 
@@ -62,6 +65,16 @@ class Firefox:
         answer = self._call("script.evaluate", expression=expression, target={"context": self._tab}, awaitPromise=True)
         assert answer["type"] == "success", answer["exceptionDetails"]["text"]
         return answer["result"]
+
+    def text(self, expression: str) -> str:
+        """The value of a JavaScript expression, or nothing while the tab navigates."""
+        with contextlib.suppress(AssertionError):
+            return self._evaluate(expression)["value"]
+        return ""
+
+    def upload(self, selector: str, file: Path) -> None:
+        element = {"sharedId": self._evaluate(f"document.querySelector({json.dumps(selector)})")["sharedId"]}
+        self._call("input.setFiles", context=self._tab, element=element, files=[str(file)])
 
     def open(self, url: str, width: int = 1440, height: int = 860) -> None:
         self._call("browsingContext.setViewport", context=self._tab, viewport={"width": width, "height": height})
@@ -111,10 +124,11 @@ class Firefox:
 
 
 @contextlib.contextmanager
-def started(profile: Path) -> Iterator[Firefox]:
+def started(profile: Path, *, offline: bool = False) -> Iterator[Firefox]:
     program = shutil.which("firefox-esr") or shutil.which("firefox")
     assert program, "these tests need Firefox on PATH"
-    (profile / "user.js").write_text("".join(f'user_pref("{k}", {json.dumps(v)});\n' for k, v in PREFERENCES.items()))
+    preferences = PREFERENCES | (OFFLINE if offline else {})
+    (profile / "user.js").write_text("".join(f'user_pref("{k}", {json.dumps(v)});\n' for k, v in preferences.items()))
     command = [program, "--headless", "--no-remote", "--profile", str(profile), "--remote-debugging-port", "0"]
     env = {**os.environ, "HOME": str(profile), "MOZ_CRASHREPORTER_DISABLE": "1"}
     with (profile / "output.log").open("w") as log:

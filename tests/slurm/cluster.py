@@ -80,6 +80,17 @@ def prepare_libraries():
     return packages, software
 
 
+def wheels_of(package):
+    """A folder with what an image needs to install it. The cluster has no package index."""
+    _, software = prepare()
+    folder = cached("slurm-wheels", software.parent.name, package)
+    with alone_in(folder):
+        if not (folder / "complete").exists():
+            with_software(software, f"{VENV}/bin/pip", "wheel", "-q", "-w", folder / "wheels", package)
+            (folder / "complete").touch()
+    return folder / "wheels"
+
+
 class Cluster:
     """`variables` are those of cluster.sh, without `CLUSTER_`. The hosts have this checkout installed in `VENV`."""
 
@@ -119,6 +130,10 @@ class Cluster:
     def prefix(self, where="login"):
         """The words that run a command as `[USER@]HOST`."""
         return ("env", f"CLUSTER_DIR={self.folder}", str(SCRIPT), "exec", where)
+
+    def network(self, host):
+        """Its network namespace."""
+        return Path("/proc", (self.folder / "state/pid" / host).read_text().split()[0], "ns/net")
 
     def shell(self, script, where="login", *, check=True, timeout=120):
         command = [*self.prefix(where), "bash", "-ec", script]

@@ -1,0 +1,138 @@
+"""What an app can rely on while its replicas change. The same cases run on every back end."""
+
+import contextlib
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+
+from .back_ends import PATIENCE, seen
+from .differences import expected, keeps_sessions
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+STICKY = {"WINGBEAT_STICKY": "1"}
+
+
+def test_an_idle_app_wakes_for_a_request(deploy):
+    app = deploy(replicas=(0, 1), idle=6)
+    first = app.get()["replica"]
+    app.until(lambda: app.status()["state"] == "idle")
+    assert app.get()["replica"] != first
+
+
+def test_a_rollout_loses_no_request_and_a_revision_that_only_listens_gets_none(deploy):
+    app = deploy()
+    with app.steady() as answers:
+        app.deploy(version=2)
+        app.until(lambda: 2 in seen(answers, "version"))
+        assert app.deploy(version=3, env={"MODE": "unloadable"}, check=False).code != 0
+        assert app.status()["state"] == "failed"
+    assert (seen(answers, "failed"), seen(answers, "version")) == ([], [1, 2])
+
+
+def test_a_busy_replica_is_not_killed(deploy):
+    app = deploy(env={"MODE": "serial"})
+    replica = app.get()["replica"]
+    assert [app.get(seconds=seconds)["replica"] for seconds in (50, 0)] == [replica, replica]
+
+
+def test_a_frozen_replica_is_replaced(back_end, deploy):
+    app = deploy()
+    frozen = app.get()["replica"]
+    back_end.freeze(app)
+
+    def is_replaced():
+        with app.client() as client, contextlib.suppress(httpx.TimeoutException):
+            return (response := client.get("/who", timeout=5)).is_success and response.json()["replica"] != frozen
+        return False
+
+    app.until(is_replaced)
+
+
+def test_sessions_stay_through_a_scale_up(back_end, deploy):
+    if not keeps_sessions(back_end):
+        with pytest.raises(AssertionError, match="WINGBEAT_STICKY"):
+            deploy(replicas=(1, 2), env=STICKY)
+        return
+    app = deploy(replicas=(1, 2), env=STICKY)
+    with contextlib.ExitStack() as stack:
+        visitors = [stack.enter_context(app.client()) for _ in range(20)]
+        (first,) = {app.get(client=each)["replica"] for each in visitors}
+        with app.steady([2] * 12) as answers:
+            app.until(lambda: len(seen(answers, "replica")) == 2)
+            assert {app.get(client=each)["replica"] for each in visitors} == {first}
+    assert seen(answers, "failed") == []
+
+
+def test_a_session_with_an_open_websocket_during_a_rollout(back_end, deploy):
+    app = deploy(env=STICKY)
+    with app.client() as visitor:
+        old = app.get(client=visitor)["replica"]
+        with app.websocket(visitor) as socket:
+            app.deploy(version=2)
+            app.until(lambda: app.get()["version"] == 2)
+            socket.send("?")
+            assert socket.recv(PATIENCE) == old
+            assert (app.get(client=visitor)["replica"] == old) == expected(back_end, "rollout").startswith("Stay")
+        app.until(lambda: app.get(client=visitor)["version"] == 2)
+
+
+def test_a_concurrency_limit_when_clients_wait_and_when_they_give_up(back_end, deploy):
+    app = deploy(env={"WINGBEAT_MAX_CONCURRENCY": "1"})
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(lambda _: app.get(seconds=0.5), range(4)))
+    assert app.get()["most_in_flight"] == 1
+    with app.client() as client, pytest.raises(httpx.TimeoutException):
+        client.get("/who", params={"seconds": 30}, timeout=5)
+    assert {1: "When the replica answers", 2: "At once"}[app.get()["most_in_flight"]] == expected(back_end, "slot")
+
+
+@pytest.mark.parametrize(("work", "line"), [(15, "background work is done"), (600, "its shutdown timed out")])
+def test_a_replica_has_its_request_timeout_to_shut_down(back_end, deploy, work, line):
+    app = deploy(timeout=25)
+    app.get("/background", seconds=work)
+    with back_end.kept_log(app) as log:
+        app.deploy(version=2)
+        app.until(lambda: line in log().partition("finishing background work")[2])
+
+
+def test_a_preflight_reaches_a_protected_app_and_nothing_else_does(deploy):
+    app = deploy()
+    origin, method = {"origin": "https://page.example.org"}, {"access-control-request-method": "GET"}
+    with app.client(key=False) as stranger:
+        preflight = stranger.options("/who", headers=origin | method)
+        assert preflight.headers["access-control-allow-origin"] == origin["origin"]
+        assert preflight.content == b""
+        assert stranger.options("/who", headers=origin).status_code == 401
+        assert stranger.get("/who", headers=origin | method).status_code == 401
+
+
+def test_a_key_goes_beside_the_apps_own_authorization(back_end, deploy):
+    with deploy().client(key=False) as caller:
+        response = caller.get("/who", headers={"x-wingbeat-key": back_end.key, "authorization": "Bearer its-own"})
+    received = response.json()["headers"]
+    assert received["authorization"] == "Bearer its-own" and back_end.key not in str(received)
+
+
+def test_a_restart_brings_a_rotated_secret_and_loses_no_request(back_end, deploy):
+    back_end.server.flyte("create", "secret", "rotated", "--value", "first value")
+    app = deploy(secret="rotated")
+    with app.steady() as answers:
+        back_end.server.flyte("delete", "secret", "rotated")
+        back_end.server.flyte("create", "secret", "rotated", "--value", "second value")
+        app.command("restart", app.name)
+        app.until(lambda: app.get()["secret"] == "second value")
+    assert seen(answers, "failed") == [] and seen(answers, "secret")[0] == "first value"
+
+
+def test_status_codes_and_a_crash_are_shown_for_their_revision(deploy):
+    app = deploy()
+    crashed = app.get()["replica"]
+    with app.client() as client:
+        assert [client.get("/who", params={"status": 500}).status_code for _ in range(3)] == [500] * 3
+    app.get("/signal", number=signal.SIGKILL.value)
+    app.until(lambda: app.statistics()["restarts"] == {"Crashed": 1})
+    assert app.get()["replica"] != crashed
+    app.until(lambda: app.statistics()["responses"].get("500") == 3)
+    assert "1 restart" in app.command().flat
