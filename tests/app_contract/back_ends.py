@@ -3,15 +3,20 @@
 import contextlib
 import ctypes
 import json
+import os
 import re
+import shutil
 import socket
 import ssl
 import subprocess
+import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 from tests.support.waiting import until
+from tool_cache import alone_in, cached
 from websockets.sync.client import connect
 
 PATIENCE = 300
@@ -22,6 +27,7 @@ UNVERIFIED.check_hostname, UNVERIFIED.verify_mode = False, ssl.CERT_NONE
 
 class OneMachine:
     name = "One machine"
+    has_secrets = True
 
     def __init__(self, server):
         self.server = server
@@ -87,6 +93,8 @@ def _enter(namespace):
 
 class Knative(OneMachine):
     name = "Knative"
+    has_secrets = False
+    """Apps get theirs from the webhook, which this cluster does not run."""
 
     def __init__(self, server, gateway):
         self._gateway = gateway
@@ -122,11 +130,26 @@ class Knative(OneMachine):
                 follower.terminate()
 
     def image_with(self, package):
-        from tests.kubernetes.image import archive_with
+        self.server.node.load(image_archive_with(package))
+        return f"dev.local/{package}:1"
 
-        name, archive = archive_with(package)
-        self.server.node.load(archive)
-        return name
+
+def image_archive_with(package):
+    """The node's default image with another package. The first call needs a package index."""
+    from tests.kubernetes.image import base_image, write_archive
+
+    folder = cached(f"image-with-{package}", Path(base_image.__file__).read_text(), base_image.NAME)
+    with alone_in(folder):
+        if not (folder / "image.tar").exists():
+            with tempfile.TemporaryDirectory(dir=folder) as work:
+                layer = base_image.files(Path(work), os.environ, package)
+                write_archive(Path(work, "image.tar"), layer, {f"dev.local/{package}:1": {}})
+                shutil.move(Path(work, "image.tar"), folder)
+    return folder / "image.tar"
+
+
+def prepare():
+    image_archive_with("streamlit")
 
 
 class App:

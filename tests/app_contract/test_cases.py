@@ -117,13 +117,16 @@ def test_a_key_goes_beside_the_apps_own_authorization(back_end, deploy):
 
 def test_a_restart_brings_a_rotated_secret_and_loses_no_request(back_end, deploy):
     back_end.server.flyte("create", "secret", "rotated", "--value", "first value")
-    app = deploy(secret="rotated")
+    app = deploy(**{"secret": "rotated"} if back_end.has_secrets else {})
+    before = app.get()
     with app.steady() as answers:
         back_end.server.flyte("delete", "secret", "rotated")
         back_end.server.flyte("create", "secret", "rotated", "--value", "second value")
         app.command("restart", app.name)
-        app.until(lambda: app.get()["secret"] == "second value")
-    assert seen(answers, "failed") == [] and seen(answers, "secret")[0] == "first value"
+        after = app.until(lambda: (now := app.get())["replica"] != before["replica"] and now)
+    assert seen(answers, "failed") == []
+    if back_end.has_secrets:
+        assert (before["secret"], after["secret"]) == ("first value", "second value")
 
 
 def test_status_codes_and_a_crash_are_shown_for_their_revision(deploy):

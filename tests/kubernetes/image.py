@@ -17,7 +17,6 @@ from typing import Any
 
 from kubernetes_node import PAUSE
 from kubernetes_server import alone_in, cache_folder
-from tool_cache import cached
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "conformance"))
 
@@ -39,18 +38,6 @@ def image_archive() -> Path:
             if not kept.exists():
                 _make(kept)
     return kept
-
-
-def archive_with(package: str) -> tuple[str, Path]:
-    """The name and the archive of the same image with another package."""
-    name = f"dev.local/{package}:1"
-    folder = cached(f"image-with-{package}", Path(base_image.__file__).read_text(), base_image.NAME)
-    with alone_in(folder):
-        if not (folder / "image.tar").exists():
-            with tempfile.TemporaryDirectory(dir=folder) as work:
-                write_archive(Path(work, "image.tar"), base_image.files(Path(work), os.environ, package), {name: {}})
-                shutil.move(Path(work, "image.tar"), folder)
-    return name, folder / "image.tar"
 
 
 def _make(kept: Path) -> None:
