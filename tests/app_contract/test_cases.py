@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 
-from .back_ends import PATIENCE, seen
+from .back_ends import PATIENCE, OneMachine, seen
 from .differences import expected, keeps_sessions
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -48,6 +48,8 @@ def test_a_frozen_replica_is_replaced(back_end, deploy):
         return False
 
     app.until(is_replaced)
+    if back_end.name == OneMachine.name:  # Elsewhere its job is cancelled, or its container restarted.
+        app.until(lambda: app.statistics()["restarts"] == {"Frozen": 1})
 
 
 def test_sessions_stay_through_a_scale_up(back_end, deploy):

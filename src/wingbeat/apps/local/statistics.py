@@ -49,7 +49,7 @@ class ReplicaStatistics:
             del replicas[replica]
             if not replicas:
                 del self._live[key]
-            if (ending := replica.ending) and not replica.leaving:
+            if ending := replica.ending:
                 at, message = dt.datetime.now(dt.UTC), ending.message.partition(TAIL_HEADING)[0]
                 self._recorder.restart(*key, Restart(at=at, replica=replica.name, cause=ending.reason, message=message))
 
