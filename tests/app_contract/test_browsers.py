@@ -77,11 +77,10 @@ def test_a_page_works_across_a_wake_a_scale_up_a_rollout_and_a_broken_one(
         # A page with an open connection stays on its replica. The others, and those on Knative, get the new one.
         if sessions:
             use(visitor, tmp_path)
-        visitor.leave()
-        app.until(lambda: visitor.open(app.url) == "Version 2" or visitor.leave())
+        app.until(lambda: visitor.reloaded_version() == "Version 2")
         use(visitor, tmp_path)
 
         assert app.deploy(version=3, broken=True, check=False).code != 0
         use(visitor, tmp_path)
-        assert visitor.open(app.url) == "Version 2"
+        assert visitor.reloaded_version() == "Version 2"
         assert app.status()["state"] == "failed"

@@ -23,7 +23,7 @@ WATCH_PARTS = f"""(() => {{
 
 
 class Visitor:
-    """Subclasses drive a browser with `go`, `evaluate`, `fill`, `click` and `upload`."""
+    """Subclasses drive a browser with `go`, `reload`, `evaluate`, `fill`, `click` and `upload`."""
 
     def __init__(self, patience):
         self._patience = patience
@@ -35,13 +35,9 @@ class Visitor:
         self.go(url)
         self.fill(KEY, key)
 
-    def open(self, url):
-        """The version that the page shows."""
-        self.go(url)
+    def reloaded_version(self):
+        self.reload()
         return self._until(lambda: self.evaluate(f"({TEXT}).match(/Version \\d/)?.[0] ?? ''"))
-
-    def leave(self):
-        self.go("about:blank")
 
     def sees(self, text):
         self._until(lambda: text in self.evaluate(TEXT))
@@ -65,6 +61,9 @@ class InChromium(Visitor):
     def go(self, url):
         self.page.goto(url)
 
+    def reload(self):
+        self.page.reload()
+
     def evaluate(self, expression):
         return self.page.wait_for_function(f"() => [{expression}]").json_value()[0]
 
@@ -86,6 +85,9 @@ class InFirefox(Visitor):
 
     def go(self, url):
         self._tab.open(url)
+
+    def reload(self):
+        self._tab.reload()
 
     def evaluate(self, expression):
         return self._tab.text(expression)

@@ -80,6 +80,9 @@ class Firefox:
         self._call("browsingContext.setViewport", context=self._tab, viewport={"width": width, "height": height})
         self._call("browsingContext.navigate", context=self._tab, url=url, wait="complete")
 
+    def reload(self) -> None:
+        self._call("browsingContext.reload", context=self._tab, wait="complete")
+
     def wait(self, selector: str, text: str = "", then: str = "true") -> Json:
         """For an element `e` of which the JavaScript expression `then` is true."""
         expression = f"((e) => e && ({then}) ? e : null)(({_FIND})(...{json.dumps([selector, text])}))"
