@@ -81,5 +81,6 @@ def assert_traced(spans, attempts):
     until(lambda: sum(span.name != "reconcile" for span in spans) >= attempts)
     ids = [span.span_id for span in spans if span.name != "reconcile"]
     assert len(ids) == attempts
-    assert {span.parent_span_id for span in spans if span.name == "reconcile"} == set(ids)
+    # An attempt's span ends within its last reconcile, whose span may therefore come in the next batch.
+    until(lambda: {span.parent_span_id for span in spans if span.name == "reconcile"} == set(ids))
     assert len({span.trace_id for span in spans}) == 1
