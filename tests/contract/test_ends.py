@@ -179,6 +179,6 @@ def test_slurm_ends_the_job(chosen, cause, server):
 
 @on("Slurm job")
 def test_a_memory_kill_of_the_supervisor_is_the_tasks(chosen):
-    """As under OOMKillStep, which this Slurm is too old for."""
+    """As under OOMKillStep, which needs cgroup v2."""
     error = chosen.server.go("ends", "takes_its_supervisor_along")["root"]["error"]
     assert (error["code"], error["kind"]) == ("OOMKilled", "USER"), error

@@ -1,11 +1,13 @@
 """A real Slurm cluster (cluster.sh), and a server that an ordinary user runs on its login node."""
 
+import functools
 import itertools
 import json
 import os
 import shutil
 import subprocess
 import tempfile
+import time
 from importlib.metadata import version
 from pathlib import Path
 
@@ -18,7 +20,9 @@ from uv import find_uv_bin
 ROOT = Path(__file__).parents[2]
 SCRIPT = Path(__file__).with_name("cluster.sh")
 PROGRAMS = Path(__file__).with_name("programs")
-PYTHON = os.environ.get("INSTALL_TEST_PYTHON", "/usr/bin/python3")
+RELEASE = os.environ.get("CLUSTER_RELEASE", "trixie")
+"""The hosts' Debian. Slurm is 22.05 in bookworm, 24.11 in trixie and 26.05 in forky."""
+PYTHON = "/usr/bin/python3"
 VENV, WHEELS = "/mnt/venv", "/mnt/wheels"
 EXTRAS = ("flyteplugins-slurm==2.12.1", "humanize==4.12.1")
 """The second is what the image under test installs."""
@@ -31,18 +35,28 @@ USER_ID = 61001
 _numbers = itertools.count(1)
 
 
+@functools.cache
+def system():
+    """The folder whose `root` has the hosts' /usr and /etc."""
+    packages = cached("slurm", RELEASE, SCRIPT.read_text().partition("unpack() {")[2].partition("\n}")[0])
+    with alone_in(packages):
+        variables = {"CLUSTER_PACKAGES": str(packages), "CLUSTER_RELEASE": RELEASE}
+        subprocess.run([SCRIPT, "unpack"], env=os.environ | variables, check=True, umask=0o022)
+    return packages
+
+
 def with_software(folder, *command):
-    """Runs it with `folder` at /mnt, as the hosts see it."""
-    mounted = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /mnt && exec "$@"', folder]
+    """Runs it with the hosts' /usr and with `folder` at /mnt, but on this machine's network."""
+    mounts = 'mount --bind "$0" /mnt && mount --bind -o ro "$1" /usr && shift && PATH=/usr/bin exec "$@"'
+    mounted = ["unshare", "--mount", "sh", "-c", mounts, folder, system() / "root/usr"]
     subprocess.run([*mounted, *command], check=True, cwd=ROOT, umask=0o022)
 
 
 def prepare():
-    """Slurm's packages, and an environment and wheels with our dependencies. Returns their folders."""
-    packages = cached("slurm", SCRIPT.read_text().partition("unpack() {")[2].partition("\n}")[0])
-    with alone_in(packages):
-        subprocess.run([SCRIPT, "unpack"], env=os.environ | {"CLUSTER_PACKAGES": str(packages)}, check=True)
-    folder = cached("slurm-software", (ROOT / "requirements.lock").read_text(), *EXTRAS, *FRAMES)
+    """The hosts' system, and an environment and wheels with our dependencies. Returns their folders."""
+    packages = system()
+    python = (packages / "root/usr/bin/python3").readlink().name
+    folder = cached("slurm-software", RELEASE, python, (ROOT / "requirements.lock").read_text(), *EXTRAS, *FRAMES)
     software = folder / "software"
     with alone_in(folder):
         if not (folder / "complete").exists():
@@ -50,8 +64,7 @@ def prepare():
             software.mkdir(mode=0o755)
             with_software(software, PYTHON, "-m", "venv", VENV)
             resolve = [find_uv_bin(), "pip", "compile", "-q", "-p", PYTHON, "-c", "requirements.lock", "pyproject.toml"]
-            pins = subprocess.run(resolve, cwd=ROOT, check=True, capture_output=True, text=True).stdout
-            (software / "pins").write_text(pins)
+            with_software(software, *resolve, "-o", "/mnt/pins")
             with_software(software, f"{VENV}/bin/pip", "wheel", "-q", "-w", WHEELS, "-r", "/mnt/pins", *EXTRAS)
             install = [find_uv_bin(), "pip", "install", "-q", "--python", VENV, "--no-index", "-f", WHEELS]
             with_software(software, *install, "--compile-bytecode", "--link-mode=copy", "-r", "/mnt/pins", EXTRAS[0])
@@ -107,7 +120,7 @@ class Cluster:
             uv = find_uv_bin()
             if subprocess.run(["cp", "-al", software, own], capture_output=True).returncode:
                 shutil.copytree(software, own, symlinks=True, dirs_exist_ok=True)
-            with_software(own, uv, "build", "-q", "--wheel", "--out-dir", WHEELS)
+            subprocess.run([uv, "build", "-q", "--wheel", "-o", own / "wheels"], check=True, cwd=ROOT, umask=0o022)
             (self.wheel,) = (f"{WHEELS}/{each.name}" for each in own.glob("wheels/wingbeat-*.whl"))
             with_software(
                 own, uv, "pip", "install", "-q", "--python", VENV, "--no-deps", "--link-mode=copy", self.wheel
@@ -133,7 +146,10 @@ class Cluster:
 
     def network(self, host):
         """Its network namespace."""
-        return Path("/proc", (self.folder / "state/pid" / host).read_text().split()[0], "ns/net")
+        return self._process(host) / "ns/net"
+
+    def _process(self, host):
+        return Path("/proc", (self.folder / "state/pid" / host).read_text().split()[0])
 
     def shell(self, script, where="login", *, check=True, timeout=120):
         command = [*self.prefix(where), "bash", "-ec", script]
@@ -142,15 +158,21 @@ class Cluster:
         return done.stdout if check else done.stdout + done.stderr
 
     def outside(self, path, host="login"):
-        """Where this machine has a path of the cluster."""
+        """Where this machine has a path of the cluster. Hosts see a change there once their cache has expired."""
         if path.startswith("/srv/"):
             return self.folder / "state/shared" / path.removeprefix("/srv/")
         return self.folder / "state/local" / host / path.removeprefix("/")
 
     def write(self, path, text, mode=0o644):
-        self.outside(path).write_text(text)
-        self.outside(path).chmod(mode)
-        os.chown(self.outside(path), USER_ID, USER_ID)
+        """On the login node, whose cache therefore has it at once."""
+        file = self._process("login") / "root" / path.removeprefix("/")
+        file.write_text(text)
+        file.chmod(mode)
+        os.chown(file, USER_ID, USER_ID)
+
+    def outwait_caches(self):
+        """Afterwards, all hosts see what was changed from outside."""
+        time.sleep(float((self.folder / "state/stale").read_text()))
 
     def jobs(self, states="PD,R,S,CG"):
         """The rows of squeue, as dicts."""

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A real Slurm cluster for tests, in namespaces on one Debian machine. Run as root; see docs/development/testing.md.
+# A real Slurm cluster for tests, in namespaces on one machine. Run as root; see docs/development/testing.md.
 set -euo pipefail
 shopt -s nullglob
 
@@ -8,7 +8,8 @@ CLUSTER_DIR=$(realpath -m "${CLUSTER_DIR:-${TMPDIR:-/tmp}/slurm-cluster}")
 CLUSTER_PACKAGES=$(realpath -m "${CLUSTER_PACKAGES:-$CLUSTER_DIR/packages}")
 export CLUSTER_DIR CLUSTER_PACKAGES
 STATE=$CLUSTER_DIR/state
-declare -A ADDRESS=([head]=10.77.0.1 [login]=10.77.0.2 [node1]=10.77.0.11 [node2]=10.77.0.12 [node3]=10.77.0.13)
+declare -A ADDRESS=([head]=10.77.0.1 [login]=10.77.0.2 [login2]=10.77.0.3 [node1]=10.77.0.11 [node2]=10.77.0.12 [node3]=10.77.0.13)
+LOGINS=(login login2)
 NODES=(node1 node2 node3)
 CONTROLLERS=(freezer memory devices)
 
@@ -22,25 +23,24 @@ retry() {  # retry WHAT COMMAND...: for up to a minute
     done
 }
 
-# The packages are unpacked and not installed, so the machine gets no users or services.
+# The hosts' /usr and /etc: a Debian release, with its Slurm, Lmod and Python. The machine gets no users or services.
 unpack() {
-    local root=$CLUSTER_PACKAGES/root name
+    local root=$CLUSTER_PACKAGES/root
+    local site=slurmctld,slurmd,slurm-client,slurmdbd,munge,mariadb-server,lmod,bindfs,fuse3
+    local tools=python3,python3-venv,bubblewrap,slirp4netns,iproute2,procps,mount,curl,git,ca-certificates,netbase,tzdata
     [[ -e $CLUSTER_PACKAGES/complete ]] && return
-    mkdir -p "$CLUSTER_PACKAGES/debs/partial" "$root"/usr/{bin,sbin,lib}
-    for name in bin sbin lib; do ln -sfn "usr/$name" "$root/$name"; done
-    apt-get install -qq --download-only --no-install-recommends -o "Dir::Cache::archives=$CLUSTER_PACKAGES/debs" \
-        -o APT::Sandbox::User=root slurmctld slurmd slurm-client slurmdbd munge mariadb-server bindfs
-    for name in "$CLUSTER_PACKAGES"/debs/*.deb; do
-        dpkg-deb --fsys-tarfile "$name" | tar -x --keep-directory-symlink -C "$root"
-    done
-    for name in "$root"/usr/sbin/*-wlm; do ln -sf "${name##*/}" "${name%-wlm}"; done  # as update-alternatives would
+    mkdir -p "$CLUSTER_PACKAGES"
+    rm -rf --one-file-system "$root"
+    unshare --mount --pid --fork --mount-proc mmdebstrap --quiet --variant=apt --include="$site,$tools" \
+        --dpkgopt=path-exclude=/usr/share/{doc,info,locale,man}/\* "${CLUSTER_RELEASE:-trixie}" "$root"
+    rm -rf --one-file-system "$root/var" "$root/etc/resolv.conf"
     touch "$CLUSTER_PACKAGES/complete"
 }
 
 configure() {
     local host user name id=61001
     mkdir -p "$STATE"/{etc,conf,log,pid,cgroup,spool,db,shared}
-    cp /etc/passwd /etc/group "$STATE/etc"
+    cp "$CLUSTER_PACKAGES"/root/etc/{passwd,group} "$STATE/etc"
     for user in user1 user2; do
         echo "$user:x:$id:$id::/srv/$user:/bin/bash" >>"$STATE/etc/passwd"
         echo "$user:x:$id:" >>"$STATE/etc/group"
@@ -52,7 +52,12 @@ configure() {
     for host in "${!ADDRESS[@]}"; do echo "${ADDRESS[$host]} $host" >>"$STATE/etc/hosts"; done
     ln -s /run/cluster/conf "$STATE/etc/slurm"
     (umask 077 && head -c 128 /dev/urandom >"$STATE/conf/munge.key")
-    echo "${CLUSTER_STALE:-0}" >"$STATE/stale"
+    echo "${CLUSTER_STALE:-2}" >"$STATE/stale"
+    mkdir -p "$STATE"/shared/site/modules/{site,tools} "$STATE/etc/lmod"
+    echo /srv/site/modules >"$STATE/etc/lmod/modulespath"
+    for name in site/2.0 tools/1.0; do
+        echo "prepend_path('PATH', '/srv/site/$name/bin')" >"$STATE/shared/site/modules/$name.lua"
+    done
 
     cat >"$STATE/conf/slurm.conf" <<END
 ClusterName=test
@@ -114,8 +119,9 @@ init() {
     if [[ $host == head ]]; then ip link add eth0 type bridge; fi
     retry "the network" ip link set eth0 up
     ip address add "${ADDRESS[$host]}/24" dev eth0
-    mount -t overlay overlay -o "lowerdir=$CLUSTER_PACKAGES/root/usr:/usr" /usr
-    mount -t overlay overlay -o "lowerdir=$STATE/etc:/etc" /etc
+    mount -t overlay overlay -o "lowerdir=$STATE/etc:$CLUSTER_PACKAGES/root/etc" /etc
+    mount --bind -o ro "$CLUSTER_PACKAGES/root/usr" /usr
+    PATH=/usr/sbin:/usr/bin
     mount -t sysfs sysfs /sys
     mount -t tmpfs tmpfs /sys/fs/cgroup
     for name in "${CONTROLLERS[@]}"; do
@@ -133,7 +139,7 @@ init() {
         install -d -m 1777 "local/$host/$name"
         mount --bind "local/$host/$name" "/$name"
     done
-    if ((stale)); then  # One FUSE mount per host gives each its own cache.
+    if ((stale)); then  # One FUSE mount per host gives each its own cache and its own locks.
         bindfs -o "attr_timeout=$stale,entry_timeout=$stale,negative_timeout=$stale" /run/cluster/shared /srv
     else
         mount --bind shared /srv
@@ -197,7 +203,8 @@ accounting() {
     on root@head mariadb-install-db --no-defaults --user=root --datadir=/run/cluster/db --skip-test-db
     on root@head setsid -f mariadbd --no-defaults --user=root --datadir=/run/cluster/db --bind-address=127.0.0.1 \
         --skip-grant-tables --innodb-flush-log-at-trx-commit=0
-    retry MariaDB on root@head test -S /run/mysqld/mysqld.sock
+    # slurmdbd would create it, but libmariadb 11.8 cannot reuse the connection that has failed to find it.
+    retry MariaDB on root@head mariadb --no-defaults -e 'create database slurm_acct_db'
     on root@head slurmdbd
     retry slurmdbd on root@head sacctmgr list cluster
     on root@head sacctmgr -i add cluster test
@@ -220,7 +227,7 @@ up() {
     boot head
     if [[ -e $STATE/conf/slurmdbd.conf ]]; then (accounting) </dev/null &>>"$STATE/log/accounting.log"; fi
     on root@head slurmctld </dev/null &>>"$STATE/log/init-head.log"
-    for host in login "${NODES[@]}"; do boot "$host"; done
+    for host in "${LOGINS[@]}" "${NODES[@]}"; do boot "$host"; done
     retry "the nodes" all_idle
     trap - EXIT
     echo "$(on login sinfo --version) is up. The hosts' /srv is $STATE/shared"
@@ -228,7 +235,7 @@ up() {
 
 down() {
     local host file
-    for host in "${NODES[@]}" login head; do crash "$host"; done
+    for host in "${NODES[@]}" "${LOGINS[@]}" head; do crash "$host"; done
     for file in "$STATE"/cgroup/*; do
         if [[ -d $(<"$file") ]]; then retry "cgroups to empty" find "$(<"$file")" -type d -delete; fi
     done

@@ -16,7 +16,6 @@ SETTINGS = {
     "slurm_default_queue": "cpu",
     "slurm_gpus": {"A100": "--partition=gpu --gres=gpu:a100:{gpus}"},
     "slurm_interruptible": "--partition=scavenger",
-    "slurm_setup": "module load site/2.0",
     "slurm_poll_interval": "2s",
 }
 WRAPPER = """#!/bin/sh
@@ -26,7 +25,6 @@ echo "Welcome! 42 jobs timed out last week; maintenance begins in"; echo 7
 echo "sbatch: error: connection refused? Write to the help desk" >&2
 exec /usr/bin/$(basename "$0") "$@"
 """
-PROFILE = 'module() { export LOADED="${LOADED:+$LOADED }$2" PATH="/srv/modules/$2:$PATH"; }\n'
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -42,7 +40,6 @@ def pytest_collection_modifyitems(items):
 @contextlib.contextmanager
 def serving(cluster, start=True, **settings):
     server = LoginServer(cluster, SETTINGS | settings)
-    cluster.write(f"{server.project}/.bash_profile", PROFILE)
     for name in ("sbatch", "squeue", "scancel", "sacct", "sinfo", "scontrol"):
         cluster.write(f"{server.project}/bin/{name}", WRAPPER, 0o755)
     try:

@@ -23,9 +23,11 @@ def test_runs_are_right_or_name_the_file_after_a_purge_of_the_storage_and_the_jo
     def damage():
         purge.damage(Folder(shared / "storage"), 0.1)
         purge.damage(Folder(shared / "jobs", "*/server.json"), 1)
+        server.cluster.outwait_caches()
 
     purge.harvest(2, damage)
     shutil.rmtree(shared / "jobs")
+    server.cluster.outwait_caches()
     assert purge.run("run", *HARVEST, expected=HARVESTED)
     assert "JobFailedToStart" not in server.log()
 
@@ -39,6 +41,7 @@ def test_a_backup_restores_and_starts_with_the_storage_in_the_shared_folder(serv
     server.cluster.shell(f"mv {server.data_dir} {server.data_dir}.old")
     if not options:
         shutil.rmtree(server.cluster.outside(server.shared) / "storage/raw")
+        server.cluster.outwait_caches()
     server.wingbeat("restore", "backup.tar.gz")
     server.up()
     assert not (server.data / "storage").exists()

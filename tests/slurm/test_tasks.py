@@ -22,7 +22,7 @@ OUTER = {
 
 @pytest.fixture(scope="module")
 def server(cluster):
-    with serving(cluster, start=False, pass_env=["SLURM_*", "CUDA_*"]) as server:
+    with serving(cluster, start=False, pass_env=["SLURM_*", "CUDA_*"], slurm_setup="module load site/2.0") as server:
         server.run("bash", "-c", "ulimit -u 3000; mkdir tmp; TMPDIR=$PWD/tmp exec wingbeat up --detach", **OUTER)
         server.flyte("create", "secret", "token", f"--value={SECRET}")
         yield server
@@ -54,7 +54,7 @@ def test_resources_and_queues_become_job_options_and_the_node_sets_the_environme
     for job in (jobs["default"], jobs["named"]):
         assert job["CUDA_VISIBLE_DEVICES"] == "" and job["SLURM_JOB_ID"] != "999" and "API_KEY" not in job
         assert job["TMPDIR"].startswith("/tmp/") and job["cwd"].startswith("/tmp/") and job["processes"] != "3000"
-        assert job["LOADED"] == "site/2.0" and "/srv/modules/site/2.0" in job["PATH"]
+        assert job["LOADEDMODULES"] == "site/2.0" and "/srv/site/site/2.0/bin" in job["PATH"]
     said = "\n".join(events(done, name) for name in done["actions"])
     assert re.search(r"running in Slurm job \d+ on node3", said) and "ignored" not in said
 
@@ -93,7 +93,7 @@ def test_logs_and_usage_are_live_and_other_users_see_no_secret(server, cluster):
     cluster.shell(f"scontrol resume {job['id']}", "root@head")
     look = (
         f"squeue -o %all; sacct -a -o ALL%500; sacct -a -B -j {job['id']}; scontrol show job; ps axeww; "
-        "grep -rs . /tmp /var/tmp /srv /dev/shm; true"
+        "grep -rs . /tmp /var/tmp /run/cluster/shared /dev/shm; true"
     )
     seen = cluster.shell(look, "user2@login", check=False) + cluster.shell(look, f"user2@{job['node']}", check=False)
     seen += cluster.shell(f"scontrol write batch_script {job['id']} -; cat /run/cluster/spool/hash.*/*/*", "root@head")
@@ -120,7 +120,8 @@ def test_a_refusal_fails_only_its_action_at_once_with_the_reason(server, cluster
     done = server.go("jobs", "refusals")
     memory, cpus, gpu, overlong, pilot, fine = succeeded(done)[0]
     assert memory.startswith("SlurmRefused") and "Memory specification can not be satisfied" in memory
-    assert cpus.startswith("JobCannotStart") and "PartitionConfig" in cpus
+    # Slurm 22.05 accepts that job.
+    assert re.match("SlurmRefused: .*CPU count per node can not be satisfied|JobCannotStart: .*PartitionConfig", cpus)
     assert gpu.startswith("GpuTypeNotMapped") and "mapped: A100" in gpu
     for each in (overlong, pilot):  # Slurm gives either reason for the same job.
         assert re.match(r"JobCannotStart: .*Partition(TimeLimit|Config)\n.*--time=02:00:00", each), each
@@ -194,7 +195,7 @@ def test_an_image_is_built_once_on_the_login_node_and_used_by_the_nodes(server):
 def test_tasks_for_flytes_slurm_plugin_run_unchanged(server):
     done = server.go("connector_style", "main")
     allocation, hosts, parts, (fails, forgets, array) = succeeded(done)
-    assert allocation == ["gpu", "700", "0,1", "yes", "site/2.0 tools/1.0"]
+    assert allocation == ["gpu", "700", "0,1", "yes", "site/2.0:tools/1.0"]
     assert hosts == f"node1\nnode2\nfrom the input 3 true {server.project} {server.project} 7:00\n"
     assert parts == {"node1": "$(id) 'x'\n", "node2": "$(id) 'x'\n"}
     assert fails.startswith("ExitCode3") and "no data" in fails

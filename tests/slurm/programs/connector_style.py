@@ -18,7 +18,7 @@ srun hostname | sort > "$FLYTE_OUTPUT_HOSTS"
 mkdir "$FLYTE_OUTPUT_PARTS"
 srun sh -c 'echo "$FLYTE_INPUT_TEXT" > "$FLYTE_OUTPUT_PARTS/$(hostname)"'
 cat "$FLYTE_INPUT_SOURCE" >> "$FLYTE_OUTPUT_HOSTS"
-limit=$(squeue -h -j "$SLURM_JOB_ID" -o %l)
+limit=$(/usr/bin/squeue -h -j "$SLURM_JOB_ID" -o %l)
 echo " $FLYTE_INPUT_EPOCHS $FLYTE_INPUT_FAST $PWD $SLURM_SUBMIT_DIR $limit" >> "$FLYTE_OUTPUT_HOSTS"
 trap 'echo printed by the script; exit 0' USR1
 scancel --batch --signal=USR1 "$SLURM_JOB_ID"
@@ -57,7 +57,7 @@ driver = flyte.TaskEnvironment("driver", depends_on=[native, scripts])
 
 @native.task
 async def allocation() -> list[str]:
-    names = ("SLURM_JOB_PARTITION", "SLURM_MEM_PER_NODE", "CUDA_VISIBLE_DEVICES", "FROM_CONFIG", "LOADED")
+    names = ("SLURM_JOB_PARTITION", "SLURM_MEM_PER_NODE", "CUDA_VISIBLE_DEVICES", "FROM_CONFIG", "LOADEDMODULES")
     return [os.environ[name] for name in names]
 
 
