@@ -30,7 +30,7 @@ def measure(*, quick: bool, install: bool, rounds: int) -> tuple[list[Row], list
 
     tasks, steps, warm = (16, 3, 200) if quick else (200, 10, 2000)
     seconds: dict[str, list[float]] = defaultdict(list)
-    with Cluster() as cluster:
+    with Cluster(STALE="0") as cluster:
         if install:
             with_software(cluster.software, find_uv_bin(), "venv", "-q", "-p", PYTHON, PEERS_VENV)
             options = ("-q", "-p", PEERS_VENV, "--compile-bytecode", "--link-mode=copy")

@@ -20,7 +20,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
 
     rounds, requests = (1, 200) if quick else (5, 2000)
     ours, theirs, latencies = [], [], []
-    with Cluster(libraries=True) as cluster:
+    with Cluster(libraries=True, STALE="0") as cluster:
         server = LoginServer(cluster, SETTINGS)
         server.up()
         try:

@@ -51,7 +51,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     from tests.slurm.cluster import Cluster, LoginServer
 
     runs = [100] * 4 if quick else [1000] * 5  # The SDK starts at most 1,000 children of a parent at once.
-    with Cluster() as cluster:
+    with Cluster(STALE="0") as cluster:
         server = LoginServer(cluster, SETTINGS, PROGRAMS)
         server.up()
         try:
