@@ -77,6 +77,9 @@ def test_a_page_works_across_a_wake_a_scale_up_a_rollout_and_a_broken_one(
         # A page with an open connection stays on its replica. The others, and those on Knative, get the new one.
         if sessions:
             use(visitor, tmp_path)
+            visitor.go(app.url)
+            visitor.sees("Version ")
+            use(visitor, tmp_path)
         app.until(lambda: visitor.reloaded_version() == "Version 2")
         use(visitor, tmp_path)
 

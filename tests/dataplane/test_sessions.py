@@ -211,6 +211,21 @@ async def test_a_rollout_moves_a_visitor_only_at_a_reload_or_when_the_replica_is
 
 
 @LIMITS
+@pytest.mark.parametrize("successor", [1, 2], ids=["restart", "rollout"])
+async def test_a_draining_replica_without_streams_serves_no_new_page(planes, client, ports, limit, successor) -> None:
+    plane = await planes.serve(ports["a"], sticky=True, max_concurrency=limit)
+    opens, reloads, stays = visitors = [Visitor(client) for _ in range(3)]
+    await visit(visitors)
+    await plane.set_draining(HELLO, {1: [ports["a"]]})
+    await plane.set_endpoints(HELLO, successor, [ports["b"]])
+    await plane.set_routes([route(revision=successor, sticky=True, max_concurrency=limit)])
+    assert [await opens.get(accept="text/html"), await reloads.get(**RELOAD), await reloads.get()] == list("abb")
+    await plane.set_draining(HELLO, {1: [ports["a"]]}, [ports["a"]])
+    assert await stays.get(**{"accept": "text/html", "sec-fetch-dest": "iframe"}) == "a"
+    assert [await opens.get(accept="text/html"), await opens.get(), await stays.get()] == list("bba")
+
+
+@LIMITS
 async def test_a_cookie_that_names_no_replica_of_the_app_is_no_session(planes, client, ports, limit) -> None:
     other = AppId(org="org", project="shop", domain="development", name="other")
     plane = await planes.start(route(sticky=True, max_concurrency=limit), route(other, sticky=True))

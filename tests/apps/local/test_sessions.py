@@ -13,7 +13,7 @@ import websockets
 from local_support import House, revision
 
 from wingbeat.apps.backend import Revision, Scale, Timeouts
-from wingbeat.apps.local.sessions import QUIET_SECONDS, STREAM_SECONDS, StreamWatch
+from wingbeat.apps.local.sessions import PAGE_SECONDS, QUIET_SECONDS, STREAM_SECONDS, StreamWatch
 
 HOST = "hello-shop-development.localhost"
 APP = """
@@ -32,6 +32,11 @@ uvicorn.run(app, port=int(os.environ["PORT"]), lifespan="off", access_log=False,
 """
 
 
+@pytest.fixture
+def short_grace(monkeypatch):
+    monkeypatch.setattr("wingbeat.apps.local.sessions.PAGE_SECONDS", 1.0)
+
+
 def sticky(number: int, **fields: Any) -> Revision:
     fields.setdefault("scale", Scale(minimum=1))
     return revision(number, APP, env={"SAYS": f"r{number}"}, sticky=True, **fields)
@@ -43,9 +48,10 @@ class Page:
     def __init__(self, port: int) -> None:
         self._port, self._cookie = port, ""
 
-    async def get(self) -> str:
+    async def get(self, **headers: str) -> str:
+        headers |= {"host": HOST, **self._cookies()}
         async with httpx.AsyncClient(verify=False, timeout=60) as client:
-            response = await client.get(f"http://127.0.0.1:{self._port}/", headers={"host": HOST, **self._cookies()})
+            response = await client.get(f"http://127.0.0.1:{self._port}/", headers=headers)
         assert response.status_code == 200, response.text
         self._cookie = response.headers.get("set-cookie", self._cookie).partition(";")[0]
         return response.text
@@ -56,9 +62,9 @@ class Page:
         async with websockets.connect(f"ws://{HOST}/", additional_headers=self._cookies(), **where) as socket:
             yield str(await socket.recv())
 
-    async def polls_until_it_leaves(self, replica: str) -> str:
+    async def polls_until_it_leaves(self, replica: str, **headers: str) -> str:
         async with asyncio.timeout(60):
-            while (found := await self.get()) == replica:
+            while (found := await self.get(**headers)) == replica:
                 await asyncio.sleep(0.05)
         return found
 
@@ -66,6 +72,7 @@ class Page:
         return {"cookie": self._cookie} if self._cookie else {}
 
 
+@pytest.mark.usefixtures("short_grace")
 @pytest.mark.parametrize("limit", [0, 4])
 async def test_a_page_keeps_its_replica_through_a_rollout_until_its_websocket_closes(house: House, limit: int) -> None:
     port, scale = house.with_envoy(), Scale(minimum=1, limit=limit)
@@ -83,6 +90,24 @@ async def test_a_page_keeps_its_replica_through_a_rollout_until_its_websocket_cl
             assert (await Page(port).get()).startswith("r2")
         assert (await page.polls_until_it_leaves(old)).startswith("r2")
         await house.seen(lambda seen: len(seen.replicas) == 1)
+
+
+async def test_the_last_page_of_a_draining_replica_can_open_its_websocket_there(house: House) -> None:
+    port = house.with_envoy()
+    async with house.open() as backend:
+        await backend.apply(sticky(1))
+        await house.ready()
+        page, later = Page(port), Page(port)
+        old = await page.get()
+        await later.get()
+        async with page.socket():
+            await backend.apply(sticky(2))
+            await house.seen(lambda seen: "draining" in [replica.state for replica in seen.replicas])
+            await asyncio.sleep(QUIET_SECONDS + 1.5)
+            assert await page.get(accept="text/html") == old
+        assert (await later.polls_until_it_leaves(old, accept="text/html")).startswith("r2")
+        async with page.socket() as connected_to:
+            assert connected_to == old
 
 
 async def test_a_page_keeps_its_replica_through_a_scale_down_and_loses_it_when_the_app_stops(house: House) -> None:
@@ -106,6 +131,7 @@ async def test_a_page_keeps_its_replica_through_a_scale_down_and_loses_it_when_t
                 await page.get()
 
 
+@pytest.mark.usefixtures("short_grace")
 async def test_a_page_keeps_its_draining_replica_through_a_restart_of_the_server(house: House) -> None:
     port = house.with_envoy()
     page, ingress = Page(port), house.plane._ingress
@@ -147,12 +173,12 @@ async def test_a_websocket_keeps_an_old_revision_only_until_the_drain_ends(house
     [
         (lambda now: [], 0),
         (lambda now: [now, now + 1], QUIET_SECONDS),
-        (lambda now: [0] * (now <= 20), 21),
-        (lambda now: [0] * (now <= 20) + [100 + now], 20 + QUIET_SECONDS),
-        (lambda now: [0] * (now <= 20) + [1] * (20 <= now <= 20 + STREAM_SECONDS * 5), 21 + STREAM_SECONDS * 5),
+        (lambda now: [0] * (now <= 20), 20 + PAGE_SECONDS),
+        (lambda now: [0] * (now <= 20) + [100 + now], 20 + PAGE_SECONDS),
+        (lambda now: [0] * (now <= 20) + [1] * (30 <= now <= 30 + STREAM_SECONDS), 30 + STREAM_SECONDS + PAGE_SECONDS),
     ],
     ids=["idle", "overlapping-polls", "stream", "stream-and-polls", "reconnected-stream"],
 )
 def test_only_streams_keep_sessions(connections: Any, seconds: float) -> None:
     watch = StreamWatch(0)
-    assert next(now for now in range(100) if not watch.may_stream(now, connections(now))) == seconds
+    assert next(now for now in range(100) if not watch.keeps_sessions(now, connections(now))) == seconds

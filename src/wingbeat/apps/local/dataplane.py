@@ -6,7 +6,7 @@ holds the request, tells of the demand, and lets it go on when there is an endpo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol, runtime_checkable
 
@@ -177,9 +177,12 @@ class SessionDataPlane(DataPlane, Protocol):
     It reuses a connection to a sticky app's replica for `CONNECTION_REUSE_SECONDS` only, so that an older connection
     is a long request."""
 
-    async def set_draining(self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]]) -> None:
+    async def set_draining(
+        self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]], without_streams: Collection[Endpoint] = ()
+    ) -> None:
         """By revision, all endpoints of a sticky app that stay reachable for the sessions that name them, once
-        `set_endpoints` has removed them or no route leads to their revision. Returns when new requests follow."""
+        `set_endpoints` has removed them or no route leads to their revision. Those in `without_streams` serve no new
+        page. Returns when new requests follow."""
 
 
 class DataPlaneUnavailable(BackendUnavailable):

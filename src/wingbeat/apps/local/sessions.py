@@ -2,6 +2,8 @@
 
 It stays while it has a stream: a WebSocket, server-sent events or any other long request. A page that holds one also
 sends plain requests, such as uploads, which only that replica can answer. Short requests alone do not keep it.
+
+Without a stream it serves no new page, but stays long enough for the last page that it served to open its own.
 """
 
 from __future__ import annotations
@@ -18,7 +20,9 @@ from wingbeat.machine.system import host
 STREAM_SECONDS = CONNECTION_REUSE_SECONDS + 2.0
 """A connection that stays open for this long carries a stream."""
 QUIET_SECONDS = STREAM_SECONDS + 2.0
-"""Sessions end after this long without a stream."""
+"""Sessions end after this long if the replica has had no stream."""
+PAGE_SECONDS = 30.0
+"""Otherwise they end this long after its last one."""
 LAST_SECONDS = 2.0
 """They end this long before the drain does, so that their last requests can finish."""
 
@@ -28,14 +32,19 @@ class StreamWatch:
 
     def __init__(self, now: float) -> None:
         self._first_seen: dict[int, float] = {}
-        self._streamed_at = now
+        self._begun = now
+        self._streamed_at: float | None = None
+        self.streaming = False
 
-    def may_stream(self, now: float, connections: Iterable[int]) -> bool:
-        """Record the client ports of the open connections. False if there is none, or no stream for too long."""
+    def keeps_sessions(self, now: float, connections: Iterable[int]) -> bool:
+        """Record the client ports of the open connections."""
         self._first_seen = {port: self._first_seen.get(port, now) for port in connections}
-        if any(now - seen >= STREAM_SECONDS for seen in self._first_seen.values()):
+        self.streaming = any(now - seen >= STREAM_SECONDS for seen in self._first_seen.values())
+        if self.streaming:
             self._streamed_at = now
-        return bool(self._first_seen) and now - self._streamed_at < QUIET_SECONDS
+        if self._streamed_at is None:
+            return bool(self._first_seen) and now - self._begun < QUIET_SECONDS
+        return now - self._streamed_at < PAGE_SECONDS
 
 
 class DrainingSessions:
@@ -48,6 +57,7 @@ class DrainingSessions:
         self._data_plane = data_plane if isinstance(data_plane, SessionDataPlane) else None
         self._watches: dict[Replica, StreamWatch] = {}
         self._kept: list[Replica] = []
+        self._without_streams: list[Endpoint] = []
         self._in_doubt = True
         """The data plane may differ from `_kept`: it was last told by an earlier server, or the last call failed."""
 
@@ -62,18 +72,19 @@ class DrainingSessions:
             for replica, watch in watches.items()
             if (replica in self._kept or replica not in known)
             and _may_keep_sessions(replica, now)
-            and watch.may_stream(now, await asyncio.to_thread(_client_ports, replica.endpoint))
+            and watch.keeps_sessions(now, await asyncio.to_thread(_client_ports, replica.endpoint))
         ]
-        if kept != self._kept or self._in_doubt:
+        without_streams = [replica.endpoint for replica in kept if not watches[replica].streaming]
+        if (kept, without_streams) != (self._kept, self._without_streams) or self._in_doubt:
             endpoints: dict[int, list[Endpoint]] = {}
             for replica in kept:
                 endpoints.setdefault(replica.revision.number, []).append(replica.endpoint)
             self._in_doubt = True
-            await self._data_plane.set_draining(self._app, endpoints)
+            await self._data_plane.set_draining(self._app, endpoints, without_streams)
             self._in_doubt = False
             for replica in (*self._kept, *kept):
                 replica.has_sessions = replica in kept
-        self._watches, self._kept = watches, kept
+        self._watches, self._kept, self._without_streams = watches, kept, without_streams
 
 
 def _may_keep_sessions(replica: Replica, now: float) -> bool:

@@ -2,6 +2,7 @@
 --   keys    SHA-256 digests (hex) of the keys that the app's public addresses ask for, as a table of digest -> name
 --   prefix  the path that the app is reached under; places on its own host that it names are moved there
 --   sticky  set if the app has sticky sessions
+--   new_session  set if the request leaves the replica that its cookie names
 --   app     PROJECT/DOMAIN/NAME, if the server has logins
 --   delegate  set if the app acts as its caller
 --   preflights  set if CORS preflights pass without a key
@@ -249,6 +250,7 @@ function envoy_on_request(handle)
     if not admitted then return refuse(handle) end
   end
   if app then take_bearer(handle:headers()) end
+  if context:get("new_session") then take_cookies(handle:headers(), STICKY .. "=") end
   if delegate then with_caller(handle:headers(), token) end
   if prefix then
     handle:streamInfo():dynamicMetadata():set("wingbeat", "host", handle:headers():get(":authority"))

@@ -78,6 +78,7 @@ def filtered(
     app: str = "",
     delegate: bool = False,
     preflights: bool = False,
+    new_session: bool = False,
 ) -> Json:
     """The part of a route that applies it; empty when there is nothing to do. Without any key nobody is let in.
     `sticky`: the app has sticky sessions. `app` is set if the server has logins."""
@@ -88,6 +89,8 @@ def filtered(
         context["delegate"] = True
     if sticky:
         context["sticky"] = True
+    if new_session:
+        context["new_session"] = True
     if keys is not None:
         if preflights:
             context["preflights"] = True

@@ -16,6 +16,7 @@ from typing import Any
 from wingbeat.apps.local.activator import STICKY_HEADER
 from wingbeat.apps.local.dataplane import Route
 from wingbeat.apps.local.envoy.bootstrap import AGAIN_HEADER, CLUSTERS, HOP_HEADER, bootstrap
+from wingbeat.apps.local.envoy.cluster_set import ClusterSet
 from wingbeat.apps.local.envoy.parts import ROUTER, Json, Target, breakers, connection_manager, protocol, typed
 from wingbeat.apps.local.envoy.process import CLUSTER, EnvoyProcess
 from wingbeat.apps.local.envoy.routes import SAFE_RETRIES
@@ -30,7 +31,7 @@ class Limiter:
     def __init__(self, folder: Path, sockets: Path, marker: str, logger: Any) -> None:
         admin = sockets / "limiter.admin"
         self.envoy = EnvoyProcess(folder, admin, marker, logger)
-        self.clusters: dict[str, Json] = {}
+        self.cluster_set = ClusterSet(self.envoy)
         self._socket = str(sockets / "limiter.sock")
         self._bootstrap = bootstrap(str(folder), str(sockets))
         self._bootstrap["admin"]["address"]["pipe"]["path"] = str(admin)
@@ -38,9 +39,14 @@ class Limiter:
         del self._bootstrap["dynamic_resources"]["lds_config"]
         self._watchdog: asyncio.Task[None] | None = None
 
+    @property
+    def clusters(self) -> dict[str, Json]:
+        return self.cluster_set.known
+
     async def start(self, *, needed: bool) -> None:
         """Adopt or restart the limiter of an earlier server, or end it. Raises DataPlaneUnavailable."""
-        self.clusters = self.envoy.stored_clusters() if needed else {}
+        if needed:
+            self.cluster_set.restore()
         if self.clusters:
             await self._ensure_running()
         else:
@@ -64,10 +70,10 @@ class Limiter:
     async def _set(self, clusters: dict[str, Json]) -> None:
         if clusters != self.clusters:
             self.envoy.folder.mkdir(exist_ok=True, mode=0o700)
-            version = self.envoy.write(CLUSTERS, CLUSTER, list(clusters.values()))
+            if not self.clusters:  # Envoy does not start without the file.
+                self.envoy.write(CLUSTERS, CLUSTER, [])
             await self._ensure_running()
-            await self.envoy.applied({"cluster_manager.cds": version})
-            self.clusters = clusters
+            await self.cluster_set.update(clusters)
 
     async def _ensure_running(self) -> None:
         if self._watchdog is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,11 +26,12 @@ from wingbeat.apps.local.envoy.bootstrap import (
     LISTENERS,
     bootstrap,
 )
+from wingbeat.apps.local.envoy.cluster_set import ClusterSet
 from wingbeat.apps.local.envoy.clusters import assigned, assignment, cluster
 from wingbeat.apps.local.envoy.limiter import Limiter
 from wingbeat.apps.local.envoy.listeners import ACCESS_LOG, CERTIFICATE, INTERNAL, PUBLIC, listeners
 from wingbeat.apps.local.envoy.meter import Meter
-from wingbeat.apps.local.envoy.parts import Json, Target
+from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.envoy.process import CLUSTER, MAX_LOG, EnvoyProcess
 from wingbeat.apps.local.envoy.responses import ResponseLog
 from wingbeat.apps.local.envoy.routes import Listener, needs_limiter, table
@@ -76,11 +77,11 @@ class EnvoyDataPlane:
         """By each revision that requests may go to."""
         self._ports: dict[Target, tuple[Endpoint, ...]] = {}
         self._draining: Draining = {}
+        self._without_streams: dict[AppId, frozenset[Endpoint]] = {}
         self._pins: dict[AppId, tuple[Pin, ...]] = {}
         """Those in Envoy's routes."""
         self._keys: dict[str, Target] = {}
-        self._clusters: dict[str, Json] = {}
-        """Those that Envoy knows, by name."""
+        self._clusters = ClusterSet(self._process)
         self._retired: dict[str, float] = {}
         """Clusters that no route leads to any more, and since when."""
         self._written: set[Target] = set()
@@ -114,7 +115,7 @@ class EnvoyDataPlane:
             await self._activator.close()
             raise DataPlaneUnavailable(self._why_no_listener(str(error))) from None
         await self._limiter.start(needed=self._ingress.workers > 1)
-        self._clusters = self._process.stored_clusters()
+        self._clusters.restore()
         self._draining = load_draining(self._folder / DRAINING)
         self._responses.restore()
         self._tasks = [
@@ -197,26 +198,29 @@ class EnvoyDataPlane:
             if target in self._routes and self._pins_changed(self._routes[target]):
                 await self._apply_routes()  # First, or a session could begin that no route knows.
             # A revision that no route leads to any more is told too: a replica goes when Envoy has let go of it.
-            if target in self._routes or target.name in self._clusters:
+            if target in self._routes or target.name in self._clusters.known:
                 await self._endpoints_applied({target: self._write_endpoints(target)})
                 for each, route in self._routes.items():
                     if each.app == app and self._needs_cluster(route):
                         self._lead(each)
 
-    async def set_draining(self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]]) -> None:
+    async def set_draining(
+        self, app: AppId, endpoints: Mapping[int, Sequence[Endpoint]], without_streams: Collection[Endpoint] = ()
+    ) -> None:
         if not endpoints and app not in self._draining:
             return
         async with self._lock:
             before = self._draining.get(app, {})
             self._draining[app] = {revision: tuple(each) for revision, each in endpoints.items()}
+            self._without_streams[app] = frozenset(without_streams)
             save_draining(self._folder / DRAINING, self._draining)
             if any(route.app == app and self._pins_changed(route) for route in self._list):
                 await self._reroute()
             targets = (Target(app, revision) for revision in {*before, *endpoints})
-            known = [target for target in targets if target.name in self._clusters and not self._left(target)]
+            known = [target for target in targets if target.name in self._clusters.known and not self._left(target)]
             await self._endpoints_applied({target: self._write_endpoints(target) for target in known})
             if not endpoints:  # Only now, so that a call that has failed can be repeated.
-                del self._draining[app]
+                del self._draining[app], self._without_streams[app]
 
     def on_demand(self, callback: Callable[[AppId], None]) -> None:
         self._callback = callback
@@ -263,7 +267,8 @@ class EnvoyDataPlane:
         return 0.95 * self._routes[target].timeouts.request or ACTIVATION_TIMEOUT
 
     def _pins_of(self, route: Route) -> tuple[Pin, ...]:
-        return pins(route, self._endpoints_of, self._draining.get(route.app, {}))
+        draining = self._draining.get(route.app, {})
+        return pins(route, self._endpoints_of, draining, self._without_streams.get(route.app, ()))
 
     def _pins_changed(self, route: Route) -> bool:
         return self._pins_of(route) != self._pins.get(route.app, ())
@@ -291,12 +296,11 @@ class EnvoyDataPlane:
         limited = {target: route for target, route in self._routes.items() if needs_limiter(self._ingress, route)}
         await self._limiter.add({target.name: clusters[target.name] for target in limited})
         clusters |= {target.name: self._limiter.front_cluster(target, route) for target, route in limited.items()}
-        self._clusters |= clusters
-        await self._process.applied({"cluster_manager.cds": self._write_clusters(self._clusters)})
+        await self._clusters.update(self._clusters.known | clusters)
         await self._endpoints_applied(versions)
         await self._apply_routes()
         now = time.monotonic()
-        self._retired = {name: self._retired.get(name, now) for name in self._clusters.keys() - clusters.keys()}
+        self._retired = {name: self._retired.get(name, now) for name in self._clusters.known.keys() - clusters.keys()}
 
     async def _apply_routes(self) -> None:
         current = {route.app: self._pins_of(route) for route in self._list}
@@ -310,14 +314,8 @@ class EnvoyDataPlane:
 
     async def _endpoints_applied(self, versions: dict[Target, str]) -> None:
         """Wait for each process that reads these endpoint files."""
-        for envoy, clusters in ((self._process, self._clusters), (self._limiter.envoy, self._limiter.clusters)):
-            expected = {
-                f"cluster.{target.key}": version
-                for target, version in versions.items()
-                if "eds_cluster_config" in clusters.get(target.name, {})
-            }
-            if expected:
-                await envoy.applied(expected)
+        for clusters in (self._clusters, self._limiter.cluster_set):
+            await clusters.endpoints_written(versions)
 
     async def _drop_retired(self) -> None:
         """Have Envoy forget clusters that no route leads to since a while: with a cluster go the requests that still
@@ -327,10 +325,8 @@ class EnvoyDataPlane:
             if not due:
                 return
             await self._limiter.remove(due)
-            kept = {name: each for name, each in self._clusters.items() if name not in due}
-            await self._process.applied({"cluster_manager.cds": self._write_clusters(kept)})
+            await self._clusters.update({name: each for name, each in self._clusters.known.items() if name not in due})
             # Only now: where Envoy did not answer, the next call tries again.
-            self._clusters = kept
             self._retired = {name: since for name, since in self._retired.items() if name not in due}
             for target in [each for each in self._written if each.name in due]:
                 self._written.discard(target)
@@ -366,7 +362,8 @@ class EnvoyDataPlane:
 
     def _left(self, target: Target) -> bool:
         """Has an earlier server told where this one is, and nobody else since? It holds until we are told."""
-        return target not in self._ports and target.name in self._clusters and self._endpoints_file(target).exists()
+        unknown = target not in self._ports and target.name in self._clusters.known
+        return unknown and self._endpoints_file(target).exists()
 
     def _endpoints_file(self, target: Target) -> Path:
         return self._folder / "endpoints" / f"{target.key}.json"
@@ -374,9 +371,6 @@ class EnvoyDataPlane:
     def _write_endpoints(self, target: Target) -> str:
         ports, draining = self._ports.get(target, ()), self._draining.get(target.app, {}).get(target.revision, ())
         return self._process.write(f"endpoints/{target.key}.json", ENDPOINTS, [assignment(target, ports, draining)])
-
-    def _write_clusters(self, clusters: dict[str, Json]) -> str:
-        return self._process.write(CLUSTERS, CLUSTER, list(clusters.values()))
 
 
 def _revisions(route: Route) -> tuple[int, ...]:

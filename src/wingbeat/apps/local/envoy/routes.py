@@ -173,13 +173,21 @@ def _guard(listener: Listener, ingress: Ingress, route: Route, path: str = "") -
 def _session_routes(
     listener: Listener, ingress: Ingress, route: Route, pins: Pins, prefix: str, *, exact: bool = False
 ) -> list[Json]:
-    return pinned_routes(
-        pins.get(route.app, ()), lambda revision: _routes(listener, ingress, route, revision, prefix, exact=exact)
-    )
+    def routes_to(revision: int, new_session: bool) -> list[Json]:
+        return _routes(listener, ingress, route, revision, prefix, exact=exact, new_session=new_session)
+
+    return pinned_routes(pins.get(route.app, ()), routes_to)
 
 
 def _routes(
-    listener: Listener, ingress: Ingress, route: Route, revision: int, prefix: str, *, exact: bool = False
+    listener: Listener,
+    ingress: Ingress,
+    route: Route,
+    revision: int,
+    prefix: str,
+    *,
+    exact: bool = False,
+    new_session: bool = False,
 ) -> list[Json]:
     """What happens to the requests of an app. `revision` is 0, or the only one that they may go to."""
     if route.stopped:
@@ -194,7 +202,13 @@ def _routes(
     limited = needs_limiter(ingress, route)
     app = f"{route.app.project}/{route.app.domain}/{route.app.name}" if ingress.auth_socket else ""
     common = filtered(
-        app=app, keys=keys, prefix=bare, sticky=route.sticky, delegate=route.act_as_caller, preflights=route.preflights
+        app=app,
+        keys=keys,
+        prefix=bare,
+        sticky=route.sticky,
+        new_session=new_session,
+        delegate=route.act_as_caller,
+        preflights=route.preflights,
     )
     if route.sticky and not limited:
         common["typed_per_filter_config"] |= WITH_SESSIONS

@@ -10,7 +10,7 @@ choose between clusters, so while several revisions have sessions, a `Pin` for e
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -30,11 +30,17 @@ _COOKIE = {
         cookie={"name": STICKY_COOKIE, "path": "/"},
     ),
 }
-_RELOAD = (
+_PAGE_LOAD: tuple[Json, ...] = (
     {"name": ":method", "string_match": {"exact": "GET"}},
     {"name": "accept", "string_match": {"contains": "text/html"}},
-    {"name": "cache-control", "string_match": {"safe_regex": {"regex": "max-age=0|no-cache"}}},
+    {
+        "name": "sec-fetch-dest",
+        "string_match": {"exact": "iframe"},
+        "invert_match": True,
+        "treat_missing_header_as_empty": True,
+    },
 )
+_RELOAD = (*_PAGE_LOAD, {"name": "cache-control", "string_match": {"safe_regex": {"regex": "max-age=0|no-cache"}}})
 
 SESSION_FILTER: Json = {"name": NAME, "typed_config": typed(_KIND)}
 """It does nothing except on routes with `WITH_SESSIONS`."""
@@ -50,12 +56,12 @@ def inner_routes(route: Json) -> list[Json]:
 
 
 class Pin(msgspec.Struct, frozen=True):
-    """Requests with one of these cookie values go to this revision."""
+    """Requests with one of these cookie values and all of these headers go to this revision."""
 
     revision: int
+    """0 ends their session, so that they are routed like a new visitor's."""
     cookies: tuple[str, ...]
-    retired: bool = False
-    """The revision gets no new visitors, and these replicas drain."""
+    headers: tuple[Json, ...] = ()
 
 
 Draining = dict[AppId, dict[int, tuple[Endpoint, ...]]]
@@ -77,42 +83,41 @@ def save_draining(path: Path, draining: Draining) -> None:
 
 
 def pins(
-    route: Route, endpoints: Callable[[Target], Sequence[Endpoint]], draining: Mapping[int, Sequence[Endpoint]]
+    route: Route,
+    endpoints: Callable[[Target], Sequence[Endpoint]],
+    draining: Mapping[int, Sequence[Endpoint]],
+    without_streams: Collection[Endpoint],
 ) -> tuple[Pin, ...]:
-    """None while all sessions are with one revision, so that scaling such an app rewrites no route."""
+    """In the order of their routes. None while all sessions are with one revision and none of them drains.
+
+    A reload leaves a draining replica: it ends the page's streams anyway, and users do it to see what they deployed.
+    Other page loads may be a download or a second tab, so they leave only a replica without streams."""
     if not route.sticky or route.stopped:
         return ()
     current = [revision for revision, weight in weights(route) if weight]
+    leaving = [
+        Pin(0, _cookies([endpoint]), _PAGE_LOAD if endpoint in without_streams else _RELOAD)
+        for each in draining.values()
+        for endpoint in each
+    ]
     split = [
         Pin(revision, _cookies([*endpoints(Target(route.app, revision)), *draining.get(revision, ())]))
         for revision in (current if len(current) > 1 else ())
     ]
-    retired = [Pin(revision, _cookies(each), True) for revision, each in draining.items() if revision not in current]
-    return (*split, *retired)
+    retired = [Pin(revision, _cookies(each)) for revision, each in draining.items() if revision not in current]
+    return (*leaving, *split, *retired)
 
 
-def pinned_routes(pins: Sequence[Pin], routes_to: Callable[[int], list[Json]]) -> list[Json]:
-    """An app's routes. `routes_to` builds those to one revision, or for 0 those of requests without a session.
-
-    Reloading a page ends its streams anyway, and users do it to see what they deployed, so it leaves a retired
-    revision."""
-
-    def only(revision: int, *headers: Json) -> list[Json]:
-        return [route | {"match": _also(route["match"], *headers)} for route in routes_to(revision)]
-
-    def pinned(*, retired: bool) -> list[Json]:
-        return [
-            route
-            for pin in pins
-            if pin.retired == retired
-            for cookie in pin.cookies
-            for route in only(pin.revision, {"name": "cookie", "string_match": {"contains": cookie}})
-        ]
-
-    if not pins:
-        return routes_to(0)
-    retired = pinned(retired=True)
-    return [*pinned(retired=False), *(only(0, *_RELOAD) if retired else ()), *retired, *routes_to(0)]
+def pinned_routes(pins: Sequence[Pin], routes_to: Callable[[int, bool], list[Json]]) -> list[Json]:
+    """An app's routes. `routes_to` builds those to one revision, or for 0 those of new visitors. Its second argument
+    makes them ignore the session cookie."""
+    pinned = [
+        route | {"match": _also(route["match"], {"name": "cookie", "string_match": {"contains": cookie}}, *pin.headers)}
+        for pin in pins
+        for cookie in pin.cookies
+        for route in routes_to(pin.revision, not pin.revision)
+    ]
+    return [*pinned, *routes_to(0, False)]
 
 
 def _also(match: Json, *headers: Json) -> Json:

@@ -1,0 +1,117 @@
+"""The clusters of one Envoy, and how each learns its endpoints.
+
+Envoy opens an inotify instance for each endpoint file that it watches, and aborts when the user has none left: usually
+at 128. So only some clusters watch their files. The others are static clusters with a copy of the file's contents, and
+changing their endpoints makes Envoy parse all clusters again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.apps.local.envoy.bootstrap import CLUSTERS
+from wingbeat.apps.local.envoy.clusters import assigned
+from wingbeat.apps.local.envoy.parts import Json, Target, from_file
+from wingbeat.apps.local.envoy.process import CLUSTER, EnvoyProcess
+
+_INSTANCE_LIMITS = ("/proc/sys/fs/inotify/max_user_instances", "/proc/sys/user/max_inotify_instances")
+_USUAL_INSTANCES = 128
+_EDS = "eds_cluster_config"
+
+
+def watch_limit() -> int:
+    """A third of the user's inotify instances. The limiter and the user's other programs need some too."""
+    limits = []
+    for path in _INSTANCE_LIMITS:
+        with contextlib.suppress(OSError, ValueError):
+            limits.append(int(Path(path).read_text()))
+    return min(limits, default=_USUAL_INSTANCES) // 3
+
+
+class ClusterSet:
+    """Writes an Envoy's clusters. At most `watch_limit()` of them watch their endpoint files, and a cluster with
+    replicas never loses its watch to another."""
+
+    def __init__(self, envoy: EnvoyProcess) -> None:
+        self._envoy = envoy
+        self._limit = watch_limit()
+        self.known: dict[str, Json] = {}
+        """Those that Envoy has accepted, by name, as if all of them watched their files."""
+        self._watching: list[str] = []
+        """The least recently changed comes first."""
+        self._copies: dict[str, Json] = {}
+        """The endpoints that Envoy has accepted for the others."""
+
+    def restore(self) -> None:
+        """Take over the clusters that an earlier server wrote."""
+        stored = self._envoy.stored_clusters()
+        self.known = {name: _dynamic(cluster) for name, cluster in stored.items()}
+        self._watching = [name for name, cluster in stored.items() if _EDS in cluster]
+
+    def _choose_watching(self, clusters: Mapping[str, Json], changed: Collection[str]) -> list[str]:
+        """New clusters, and those whose endpoints have `changed`, get a watch if one is free or belongs to a cluster
+        without replicas."""
+        watching = [name for name in self._watching if _EDS in clusters.get(name, ())]
+        wanting = [
+            name
+            for name, cluster in clusters.items()
+            if _EDS in cluster and (name in changed or _EDS not in self.known.get(name, ())) and name not in watching
+        ]
+        candidates = [*watching, *wanting]
+        if (excess := len(candidates) - self._limit) > 0:
+            idle = [name for name in candidates if not assigned(_endpoints(clusters[name]))]
+            dropped = list(dict.fromkeys([*idle, *reversed(candidates)]))[:excess]
+            return [name for name in candidates if name not in dropped]
+        return candidates
+
+    async def update(self, clusters: dict[str, Json], changed: Collection[str] = ()) -> None:
+        """Returns when Envoy has these and no others. Raises DataPlaneError."""
+        watching = self._choose_watching(clusters, changed)
+        static = {name: _static(clusters[name]) for name in clusters.keys() - watching if _EDS in clusters[name]}
+        self._watching, self._copies = watching, {}
+        version = self._envoy.write(CLUSTERS, CLUSTER, list((clusters | static).values()))
+        await self._envoy.applied({"cluster_manager.cds": version})
+        self.known, self._copies = clusters, {name: each["load_assignment"] for name, each in static.items()}
+
+    async def endpoints_written(self, versions: Mapping[Target, str]) -> None:
+        """Returns when Envoy has these versions of the endpoint files. Raises DataPlaneError."""
+        ours = {target.name: target for target in versions if _EDS in self.known.get(target.name, ())}
+        copies = ours.keys() - self._watching
+        if any(self._copies.get(name) != _endpoints(self.known[name]) for name in copies):
+            await self.update(self.known, copies)
+        self._watching.sort(key=ours.__contains__)
+        expected = {f"cluster.{ours[name].key}": versions[ours[name]] for name in self._watching if name in ours}
+        if expected:
+            await self._envoy.applied(expected)
+
+
+def _file(cluster: Json) -> str:
+    path: str = cluster[_EDS]["eds_config"]["path_config_source"]["path"]
+    return path
+
+
+def _endpoints(cluster: Json) -> Json:
+    try:
+        [found] = msgspec.json.decode(Path(_file(cluster)).read_bytes())["resources"]
+    except (OSError, ValueError, KeyError):
+        found = {"endpoints": [{"lb_endpoints": []}]}
+    return {"cluster_name": cluster["name"], "endpoints": found["endpoints"]}
+
+
+def _static(cluster: Json) -> Json:
+    origin = {"filter_metadata": {"wingbeat": {"endpoints": _file(cluster)}}}
+    rest = {key: value for key, value in cluster.items() if key != _EDS}
+    return rest | {"type": "STATIC", "load_assignment": _endpoints(cluster), "metadata": origin}
+
+
+def _dynamic(cluster: Json) -> Json:
+    """The inverse of `_static`."""
+    if "metadata" not in cluster:
+        return cluster
+    source = from_file(cluster["metadata"]["filter_metadata"]["wingbeat"]["endpoints"])
+    rest = {key: value for key, value in cluster.items() if key not in ("load_assignment", "metadata")}
+    return rest | {"type": "EDS", _EDS: {"eds_config": source}}

@@ -1,0 +1,63 @@
+"""More apps than Envoy may watch endpoint files for."""
+
+import asyncio
+import json
+import random
+from pathlib import Path
+
+import pytest
+from dataplane_support import route, running, says
+
+from wingbeat.apps.backend import AppId
+from wingbeat.apps.local.envoy import EnvoyDataPlane
+
+pytestmark = [pytest.mark.parametrize("planes", [EnvoyDataPlane], ids=["envoy"], indirect=True), pytest.mark.real_start]
+WATCHES = 2
+OTHER_WATCHES = 4
+"""Listeners, clusters and two route tables."""
+APPS = [AppId(org="org", project="shop", domain="development", name=f"app{number}") for number in range(8)]
+
+
+@pytest.fixture(autouse=True)
+def few_watches(monkeypatch):
+    monkeypatch.setattr("wingbeat.apps.local.envoy.cluster_set.watch_limit", lambda: WATCHES)
+
+
+def inotify_instances(folder):
+    pid = json.loads((folder / "process.json").read_text())["pid"]
+    return sum(link.resolve().name == "anon_inode:inotify" for link in Path(f"/proc/{pid}/fd").iterdir())
+
+
+@pytest.mark.parametrize("settings", [{}, {"max_concurrency": 2, "sticky": True}], ids=["plain", "limited"])
+async def test_all_apps_wake_move_and_sleep_with_few_inotify_instances(planes, settings):
+    routes, demanded = [route(app, **settings) for app in APPS], asyncio.Queue()
+    plane = await planes.start(*routes, on_demand=demanded.put_nowait)
+    async with running(says("a")) as a, running(says("b")) as b, planes.client() as client:
+        ports, serving, choices = {"a": a, "b": b}, {}, random.Random(1)
+
+        async def get(app):
+            return (await client.get("/", headers={"host": f"{app.name}-shop-development.localhost"})).text
+
+        for step in range(40):
+            app = choices.choice(APPS)
+            if app not in serving:
+                waiting = asyncio.gather(*(get(app) for _ in range(6)))
+                while await demanded.get() != app:
+                    pass
+                serving[app] = "a"
+                await plane.set_endpoints(app, 1, [a])
+                assert await waiting == ["a"] * 6
+            elif serving.pop(app) == "a":
+                serving[app] = "b"
+                await plane.set_endpoints(app, 1, [b])
+            else:
+                await plane.set_endpoints(app, 1, [])
+            if step == 20:
+                await plane.close(keep=True)
+                plane = await planes.start(*routes, on_demand=demanded.put_nowait)
+                for each, name in serving.items():
+                    await plane.set_endpoints(each, 1, [ports[name]])
+            assert {each: await get(each) for each in serving} == serving
+        assert len(serving) > WATCHES
+    for folder in (planes.folder, *([planes.folder / "limiter"] if settings else [])):
+        assert 0 < inotify_instances(folder) <= WATCHES + OTHER_WATCHES
