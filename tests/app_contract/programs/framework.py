@@ -32,7 +32,9 @@ env = flyte.app.AppEnvironment(
     include=["pages"],
     resources=flyte.Resources(cpu="100m", memory="800Mi"),
     scaling=flyte.app.Scaling(
-        replicas=tuple(CHOSEN["replicas"]), metric=flyte.app.Scaling.RequestRate(5), scaledown_after=10
+        replicas=tuple(CHOSEN["replicas"]),
+        metric=flyte.app.Scaling.RequestRate(5),
+        scaledown_after=30,  # A busy browser has taken 11 seconds between two requests of one page load.
     ),
     env_vars={
         "APP": os.environ["APP"],
