@@ -46,7 +46,7 @@ class Apps:
 
     def _wait(self, number: int, condition: Callable[[dict[str, Any]], bool], pause: float) -> None:
         end = time.monotonic() + 600
-        while not condition(app := self.server.ask("wingbeat/apps/show", {"app": _id(number)})):
+        while not condition(app := self.server.ask("wingbeat/apps/show", _id(number))):
             if app["state"] == "failed" or time.monotonic() > end:
                 raise RuntimeError(f"{app}\n{self.server.log_tail()}")
             time.sleep(pause)

@@ -9,6 +9,7 @@ import shutil
 import socket
 import ssl
 import subprocess
+import tarfile
 import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +20,7 @@ from tests.support.waiting import until
 from tool_cache import alone_in, cached
 from websockets.sync.client import connect
 
+VOCABULARY = Path(__file__).with_name("programs") / "vocabulary.txt"
 PATIENCE = 300
 """Seconds for anything that includes the start of a replica."""
 UNVERIFIED = ssl.create_default_context()
@@ -135,14 +137,16 @@ class Knative(OneMachine):
 
 
 def image_archive_with(package):
-    """The node's default image with another package. The first call needs a package index."""
+    """The node's default image with another package, and `VOCABULARY` in /models. The first call needs a package index."""
     from tests.kubernetes.image import base_image, write_archive
 
-    folder = cached(f"image-with-{package}", Path(base_image.__file__).read_text(), base_image.NAME)
+    folder = cached(f"image-with-{package}", Path(base_image.__file__).read_text(), base_image.NAME, VOCABULARY.name)
     with alone_in(folder):
         if not (folder / "image.tar").exists():
             with tempfile.TemporaryDirectory(dir=folder) as work:
                 layer = base_image.files(Path(work), os.environ, package)
+                with tarfile.open(layer, "a") as archive:
+                    archive.add(VOCABULARY, f"models/{VOCABULARY.name}")
                 write_archive(Path(work, "image.tar"), layer, {f"dev.local/{package}:1": {}})
                 shutil.move(Path(work, "image.tar"), folder)
     return folder / "image.tar"

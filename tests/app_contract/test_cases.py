@@ -99,6 +99,12 @@ def test_a_replica_has_its_request_timeout_to_shut_down(back_end, deploy, work, 
         app.until(lambda: line in log().partition("finishing background work")[2])
 
 
+def test_a_mounted_parameter_is_beside_the_files_of_the_image(back_end, deploy):
+    back_end.server.flyte("run", "--follow", "mounted.py", "train", timeout=PATIENCE)
+    app = deploy(program="mounted", image=back_end.image_with("streamlit"))
+    assert app.get()["models"] == {"vocabulary.txt": "wren\n", "weights.txt": "trained"}
+
+
 def test_a_preflight_reaches_a_protected_app_and_nothing_else_does(deploy):
     app = deploy()
     origin, method = {"origin": "https://page.example.org"}, {"access-control-request-method": "GET"}

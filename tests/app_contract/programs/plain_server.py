@@ -9,6 +9,7 @@ import hashlib
 import http.server
 import json
 import os
+import pathlib
 import signal
 import sys
 import threading
@@ -32,6 +33,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def reply(self, status=200):
         answer = {"replica": REPLICA, "version": int(os.environ["VERSION"]), "most_in_flight": most_in_flight}
         answer |= {"secret": os.environ.get("SECRET"), "job": os.environ.get("SLURM_JOB_ID")}
+        answer["models"] = {file.name: file.read_text() for file in pathlib.Path("/models").glob("*.txt")}
         body = json.dumps(answer | {"headers": {name.lower(): value for name, value in self.headers.items()}}).encode()
         with contextlib.suppress(ConnectionError):
             self.send_response(status)
