@@ -40,6 +40,7 @@ if __name__ == "__main__":
     options = {"include_dashboard": False, "object_store_memory": 100 << 20, "logging_level": "ERROR"}
     ray.init(**options, _node_ip_address="127.0.0.1", _temp_dir=os.environ["HOME"] + "/ray")
     serve.run(hello.bind())
+    time.sleep(5)  # Until HAProxy has been reloaded with the replica, requests go through a slower fallback proxy.
     _, *times = (timed() for _ in range(COUNT + 1))
     print("RESULT " + json.dumps({"seconds": statistics.median(times) * COUNT, "version": ray.__version__}))
     ray.shutdown()
