@@ -68,15 +68,16 @@ def table(door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins 
                 to_app = _session_routes(listener, ingress, route, pins, "/")
             guard = _guard(listener, ingress, route)
             hosts.append({"name": f"{route.app}/{free[0]}", "domains": free, "routes": [*guard, *to_app]})
+    hosts += [
+        {"name": "paths", "domains": sorted(own), "matcher": _paths(listener, ingress, shown, pins)},
+        {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, shown, pins)},
+    ]
     # Callers on the nodes use plain HTTP, and only their tunnel has TLS.
     tunnelled = [_header("x-forwarded-proto", "http")] if ingress.nodes and not listener.public else []
     return {
         "name": listener.name,
-        "virtual_hosts": [
-            *hosts,
-            {"name": "paths", "domains": sorted(own), "matcher": _paths(listener, ingress, shown, pins)},
-            {"name": "others", "domains": ["*"], "matcher": _others(listener, ingress, shown, pins)},
-        ],
+        # A copy in each route would make the table half as large again, and Envoy parses it at every deployment.
+        "virtual_hosts": [host | {"retry_policy": SAFE_RETRIES} for host in hosts],
         "ignore_port_in_host_matching": True,
         "validate_clusters": False,
         "request_headers_to_remove": [
@@ -194,7 +195,7 @@ def _routes(
         counted = {"name": Target(route.app, revision or route.revision).name}  # It has no cluster to count for.
         return [{"match": {"path" if exact else "prefix": prefix}, **_stopped(listener, route.app), **counted}]
     match = {"path" if exact else "prefix": prefix}
-    action: Json = {**_destination(route, revision), "retry_policy": SAFE_RETRIES}
+    action: Json = _destination(route, revision)
     if route.timeouts.idle:
         action["idle_timeout"] = f"{route.timeouts.idle:g}s"
     bare = prefix.rstrip("/")
