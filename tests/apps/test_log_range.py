@@ -72,3 +72,7 @@ def test_since_is_a_duration_or_a_time():
     for text in ("yesterday", "-5m", "999999999d", "14:30"):
         with pytest.raises(CliError, match="invalid --since"):
             parse_since(text)
+
+
+def test_ten_digits_are_a_unix_time():
+    assert parse_since("1798829640") == dt.datetime(2027, 1, 1, 18, 54, tzinfo=dt.UTC)

@@ -97,6 +97,15 @@ async def test_a_failed_app_says_why_on_its_page(serving, site, make):
     assert "it exited with code 3" in app["message"] and "no model" in app["message"]
 
 
+async def test_the_traffic_of_a_failed_revision_is_shown_for_the_one_that_serves(serving, site, make):
+    await serving.deploy("web")
+    await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
+    await serving.deploy("web", make.spec("raise SystemExit(3)"))
+    await serving.until("web", S.DEPLOYMENT_STATUS_FAILED)
+    (app,) = await ask(site, "list")
+    assert [(part["revision"], part["percent"]) for part in app["traffic"]] == [(2, 0), (1, 100)]
+
+
 async def test_a_list_of_apps_notes_what_is_no_matter_of_course(start, make):
     serving = await start(custom_domains=("shop.test",))
     for name, spec in (("shop", make.spec(ingress=IngressConfig(cname="shop.test"))), ("plain", make.spec())):

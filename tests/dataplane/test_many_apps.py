@@ -1,12 +1,13 @@
-"""More apps than Envoy may watch endpoint files for."""
+"""More apps than Envoy may watch endpoint files for, and what a new server adopts of them."""
 
 import asyncio
 import json
 import random
 from pathlib import Path
+from unittest import mock
 
 import pytest
-from dataplane_support import route, running, says
+from dataplane_support import HELLO, route, running, says
 
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.envoy import EnvoyDataPlane
@@ -61,3 +62,14 @@ async def test_all_apps_wake_move_and_sleep_with_few_inotify_instances(planes, s
         assert len(serving) > WATCHES
     for folder in (planes.folder, *([planes.folder / "limiter"] if settings else [])):
         assert 0 < inotify_instances(folder) <= WATCHES + OTHER_WATCHES
+
+
+async def test_the_first_load_after_a_restart_has_the_counts_of_the_adopted_envoy(planes):
+    async with running(says("a")) as port, planes.client() as client:
+        plane = await planes.serve(port)
+        for _ in range(3):
+            await client.get("/")
+        await plane.close(keep=True)
+        with mock.patch("wingbeat.apps.local.envoy.meter.Meter.run", asyncio.Event().wait):
+            plane = await planes.start(route())
+            assert (await plane.load(HELLO)).requests == 3

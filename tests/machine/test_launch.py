@@ -26,6 +26,16 @@ async def test_a_command_runs_and_its_exit_code_and_output_are_kept(folders: Fol
         ]
 
 
+async def test_a_wrapper_that_passes_on_sigterm_as_its_exit_code_is_explained_in_the_log(folders: Folders) -> None:
+    async with folders.running() as machine:
+        await machine.launch(
+            folders.spec("t1", "sh", "-c", "trap 'exit 241' TERM; echo up; while sleep 0.1; do :; done")
+        )
+        await until(lambda: folders.output("t1"))
+        await machine.kill("t1", why="scaling down", grace=60)
+        assert [text for who, text in folders.log("t1") if who == "system"][-1].endswith("SIGTERM has stopped")
+
+
 async def test_a_process_gets_its_environment_and_nothing_of_the_servers(folders: Folders, monkeypatch) -> None:
     for name in PASSED:
         monkeypatch.delenv(name, raising=False)

@@ -80,7 +80,8 @@ def state_of(condition: Condition | None) -> str:
     return _ACTIVE_WORDS.get(condition.substate, word) if word == "running" else word
 
 
-def _traffic(record: AppRecord, spec: Any, settings: AppSettings) -> tuple[Part, ...]:
+def _traffic(record: AppRecord, spec: Any, settings: AppSettings, stand_in: int) -> tuple[Part, ...]:
+    """`stand_in` serves in place of the newest revision, which has failed; 0 if none does."""
     percents = {record.revision: 100 - sum(share.percent for share in record.traffic)}
     tags: dict[int, dict[str, str]] = {}
     for share in record.traffic:
@@ -88,6 +89,8 @@ def _traffic(record: AppRecord, spec: Any, settings: AppSettings) -> tuple[Part,
         if share.tag:
             url = "" if spec.ingress.private else settings.addresses.by_name(f"{share.tag}-{record.label}")
             tags.setdefault(share.revision, {})[share.tag] = url
+    if stand_in not in (0, record.revision):
+        percents |= {stand_in: percents.get(stand_in, 0) + percents[record.revision], record.revision: 0}
     return tuple(
         Part(revision=number, percent=percents[number], tags=tags.get(number, {}))
         for number in sorted(percents, reverse=True)
@@ -111,7 +114,7 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings, recorder: 
         since=last.at if last else None,
         revision=record.revision,
         serving=seen.serving,
-        traffic=_traffic(record, spec, settings),
+        traffic=_traffic(record, spec, settings, seen.serving if state_of(last) == "failed" else 0),
         replicas=sum(replica.state is ReplicaState.ACTIVE for replica in seen.replicas),
         url=url,
         browser_url=url if spec.ingress.private else named or url,

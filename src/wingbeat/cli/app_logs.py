@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import re
 
 import click
 
@@ -11,7 +12,9 @@ from wingbeat.plugins.common.quantities import parse_seconds
 
 
 def parse_since(text: str) -> dt.datetime:
-    """A time without an offset is local. Raises CliError."""
+    """A time without an offset is local, and ten digits are a Unix time. Raises CliError."""
+    if re.fullmatch(r"[0-9]{10}(\.[0-9]+)?", text):
+        return dt.datetime.fromtimestamp(float(text), dt.UTC)
     try:
         try:
             return dt.datetime.now(dt.UTC) - dt.timedelta(seconds=parse_seconds(text))

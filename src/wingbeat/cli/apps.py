@@ -365,6 +365,8 @@ def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, .
         click.echo(f"revision {part['revision']}  {part['percent']:>3} %")
         for tag, url in part["tags"].items():
             click.echo(f"  {tag}  {url or 'has no URL on this server'}")
+    if found["state"] == "failed":
+        click.echo(f"Warning: revision {found['revision']} has failed; see: wingbeat apps logs {app}", err=True)
 
 
 def _numbers(text: str, form: str) -> tuple[int, int]:

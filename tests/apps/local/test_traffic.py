@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import httpx
 import msgspec
+import pytest
 from local_support import HELLO, SERVE, House, phase, revision, until
 
 from wingbeat.apps.backend import Scale, Share
+from wingbeat.apps.local.state import AppState
 
 
 async def test_an_older_revision_keeps_its_part_and_a_tag_leads_to_it(house: House) -> None:
@@ -74,8 +76,43 @@ async def test_a_revision_that_does_not_stay_up_loses_its_part(house: House) -> 
         await backend.apply(first)
         await house.ready()
         flag.touch()
-        await backend.apply(revision(2, shares=(Share(revision=1, percent=50, tag="old"),), others=(first,)))
+        await backend.apply(revision(2, shares=(Share(revision=1, percent=50),), others=(first,)))
         seen = await house.ready(2)
         await house.plane.ask_port(house.plane.endpoints[HELLO, 1][0], "/exit")
         await until(lambda: house.plane.endpoints[HELLO, 1] == house.plane.endpoints[HELLO, 2] != ())
         assert seen.serving == 2
+
+
+async def test_no_other_revision_responds_for_the_tag_of_one_that_does_not_start(house: House) -> None:
+    port, flag = house.with_envoy(), house.root / "repaired"
+    first = revision(env={"SAYS": "first"}, scale=Scale(minimum=1))
+    source = f"import os, sys\nif not os.path.exists({str(flag)!r}): sys.exit(1)\n{SERVE}"
+    shares = Share(revision=1, percent=50), Share(revision=2, percent=50), Share(revision=2, tag="preview")
+    async with house.open() as backend, httpx.AsyncClient(trust_env=False, timeout=60) as client:
+
+        async def get(label: str = HELLO.name) -> httpx.Response:
+            return await client.get(
+                f"http://127.0.0.1:{port}/", headers={"host": f"{label}-shop-development.localhost"}
+            )
+
+        await backend.apply(first)
+        await house.ready()
+        await backend.apply(revision(2, source, env={"SAYS": "second"}, shares=shares, others=(first,)))
+        preview = await get(f"preview-{HELLO.name}")
+        assert preview.status_code == 503 and "failed to start" in preview.text
+        assert {(await get()).text.split()[0] for _ in range(20)} == {"first"}
+        flag.touch()
+        await house.ready(2)
+        assert (await get(f"preview-{HELLO.name}")).text.split()[0] == "second"
+
+
+@pytest.mark.parametrize(
+    ("counter", "revisions", "total"),
+    [(130, {1, 2}, 130), (30, {1, 2}, 130), (30, {3}, 130), (40, {2}, 100)],
+    ids=["more", "new-data-plane", "rollout", "end-of-split"],
+)
+def test_a_request_is_counted_once(counter: int, revisions: set[int], total: int) -> None:
+    state = AppState(app=HELLO)
+    state.count_requests(100, frozenset({1, 2}))
+    state.count_requests(counter, frozenset(revisions))
+    assert state.requests == total

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.apps.backend import Observation, ReplicaState, Revision, RevisionPhase, RevisionStatus
+from wingbeat.apps.backend import Observation, ReplicaState, RestartStatus, Revision, RevisionPhase, RevisionStatus
 from wingbeat.apps.backend import Replica as ObservedReplica
 from wingbeat.apps.local.backoff import CrashLoop, CrashLoopBackoff
 from wingbeat.apps.local.commands import is_function
@@ -51,6 +51,15 @@ def observation(sight: Snapshot) -> Observation:
         requests=state.requests,
         last_wake=state.last_wake,
     )
+
+
+def restart_status(state: AppState, replicas: list[Replica], failure: str) -> RestartStatus | None:
+    if not state.restart:
+        return None
+    staying = [x.instance for x in replicas if not x.leaving]
+    serves = any(x.ready for x in staying) or not (state.count or staying)
+    done = serves and not any(map(state.predates_restart, staying))
+    return RestartStatus(id=state.restart, done=done, failure="" if done else failure)
 
 
 def _scaling(snapshot: Snapshot) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 import msgspec
 
 from wingbeat.apps.backend import Revision
@@ -37,10 +39,18 @@ def parts(main: int, wanted: Revision | None) -> dict[int, int]:
     return result
 
 
-def route_of(revision: Revision, *, stopped: bool, wanted: Revision | None = None) -> Route:
-    """The route to the revision that serves. `wanted` is the newest one, which says who else gets requests."""
+def tagged(main: int, wanted: Revision | None) -> set[int]:
+    """The revisions beside `main` that have a URL of their own, where no other may respond for them."""
+    return {share.revision for share in (wanted.shares if wanted else ()) if share.tag} - {main}
+
+
+def route_of(revision: Revision, *, stopped: bool, wanted: Revision | None = None, down: Container[int] = ()) -> Route:
+    """The route to the revision that serves. `wanted` is the newest one, which says who else gets requests. Those that
+    are `down` keep only their tags."""
     shares = [
-        msgspec.structs.replace(share, percent=0) if share.revision == revision.number else share
+        msgspec.structs.replace(share, percent=0)
+        if share.revision == revision.number or share.revision in down
+        else share
         for share in (wanted or revision).shares
     ]
     return Route(

@@ -54,7 +54,18 @@ class AppState(msgspec.Struct, kw_only=True):
     requests: int = 0
     counted: int = 0
     """The data plane's own counter when `requests` was updated. A data plane can outlive the server."""
+    counted_revisions: frozenset[int] = frozenset()
+    """Those whose requests that counter summed."""
     last_wake: dt.datetime | None = None
+
+    def count_requests(self, counter: int, revisions: frozenset[int]) -> None:
+        """`counter` is the data plane's sum for the `revisions` that are routed to now."""
+        before = self.counted_revisions or revisions
+        if before == revisions and counter >= self.counted:
+            self.requests += counter - self.counted
+        elif before == revisions or before.isdisjoint(revisions):  # A new data plane, or a rollout.
+            self.requests += counter
+        self.counted, self.counted_revisions = counter, revisions
 
     @property
     def restart(self) -> int:

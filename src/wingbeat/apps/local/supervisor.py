@@ -14,7 +14,7 @@ from typing import Protocol
 import msgspec
 import structlog
 
-from wingbeat.apps.backend import AppId, Observation, ReplicaState, RestartStatus, Revision, Scale
+from wingbeat.apps.backend import AppId, Observation, ReplicaState, Revision, Scale
 from wingbeat.apps.local import logs
 from wingbeat.apps.local import state as files
 from wingbeat.apps.local.autoscaler import Autoscaler
@@ -22,9 +22,9 @@ from wingbeat.apps.local.backoff import CrashLoopBackoff
 from wingbeat.apps.local.commands import is_fixed, is_function
 from wingbeat.apps.local.dataplane import DataPlane, Endpoint, Route
 from wingbeat.apps.local.gpus import AppGpus
-from wingbeat.apps.local.observed_status import Snapshot, observation
+from wingbeat.apps.local.observed_status import Snapshot, observation, restart_status
 from wingbeat.apps.local.plan import Member, View, plan
-from wingbeat.apps.local.reach import parts, reached_like, route_of
+from wingbeat.apps.local.reach import parts, reached_like, route_of, tagged
 from wingbeat.apps.local.replica import Replica
 from wingbeat.apps.local.sessions import DrainingSessions
 from wingbeat.apps.local.state import AppState, Instance
@@ -80,6 +80,8 @@ class Supervisor:
         self._led_to = state.serving
         """What the data plane leads requests to."""
         self._endpoints: dict[int, tuple[Endpoint, ...]] = {}
+        self._down: set[int] = set()
+        """Tagged revisions whose share goes to the serving one."""
         self._sessions = DrainingSessions(state.app, house.data_plane)
         self._told: Observation | None = None
         self._scaler: Autoscaler | None = None
@@ -395,9 +397,7 @@ class Supervisor:
             return
         self._sampled_at = now
         load = await self._house.data_plane.load(self.state.app)
-        new = load.requests - self.state.counted
-        self.state.requests += new if new >= 0 else load.requests
-        self.state.counted = load.requests
+        self.state.count_requests(load.requests, frozenset({self.state.serving.number, *parts(0, self.state.wanted)}))
         self._scaler.record(now, load)
         self._gpus.record(load)
         waiting = bool(self._gpus.waiting())  # It stops waiting when nobody asks for it any more.
@@ -429,11 +429,18 @@ class Supervisor:
         await self._sessions.update(draining if revision.sticky and not state.stopped else [])
         main = ports.pop(revision.number)
         await self._set_endpoints(revision.number, main)
+        waiting = {number for number in tagged(revision.number, state.wanted) if not ports.get(number)}
+        self._down = {number for number in waiting if main or self._backoff.of(number)}
         for number, percent in parts(revision.number, state.wanted).items():
+            if number in waiting:
+                ports[number] = []
+                continue
             # One that does not stay up loses its part.
             stand_in = main if percent and self._backoff.of(number) else []
             await self._set_endpoints(number, ports.pop(number, []) or stand_in)
         await self._lead()
+        if main and waiting and all((loop := self._backoff.of(number)) and loop.failed for number in waiting):
+            self._refuse()  # Only requests for them are held.
         for number, theirs in ports.items():
             await self._set_endpoints(number, theirs)
         for replica in cordoned:
@@ -442,7 +449,7 @@ class Supervisor:
     async def _lead(self) -> None:
         """Have requests go where the state says. Whoever stops or starts the app may rely on it from then on."""
         if revision := self.state.serving or self.state.wanted:
-            route = route_of(revision, stopped=self.state.stopped, wanted=self.state.wanted)
+            route = route_of(revision, stopped=self.state.stopped, wanted=self.state.wanted, down=self._down)
             await self._house.route(self.state.app, route)
 
     async def _set_endpoints(self, number: int, ports: list[Endpoint]) -> None:
@@ -485,13 +492,5 @@ class Supervisor:
                 fixed=frozenset(number for number, each in self._revisions().items() if self._is_fixed(each)),
             )
         )
-        return msgspec.structs.replace(seen, restart=self._restart_status())
-
-    def _restart_status(self) -> RestartStatus | None:
-        state = self.state
-        if not state.restart:
-            return None
-        staying = [x.instance for x in self._replicas.values() if not x.leaving]
-        serves = any(x.ready for x in staying) or not (state.count or staying)
-        done = serves and not any(map(state.predates_restart, staying))
-        return RestartStatus(id=state.restart, done=done, failure="" if done else self._restart_failure)
+        restart = restart_status(self.state, list(self._replicas.values()), self._restart_failure)
+        return msgspec.structs.replace(seen, restart=restart)

@@ -226,6 +226,8 @@ class ChildMonitor(ControlServer):
             write_json(os.path.join(child.folder, "exit.json"), child.exit)
         if number is not None:
             child.log.note(f"killed by signal {number} ({signal_name(number)})")
+        elif code == 256 - signal.SIGTERM:  # An app's `fserve` exits with its command's status, here -15.
+            child.log.note(f"exited with code {code}, the usual result of a command that SIGTERM has stopped")
         elif code:
             child.log.note(f"exited with code {code}")
         # From here on, the end of the output closes the log.

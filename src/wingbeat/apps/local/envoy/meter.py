@@ -64,6 +64,10 @@ class Meter:
             self._watched[key] = now + WATCH_SECONDS
             self._wanted.set()
 
+    @property
+    def complete(self) -> bool:
+        return self._complete
+
     def forget(self, key: str) -> None:
         self._flows.pop(key, None)
         self._watched.pop(key, None)

@@ -234,7 +234,7 @@ class EnvoyDataPlane:
         # The streams of a retired revision are no reason to scale its successor.
         keys = [x.key for x, route in self._routes.items() if x.app == app and x.revision in _revisions(route)]
         self._meter.watch(keys)
-        if fresh:
+        if fresh or not self._meter.complete:
             with contextlib.suppress(AdminError):
                 await self._meter.poll()
         return self._meter.load(keys, sum(self._activator.held(key) for key in keys))
