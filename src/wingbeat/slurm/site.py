@@ -94,7 +94,7 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         minutes = sbatch.parse_minutes(time) if time else 0
         if demand.timeout:
             needed = math.ceil(demand.timeout / 60) + TIME_MARGIN
-            minutes = min(needed, minutes or limits.max_minutes or needed)
+            minutes = min(needed, minutes or max(each.max_minutes or needed for each in known))
         elif not time:
             minutes = limits.default_minutes or limits.max_minutes or FALLBACK_MINUTES
         return options | ({"time": sbatch.format_minutes(minutes)} if minutes else {}), minutes
