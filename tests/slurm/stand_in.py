@@ -19,7 +19,8 @@ from wingbeat.scheduling.budget import Budget, Capacity, Queue
 from wingbeat.scheduling.pauses import Pause, Pauses
 from wingbeat.slurm import machine as assembly
 from wingbeat.slurm import poller, submit_limits, submitter
-from wingbeat.slurm.commands import AtLimit, Row, Unreachable
+from wingbeat.slurm.commands import Row
+from wingbeat.slurm.errors import AtLimit, Unreachable
 from wingbeat.slurm.node.protocol import Hello
 from wingbeat.slurm.site import Demand, Site
 
@@ -39,7 +40,8 @@ class Slurm:
     """Its jobs stay pending until a test starts them. `room` has the submit limit of each partition."""
 
     def __init__(self):
-        self.rows, self.room, self.calls, self.accounted = {}, {}, [], {}
+        self.rows, self.room, self.calls, self.sacct = {}, {}, [], {}
+        self.options = {}
         self.down = self.scontrol_error = ""
         self._partitions, self._ids = {}, itertools.count(1)
 
@@ -61,7 +63,7 @@ class Slurm:
         for index in range(count):
             id = f"{job}_{index}" if count > 1 else job
             self.rows[id] = Row(id=id, name=given["job-name"], index=index, state="PENDING", reason="Resources")
-            self._partitions[id] = partition
+            self._partitions[id], self.options[id] = partition, given
         return job
 
     async def jobs(self):
@@ -79,6 +81,12 @@ class Slurm:
     async def release(self, ids):
         return self._update("release", ids, "Resources")
 
+    async def exclude(self, ids, nodes):
+        self.calls.append(("exclude", *ids))
+        for id in ids:
+            self.options[id] = self.options[id] | {"exclude": nodes}
+        return ""
+
     def _update(self, verb, ids, reason):
         self.calls.append((verb, *ids))
         for id in () if self.scontrol_error else ids:
@@ -94,8 +102,11 @@ class Slurm:
     async def partitions(self):
         return {}
 
-    async def accounted_states(self, ids):
-        return self.accounted
+    async def limits(self):
+        return {}
+
+    async def accounted(self, names):
+        return {id: Row(id=id, name=names[id], index=0, state=self.sacct[id]) for id in names if id in self.sacct}
 
 
 class BackEnd:
@@ -166,12 +177,17 @@ class BackEnd:
         record = self.table.jobs[token].record
         self.slurm.set(record.id, state="RUNNING", reason="")
         hello = Hello(name=record.name, index=record.index, claim="c", id=record.id, host="node", folder="")
-        assert await self.machine._listener._start(self.table.jobs[token], hello, mock.Mock()) == ""
+        assert await self.machine._listener._greet(self.table.jobs[token], hello, mock.Mock()) == ""
 
     async def report(self, token, **exit):
         """Its supervisor reports the task's exit."""
         message = {"event": "exit", "number": 1, "exit": {"ended_at": time.time()} | exit}
-        await self.machine._listener.handle(self.table.jobs[token], message, live=True)
+        await self.machine._listener._handle(self.table.jobs[token], message, None, live=True)
+
+    def amend(self, token, **fields):
+        """Pretend that its record has these."""
+        job = self.table.jobs[token]
+        job.state = replace(job.state, record=replace(job.record, **fields))
 
     def file(self, token, suffix):
         record = self.table.jobs[token].record

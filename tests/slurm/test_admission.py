@@ -11,7 +11,8 @@ from wingbeat.plugins import Transition
 from wingbeat.resources import PluginPhase
 from wingbeat.scheduling.budget import Amount, Budget, Capacity, Queue
 from wingbeat.slurm.claims import requested
-from wingbeat.slurm.commands import AgainstPolicy, job_list
+from wingbeat.slurm.commands import job_list
+from wingbeat.slurm.errors import AgainstPolicy
 from wingbeat.slurm.plugins import OnSlurm
 
 from .stand_in import BackEnd, hurry

@@ -1,10 +1,12 @@
 """Why a job has ended, when squeue does not say. With a stand-in for Slurm."""
 
+from unittest import mock
+
 import pytest
 
 from wingbeat.plugins.attempt.outcome import exit_outcome
 from wingbeat.plugins.process.results import exit_of
-from wingbeat.slurm import poller
+from wingbeat.slurm import lifecycle
 from wingbeat.slurm.causes import notice_seconds
 from wingbeat.slurm.commands import Commands
 
@@ -17,7 +19,7 @@ AT_THE_LIMIT = "slurmstepd: error: *** JOB 1 ON node1 CANCELLED AT 2027-01-01T12
 async def jobs(tmp_path, monkeypatch):
     """The job `a` runs, and any epilog is slow."""
     hurry(monkeypatch)
-    monkeypatch.setattr(poller, "CAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(lifecycle, "CAUSE_SECONDS", 0.0)
     back_end = await BackEnd(tmp_path).start()
     await back_end.launch("a")
     await back_end.until(back_end.submitted)
@@ -48,7 +50,7 @@ async def test_a_slow_epilog_is_awaited(jobs, restart):
 
 
 async def test_an_outage_of_the_controller_is_awaited(jobs, monkeypatch):
-    monkeypatch.setattr(poller, "EPILOG_SECONDS", 0.0, raising=False)
+    monkeypatch.setattr(lifecycle, "EPILOG_SECONDS", 0.0)
     jobs.slurm.down = "Unable to contact slurm controller"
     await jobs.until(lambda: jobs.table.outage)
     await terminate(jobs)
@@ -64,26 +66,37 @@ async def test_any_sign_of_the_time_limit_ends_the_wait_for_the_epilog(jobs, sou
     if source == "reason":
         jobs.slurm.set(record.id, reason="TimeLimit")
     elif source == "sacct":
-        jobs.slurm.accounted[record.id] = "TIMEOUT"
+        jobs.slurm.sacct[record.id] = "TIMEOUT"
     elif source == "output":
         jobs.file("a", ".out").write_text(AT_THE_LIMIT)
     else:
-        record.deadline = record.started_at
+        jobs.amend("a", deadline=record.started_at)
     await terminate(jobs)
     assert await code(jobs) == "TimeLimitExceeded"
 
 
 async def test_slurms_word_outweighs_a_deadline_that_may_have_been_extended(jobs):
     record = jobs.table.jobs["a"].record
-    record.deadline, jobs.slurm.accounted[record.id] = record.started_at, "CANCELLED by 0"
+    jobs.amend("a", deadline=record.started_at)
+    jobs.slurm.sacct[record.id] = "CANCELLED by 0"
     await terminate(jobs)
     assert await code(jobs) == "JobTerminated"
 
 
 async def test_an_epilog_that_hangs_does_not_hold_the_task_for_ever(jobs, monkeypatch):
-    monkeypatch.setattr(poller, "EPILOG_SECONDS", 0.0, raising=False)
+    monkeypatch.setattr(lifecycle, "EPILOG_SECONDS", 0.0)
     await terminate(jobs)
     assert await code(jobs) == "JobTerminated"
+
+
+@pytest.mark.parametrize("state", ["RUNNING", "COMPLETING"])
+async def test_a_job_without_a_supervisor_ends_although_slurm_never_ends_it(jobs, monkeypatch, state):
+    for name in ("SILENT_SECONDS", "CANCEL_SECONDS", "EPILOG_SECONDS"):
+        monkeypatch.setattr(lifecycle, name, 0.05)
+    jobs.slurm.cancel = mock.AsyncMock()
+    jobs.slurm.set(jobs.id("a"), state=state)
+    assert await code(jobs) == ("NodeFailure" if state == "RUNNING" else "JobLost")
+    await jobs.until(lambda: state == "COMPLETING" or jobs.slurm.cancel.called)
 
 
 @pytest.mark.parametrize(
@@ -97,7 +110,7 @@ async def test_an_epilog_that_hangs_does_not_hold_the_task_for_ever(jobs, monkey
 )
 async def test_a_sigterm_that_announces_the_time_limit_counts_as_the_limit(jobs, option, expected):
     record = jobs.table.jobs["a"].record
-    record.deadline, record.notice = record.started_at + 340, notice_seconds(["--time=60", option])
+    jobs.amend("a", deadline=record.started_at + 340, notice=notice_seconds(["--time=60", option]))
     await terminate(jobs)
     jobs.slurm.set(record.id, state="FAILED")
     assert await code(jobs) == expected
@@ -121,9 +134,10 @@ async def test_a_memory_kill_of_the_supervisor_is_the_tasks(jobs, output, lost_n
 
 async def test_sacct_gives_a_failed_job_the_memory_kill_of_its_step():
     async def sacct(*command, timeout):
-        return "7_1|FAILED\n7_1.batch|FAILED\n7_1.0|OUT_OF_MEMORY\n7_2|FAILED\n7_2.0|FAILED\n8|TIMEOUT\n"
+        rows = ("7_1|FAILED|n|a", "7_1.batch|FAILED|n|batch", "7_1.0|OUT_OF_MEMORY|n|python", "7_2|FAILED|n|a")
+        return "\n".join([*rows, "7_2.0|FAILED|n|python", "8|TIMEOUT|n|b"])
 
     commands = Commands()
     commands._output = sacct
-    states = await commands.accounted_states(["7_1", "7_2", "8"])
-    assert [states[id] for id in ("7_1", "7_2", "8")] == ["OUT_OF_MEMORY", "FAILED", "TIMEOUT"]
+    rows = await commands.accounted({"7_1": "a", "7_2": "a", "8": "b"})
+    assert [rows[id].state for id in ("7_1", "7_2", "8")] == ["OUT_OF_MEMORY", "FAILED", "TIMEOUT"]

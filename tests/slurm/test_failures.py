@@ -6,8 +6,7 @@ import re
 import pytest
 from tests.support.waiting import until
 
-from wingbeat.crashpoints import SLURM_POINTS
-
+from .cluster import VENV
 from .conftest import calls, events, lines, nodes_taken, says, serving, started
 
 
@@ -42,8 +41,9 @@ def ran_once(server, run, gate):
     return done
 
 
-@pytest.mark.parametrize("point", SLURM_POINTS)
-def test_a_task_runs_once_whenever_the_server_is_killed(stopped, point):
+@pytest.mark.parametrize("point", ["slurm.after-sbatch", "slurm.before-result"])
+def test_a_task_runs_once_when_the_server_is_killed(stopped, point):
+    """test_simulation.py has the other crash points."""
     server = stopped
     (server.home / point).touch()
     server.up(WINGBEAT_CRASH_AT=point)
@@ -106,16 +106,77 @@ def test_a_hanging_controller_costs_nothing_and_submits_nothing_twice(server, cl
     ran_once(server, new, "new")
 
 
-def test_a_duplicate_of_a_job_loses_the_claim(server, cluster):
-    twice = (
-        '#!/bin/bash\nscript=$(cat)\n/usr/bin/sbatch "$@" <<<"$script" >/dev/null\n/usr/bin/sbatch "$@" <<<"$script"\n'
-    )
-    cluster.write(f"{server.project}/bin/sbatch", twice, 0o755)
+def test_a_wrapper_of_sbatch_that_submits_twice_and_drops_parsable_runs_the_task_once(server, cluster):
+    submit = '/usr/bin/sbatch "${@:2}" <<<"$script"'
+    cluster.write(f"{server.project}/bin/sbatch", f"#!/bin/bash\nscript=$(cat)\n{submit} >&2\n{submit}\n", 0o755)
     run = server.start("jobs", "waits", "--gate", f"{server.project}/twice")
     job = started(server, "twice")
     until(lambda: [each["id"] for each in cluster.jobs()] == [job], 30, cluster.jobs, interval=0.5)
     (server.home / "twice").touch()
     ran_once(server, run, "twice")
+    assert "does not answer" not in server.log()
+
+
+def test_a_task_waits_for_the_end_of_maintenance(server, cluster):
+    cluster.shell("scontrol update PartitionName=main State=DRAIN", "root@head")
+    try:
+        run = server.start("jobs", "waits", "--gate", f"{server.project}/drained")
+        says(server, run, "Required partition not available")
+    finally:
+        cluster.shell("scontrol update PartitionName=main State=UP", "root@head")
+    (server.home / "drained").touch()
+    ran_once(server, run, "drained")
+
+
+def test_a_job_is_cancelled_only_if_none_of_its_partitions_can_run_it(cluster):
+    queues = {"cpu": "--partition=main,scavenger --time=30", "neither": "--partition=main,gpu --qos=normal --time=90"}
+    cluster.shell("scontrol update PartitionName=scavenger MaxTime=10", "root@head")
+    try:
+        with serving(cluster, slurm_queues=queues, slurm_interruptible="") as server:
+            with nodes_taken(cluster):
+                run = server.start("jobs", "waits", "--gate", f"{server.project}/either")
+                says(server, run, "is pending: Partition")
+                hopeless = server.go("jobs", "double", "--number", "1", options=("--queue", "neither"))
+                assert "can never start" in hopeless["root"]["error"]["message"]
+                assert len(cluster.jobs("PD")) == 1
+            (server.home / "either").touch()
+            ran_once(server, run, "either")
+    finally:
+        cluster.shell("scontrol update PartitionName=scavenger MaxTime=60", "root@head")
+
+
+@contextlib.contextmanager
+def without_python(cluster, node):
+    cluster.shell(f"mount -t tmpfs none {VENV}", f"root@{node}")
+    try:
+        yield
+    finally:
+        cluster.shell(f"umount --lazy {VENV}", f"root@{node}")
+
+
+def test_a_relaunch_avoids_a_broken_node_unless_the_job_needs_it(cluster):
+    queues = {"cpu": "--partition=main", "first": "--partition=main --exclude=node2"}
+    with serving(cluster, slurm_queues=queues) as server:
+        with without_python(cluster, "node1"):
+            done = server.go("jobs", "double", "--number", "1")
+        assert done["outputs"] == [2] and len(calls(server, "sbatch")) == 2
+        assert re.search(r"on node1 ended as FAILED before it started.*on node2", events(done), re.DOTALL), events(done)
+        done = server.go("jobs", "double", "--number", "2", options=("--queue", "first"))
+        assert done["outputs"] == [4] and "system failure" not in events(done)
+
+
+def test_slurm_lifts_the_exclusions_of_pending_jobs(cluster):
+    job = cluster.shell("sbatch --parsable --hold --array=0-2 --exclude=node1,node2 -p scavenger --wrap true").strip()
+    calls = f"c.exclude(['{job}_0', '{job}_1'], ''), c.exclude(['{job}_2'], 'node2')"
+    code = (
+        f"import asyncio; from wingbeat.slurm.commands import Commands; c = Commands(); [*map(asyncio.run, [{calls}])]"
+    )
+    try:
+        cluster.shell(f'{VENV}/bin/python -c "{code}"')
+        excluded = cluster.shell(f"squeue -h -r -j {job} -o %K=%x").split()
+        assert sorted(excluded) == ["0=", "1=", "2=node2"]
+    finally:
+        cluster.shell(f"scancel {job}")
 
 
 def test_waiting_parents_do_not_count_toward_the_cap_on_jobs(cluster):

@@ -18,7 +18,7 @@ from wingbeat.resources import ActionId, ErrorInfo, PluginPhase
 from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.causes import with_cause
 from wingbeat.slurm.environment import launch_request
-from wingbeat.slurm.jobs import End, Job, Record
+from wingbeat.slurm.jobs import End, JobState, Phase, Record
 from wingbeat.slurm.machine import SlurmMachine
 from wingbeat.slurm.node.protocol import FORWARDED_SIGNALS, AppsRoute, Hello
 from wingbeat.slurm.node.verdict import Failure, Verdict
@@ -125,10 +125,9 @@ AFTERMATH = [PEER, Failure(node="a", rank=0, code=1), Failure(node="a", code=1)]
 
 def error_of_job(exit):
     """Rank 0 has stored its outputs."""
-    job = Job(record=Record(token="t", action=None, attempt=1, claim="c"), budgeted=None)
-    end = msgspec.convert(exit, End)
-    job.record.end = with_cause(job, end, "FAILED") if end.needs_cause else end
-    job.ended.set()
+    record, end = Record(token="t", action=None, attempt=1, claim="c"), msgspec.convert(exit, End)
+    end = with_cause(JobState(record=record), end, "FAILED") if end.needs_cause else end
+    job = JobState(record=msgspec.structs.replace(record, end=end), phase=Phase.ENDED)
     exit = msgspec.structs.replace(exit_of(job.status()), always_uploads=True)
     return decide(exit, outputs=True, reported=None).error
 

@@ -12,7 +12,7 @@ from wingbeat.cli.config import config
 from wingbeat.machine import LaunchError
 from wingbeat.server.config.settings import SettingsError, load_settings
 from wingbeat.slurm import options as sbatch
-from wingbeat.slurm.commands import ArrayTooLarge, AtLimit, Commands, Refused, Row, Unreachable, classify, parse_rows
+from wingbeat.slurm.commands import Commands
 from wingbeat.slurm.site import Demand, Partition, Site
 from wingbeat.storage.stale import first_stale
 
@@ -42,6 +42,8 @@ def options_of(queue="", everywhere="", **demand):
         ({"queue": "-p open"}, "--partition=open --time=1-00:00:00"),
         ({"queue": "-p open,long"}, "--partition=open,long --time=10:00:00"),
         ({"queue": "--time=infinite -p open"}, "--time=infinite --partition=open"),
+        ({"timeout": 7200, "queue": "-p main,long"}, "--partition=main,long --time=02:02:00"),
+        ({"timeout": 86400, "queue": "-p main,long"}, "--partition=main,long --time=10:00:00"),
         ({"timeout": 61}, "--time=00:04:00"),
         ({"timeout": 3600}, "--time=01:00:00"),
         ({"timeout": 3600, "queue": "--time=20"}, "--time=00:20:00"),
@@ -74,31 +76,6 @@ def test_options_that_cannot_work_are_refused(text):
 )
 def test_every_form_of_a_time_limit(text, minutes):
     assert sbatch.parse_minutes(text) == minutes == sbatch.parse_minutes(sbatch.format_minutes(minutes))
-
-
-@pytest.mark.parametrize(
-    ("cause", "failure", "kind"),
-    [
-        ("", "Socket timed out on send/recv operation", Unreachable),
-        ("", "Unable to contact slurm controller (connect failure)", Unreachable),
-        ("AssocMaxSubmitJobLimit", "Job violates accounting/QOS policy (job submit limit, ...)", AtLimit),
-        ("", "Resource temporarily unavailable", AtLimit),
-        ("QOSMaxWallDurationPerJobLimit", "Job violates accounting/QOS policy (job submit limit, ...)", Refused),
-        ("", "Invalid job array specification", ArrayTooLarge),
-        ("If your connection timed out, call us", "Invalid account or account/partition combination", Refused),
-    ],
-)
-def test_what_a_failure_of_sbatch_means(cause, failure, kind):
-    error = classify(f"sbatch: error: {cause}\nsbatch: error: Batch job submission failed: {failure}\n")
-    assert type(error) is kind and failure in str(error)
-
-
-def test_rows_of_squeue_among_a_banner():
-    output = "a|b|c|d|e|f|g|\n7|N/A|RUNNING|2026-01-01T00:00:00|n1|None|x|\n8|3|PENDING|N/A||Nodes are DOWN, or|so|y|\n"
-    assert list(parse_rows(output)) == [
-        Row(id="7", name="x", index=0, state="RUNNING", nodes="n1", preempted=True),
-        Row(id="8_3", name="y", index=3, state="PENDING", reason="Nodes are DOWN, or|so"),
-    ]
 
 
 def settings_of(tmp_path, text, encoding="utf-8"):

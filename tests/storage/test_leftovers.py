@@ -17,6 +17,7 @@ from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, Capacity
 from wingbeat.sdk import owners, staging
 from wingbeat.server.local.staging import LaunchObserver
+from wingbeat.slurm.events import Reported
 from wingbeat.slurm.files import Records
 from wingbeat.slurm.jobs import End, Record
 from wingbeat.slurm.machine import SlurmMachine
@@ -84,7 +85,9 @@ def of_launch(marker, token):
 
 
 async def end(machine, token):
-    await machine._table.finish(machine._table.jobs[token], End(ended_at=time.time(), signal=9))
+    job = machine._table.jobs[token]
+    machine._table.apply(job, Reported(End(ended_at=time.time(), signal=9)))
+    await job.ended.wait()
 
 
 async def test_an_entry_stays_exactly_as_long_as_its_launch(root, machine, sweep, stage):

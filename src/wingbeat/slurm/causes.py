@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from wingbeat.machine.protocol import Cause
 from wingbeat.resources import LOG_TAIL
-from wingbeat.slurm.jobs import End, Job
+from wingbeat.slurm.jobs import End, JobState
 from wingbeat.slurm.options import format_minutes
 
 DEADLINE_SLACK = 5.0
@@ -31,10 +31,10 @@ def notice_seconds(options: Sequence[str]) -> int:
     return int(found[1] or 60) + 60 if found else 0
 
 
-def final_state(job: Job, state: str, output: str) -> str:
+def final_state(job: JobState, state: str, output: str) -> str:
     """The state in which Slurm ends the job, or empty. `state` is what squeue or sacct show, if that is final."""
     row, end = job.row, job.record.end
-    if row and row.preempted:
+    if job.record.requeued or (row and row.preempted):
         return "PREEMPTED"
     if state not in _SAYS_NO_CAUSE:
         return state
@@ -46,19 +46,21 @@ def final_state(job: Job, state: str, output: str) -> str:
     return "OUT_OF_MEMORY" if (end is None or end.lost_nodes) and _MEMORY_KILL.search(output) else state
 
 
-def reached_deadline(job: Job, end: End) -> bool:
+def reached_deadline(job: JobState, end: End) -> bool:
     """Whether it got SIGTERM when its time was up. The limit may have been raised, so Slurm's word comes first."""
     record = job.record
     return end.got_sigterm and 0 < record.deadline <= end.ended_at + record.notice + DEADLINE_SLACK
 
 
-def with_cause(job: Job, end: End, state: str, *, output: str = "", folder: str = "") -> End:
+def with_cause(job: JobState, end: End, state: str, *, output: str = "", folder: str = "") -> End:
     """`end` with the cause for the job's `final_state`. `output` is what the job has printed outside the task, to a
     file in `folder`."""
     record, word = job.record, state.partition(" ")[0]
-    title = f"{job.title} on {record.host}" if record.host else job.title
+    title = f"{job.title} on {job.nodes}" if job.nodes else job.title
     ended = f"{title} ended as {word}" if word else f"{title} ended"
     tail = f"{LOG_TAIL}{output}" if output else ""
+    if record.abandoned and word in (*_SAYS_NO_CAUSE, "CANCELLED"):
+        return replace(end, cause=Cause.NODE_LOST, detail=f"{title} stopped responding, and was cancelled{tail}")
     if word in _SAYS_NO_CAUSE and reached_deadline(job, end):
         word = "TIMEOUT"
     if word == "OUT_OF_MEMORY" and record.claim:

@@ -13,15 +13,14 @@ import msgspec
 from wingbeat.machine.protocol import BatchJob
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm import options as sbatch
-from wingbeat.slurm.commands import AtLimit, Commands, Refused, SlurmError
+from wingbeat.slurm.commands import Commands
+from wingbeat.slurm.errors import AtLimit, Deferred, Invalid, Refused, SlurmError
 from wingbeat.slurm.files import JobFiles
 from wingbeat.slurm.jobs import ENDED_STATES
 from wingbeat.slurm.node import probe
 from wingbeat.slurm.site import ANY_GPU, Demand, Partition, Site
 
 CHECK_TIMEOUT = 10.0
-_WRONG = re.compile(r"invalid|unrecognized|ambiguous|requires an argument|not permitted|denied", re.IGNORECASE)
-"""Other refusals may pass, as when nodes are down, or concern only a job that requests nothing."""
 
 
 class WrongSetting(Exception):
@@ -41,7 +40,8 @@ async def check_site(site: Site) -> tuple[dict[str, Partition], list[str]]:
     for setting, demand in demands.items():
         options, minutes = site.job_options(demand, partitions)
         words = sbatch.words(options)
-        longest = partitions.get(options.get("partition") or "", Partition()).max_minutes
+        limits = [partitions.get(name, Partition()).max_minutes for name in (options.get("partition") or "").split(",")]
+        longest = max(limits) if all(limits) else 0
         if 0 < longest < minutes and not options.get("qos"):  # A QOS may override the partition's limit.
             problem = f"--time={options['time']} is above the partition's limit of {sbatch.format_minutes(longest)}"
             if setting.startswith(("slurm_queues", "slurm_options")):
@@ -50,9 +50,9 @@ async def check_site(site: Site) -> tuple[dict[str, Partition], list[str]]:
         try:
             with contextlib.suppress(AtLimit):
                 await commands.submit(("--test-only", *words), "#!/bin/sh\n")
-        except Refused as error:
+        except (Refused, Deferred) as error:
             message = f"{setting}: Slurm refuses {' '.join(words)}: {error}"
-            if _WRONG.search(str(error)):
+            if isinstance(error, Invalid):  # Other refusals may concern only a job that requests nothing.
                 raise WrongSetting(message) from None
             warnings.append(message)
     return partitions, warnings

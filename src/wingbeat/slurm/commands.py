@@ -7,11 +7,13 @@ import contextlib
 import os
 import re
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
+from wingbeat.slurm.errors import Deferred, Unreachable, classify, summary
 from wingbeat.slurm.options import parse_minutes
 from wingbeat.slurm.site import Partition
 
@@ -25,44 +27,16 @@ _INHERITED = (
     *("SLURM_CONF", "SLURM_CONF_SERVER"),
 )
 """Jobs inherit these. Slurm may store them, and other variables of Slurm would act as options."""
-_FIELDS = ("ArrayJobID", "ArrayTaskID", "State", "PreemptTime", "NodeList", "Reason", "Name")
-_UNREACHABLE = re.compile(
-    r"timed out|unable to contact|connect(ion)? (failure|refused|reset)|zero bytes|standby mode|munge|"
-    r"authentication error|transport endpoint|communication|unexpected (missing socket|message)|"
-    r"resolve_ctls|configuration source|could not establish|I/O error writing",
-    re.IGNORECASE,
+_FIELDS = (
+    *("ArrayJobID", "ArrayTaskID", "State", "PreemptTime", "NodeList", "Partition", "TimeLimit", "NumNodes"),
+    *("Reason", "Name"),
 )
-_AT_LIMIT = re.compile(r"(Max|Grp)Submit|temporarily (unable|unavailable)|too many (pending )?jobs", re.IGNORECASE)
-_ACCOUNTING_POLICY = "violates accounting/QOS policy"
-_OTHER_POLICY = re.compile(r"\b(QOS|Assoc)(Max|Min|Grp)")
-
-
-class SlurmError(Exception):
-    """The message is Slurm's own."""
-
-
-class Unreachable(SlurmError):
-    """The controller did not answer. The request may still have taken effect."""
-
-
-class AtLimit(SlurmError):
-    """Too many jobs are submitted. Fewer, or the same later, may be accepted."""
-
-
-class AgainstPolicy(AtLimit):
-    """Slurm has not said which limit it is, so it may concern only jobs of this size."""
-
-
-class ArrayTooLarge(SlurmError):
-    pass
-
-
-class Refused(SlurmError):
-    pass
+_JOB_ID = (r"(?m)^Submitted batch job ([0-9]+)\b", r"(?m)^([0-9]+)(?:;\S+)?[ \t\r]*$")
+"""A site's wrapper may drop --parsable."""
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """A job or an element of an array, as squeue shows it."""
+    """A job or an element of an array, as squeue or sacct shows it."""
 
     id: str
     name: str
@@ -71,6 +45,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     nodes: str = ""
     preempted: bool = False
+    partition: str = ""
+    """Until it starts, all those that it may use, with commas."""
+    minutes: int = 0
+    """Its time limit; 0 if it has none."""
+    node_count: int = 1
 
     @property
     def held(self) -> bool:
@@ -78,8 +57,18 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         return "held" in self.reason.lower()
 
 
+class Limits(msgspec.Struct, frozen=True, kw_only=True):
+    """What a partition allows a job."""
+
+    open: bool = False
+    """It is up, and has nodes."""
+    minutes: int = 0
+    min_nodes: int = 0
+    max_nodes: int = 0
+
+
 class Commands:
-    """Each method raises Unreachable, except for `hold` and `release`: a site may not offer scontrol."""
+    """Each method raises Unreachable, except for those that use scontrol, which a site may not offer."""
 
     def __init__(self, timeout: float = TIMEOUT) -> None:
         self._timeout = timeout
@@ -88,12 +77,13 @@ class Commands:
     async def submit(self, options: Sequence[str], script: str) -> str:
         """Returns the job id, or nothing with --test-only. Raises any SlurmError."""
         code, output, errors = await self._run("sbatch", "--parsable", *options, text=script)
-        if ids := re.findall(r"(?m)^([0-9]+)(?:;\S+)?[ \t\r]*$", output) if code == 0 else ():
-            return str(ids[-1])  # A site's banner comes first.
+        for pattern in _JOB_ID if code == 0 else ():
+            if ids := re.findall(pattern, output):
+                return str(ids[-1])  # A site's banner comes first.
         if code == 0 and "--test-only" in options:
             return ""
         if code <= 0:
-            raise Unreachable(f"sbatch printed no job id: {_message(output + errors)}")
+            raise Unreachable(f"sbatch printed no job id: {summary(output + errors)}")
         raise classify(errors or output)
 
     async def jobs(self) -> list[Row]:
@@ -104,8 +94,8 @@ class Commands:
 
     async def cancel(self, ids: Collection[str]) -> None:
         code, _, errors = await self._run("scancel", *ids)
-        if code and isinstance(classify(errors), Unreachable):  # Other errors are about jobs that have ended.
-            raise Unreachable(_message(errors))
+        if code and isinstance(classify(errors), Unreachable | Deferred):  # Others are about jobs that have ended.
+            raise Unreachable(summary(errors))
 
     async def hold(self, ids: Sequence[str]) -> str:
         """Returns Slurm's message if it failed for any. With `hold`, a user who is an operator or coordinator would
@@ -116,15 +106,25 @@ class Commands:
         """Returns Slurm's message if it failed for any."""
         return await self._update("release", ids)
 
+    async def exclude(self, ids: Sequence[str], nodes: str) -> str:
+        """Replace the excluded nodes of pending jobs. Returns Slurm's message at the first failure."""
+        for jobs in job_list(ids):
+            if problem := await self._scontrol("update", f"JobId={jobs}", f"ExcNodeList={nodes}"):
+                return problem
+        return ""
+
     async def _update(self, verb: str, ids: Sequence[str]) -> str:
         problem = ""
         for start in range(0, len(ids), _UPDATE_BATCH):
-            try:
-                code, _, errors = await self._run("scontrol", verb, *job_list(ids[start : start + _UPDATE_BATCH]))
-            except Unreachable as error:
-                return str(error)
-            problem = problem or (_message(errors) or f"scontrol exited with code {code}" if code else "")
+            problem = await self._scontrol(verb, *job_list(ids[start : start + _UPDATE_BATCH])) or problem
         return problem
+
+    async def _scontrol(self, *words: str) -> str:
+        try:
+            code, _, errors = await self._run("scontrol", *words)
+        except Unreachable as error:
+            return str(error)
+        return summary(errors) or f"scontrol exited with code {code}" if code else ""
 
     async def partitions(self) -> dict[str, Partition]:
         """By name. The default partition is also there as ""."""
@@ -135,22 +135,49 @@ class Commands:
                 found |= {"": partition} if parts[0].endswith("*") else {}
         return found
 
-    async def accounted_states(self, ids: Collection[str]) -> dict[str, str]:
-        """By job id, such as `CANCELLED by 1000`. A job that failed when a step ran out of memory has that step's
-        state. Empty without accounting."""
-        options = ("--noheader", "--parsable2", "--format=JobID,State", f"--jobs={','.join(ids)}")
+    async def limits(self) -> dict[str, Limits]:
+        """By partition."""
+        found: dict[str, Limits] = {}
+        nodes: Counter[str] = Counter()
+        for line in (await self._output("sinfo", "--noheader", "--all", "--format=%R|%a|%l|%s|%D")).splitlines():
+            if match := re.fullmatch(r"(\S+)\|(\w+)\|(\S+)\|([0-9]+)(-\w+)?\|([0-9]+)", line.strip()):
+                name, state, time, least, most, count = match.groups()
+                nodes[name] += int(count)
+                most = (most or least).removeprefix("-")
+                found[name] = Limits(
+                    open=state == "up" and nodes[name] > 0,
+                    minutes=_minutes(time),
+                    min_nodes=int(least),
+                    max_nodes=min(int(most), nodes[name]) if most.isdecimal() else nodes[name],
+                )
+        return found
+
+    async def accounted(self, names: Mapping[str, str]) -> dict[str, Row]:
+        """`names` has job names by id, since Slurm reuses ids. A state may be like `CANCELLED by 1000`. A job that
+        failed when a step ran out of memory has that step's state. Empty without accounting."""
+        options = ("--noheader", "--parsable2", "--format=JobID,State,NodeList,JobName", f"--jobs={','.join(names)}")
         try:
-            lines = (await self._output("sacct", *options, timeout=5.0)).splitlines()
+            output = await self._output("sacct", *options, timeout=5.0)
         except Unreachable:
             return {}
-        states = {id: state for id, _, state in (line.partition("|") for line in lines)}
-        starved = {id.partition(".")[0] for id, state in states.items() if state == "OUT_OF_MEMORY"}
-        return states | {id: "OUT_OF_MEMORY" for id in starved if states.get(id) == "FAILED"}
+        lines = [parts for line in output.splitlines() if len(parts := line.split("|")) == 4]
+        starved = {id.partition(".")[0] for id, state, _, _ in lines if state == "OUT_OF_MEMORY"}
+        return {
+            id: Row(
+                id=id,
+                name=name,
+                index=int(id.partition("_")[2] or 0),
+                state="OUT_OF_MEMORY" if state == "FAILED" and id in starved else state,
+                nodes="" if nodes == "None assigned" else nodes,
+            )
+            for id, state, nodes, name in lines
+            if names.get(id) == name
+        }
 
     async def _output(self, *command: str, timeout: float = 0.0) -> str:
         code, output, errors = await self._run(*command, timeout=timeout)
         if code:
-            raise Unreachable(_message(errors) or f"{command[0]} exited with code {code}")
+            raise Unreachable(summary(errors) or f"{command[0]} exited with code {code}")
         return output
 
     async def _run(self, *command: str, text: str = "", timeout: float = 0.0) -> tuple[int, str, str]:
@@ -180,19 +207,6 @@ def start_folder() -> Path:
     return Path.home() if os.access(Path.home(), os.X_OK) else Path("/")
 
 
-def classify(errors: str) -> SlurmError:
-    """What a failure of sbatch means. Only its last lines count, since a site's banner may contain any words."""
-    message = _message(errors)
-    last = message.rpartition("; ")[2]
-    if _UNREACHABLE.search(last):
-        return Unreachable(message)
-    if _AT_LIMIT.search(message):
-        return AtLimit(message)
-    if _ACCOUNTING_POLICY in last and not _OTHER_POLICY.search(message):
-        return AgainstPolicy(message)
-    return ArrayTooLarge(message) if "Invalid job array specification" in last else Refused(message)
-
-
 def job_list(ids: Iterable[str]) -> list[str]:
     """Words for scontrol, which makes one request for each: the elements of an array share a word, as in `7_[0,2]`."""
     arrays: dict[str, list[str]] = {}
@@ -206,7 +220,7 @@ def parse_rows(output: str) -> Iterator[Row]:
         parts = [part.strip() for part in line.strip().removesuffix("|").split("|")]
         if len(parts) < len(_FIELDS) or not parts[0].isdecimal():
             continue  # a banner
-        job, index, state, preempted, nodes, *reason, name = parts
+        job, index, state, preempted, nodes, partition, time, count, *reason, name = parts
         yield Row(
             id=f"{job}_{index}" if index.isdecimal() else job,
             name=name,
@@ -215,6 +229,9 @@ def parse_rows(output: str) -> Iterator[Row]:
             reason="" if reason == ["None"] else "|".join(reason),
             nodes=nodes,
             preempted=preempted[:1].isdecimal(),
+            partition=partition,
+            minutes=_minutes(time),
+            node_count=int(least) if (least := count.partition("-")[0]).isdecimal() else 1,
         )
 
 
@@ -223,8 +240,3 @@ def _minutes(text: str) -> int:
         return parse_minutes(text)
     except ValueError:  # n/a
         return 0
-
-
-def _message(errors: str) -> str:
-    lines = (re.sub(r"^\w+: (error: )?", "", line.strip()) for line in errors.splitlines())
-    return "; ".join([line for line in lines if line and not line.startswith("Try ")][-6:])[-2000:]

@@ -121,6 +121,12 @@ class JobFiles:
             return "\n".join(file.read().decode(errors="replace").strip().splitlines()[-15:])
         return ""
 
+    def output_time(self, name: str, index: int) -> float:
+        """When the output file was last modified; 0 if that is unknown. Opening it refreshes what NFS has cached."""
+        with contextlib.suppress(OSError), open(self.folder / f"{name}.{index}{protocol.OUTPUT}", "rb") as file:
+            return os.fstat(file.fileno()).st_mtime
+        return 0.0
+
     def result(self, file: str) -> list[dict[str, Any]]:
         """Raises OSError, ValueError."""
         return list(json.loads((self.folder / file).read_bytes()))

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 
 import structlog
 
 from wingbeat.slurm.commands import ADMIN_HOLD, USER_HOLD, Commands, Row
-from wingbeat.slurm.jobs import Job
-from wingbeat.slurm.table import JobTable
+from wingbeat.slurm.events import On
+from wingbeat.slurm.table import Job, JobTable
 
 log = structlog.get_logger("wingbeat.slurm")
 
@@ -27,16 +26,14 @@ class Holds:
 
     async def reconcile(self, rows: Mapping[Job, Row]) -> None:
         table = self._table
-        pending = {
-            job: row for job, row in rows.items() if job.pending and job in table.live and row.state == "PENDING"
-        }
+        pending = {job: row for job, row in rows.items() if job.state.pending and row.state == "PENDING"}
         ours = {job: row for job, row in pending.items() if job.record.held and row.reason != ADMIN_HOLD}
         paused = [job for job, row in pending.items() if (job in ours or not row.held) and table.paused(job)]
-        resumed = [job for job in ours if job.spec is not None and not table.paused(job)]
+        resumed = [job for job in ours if job.state.spec is not None and not table.paused(job)]
         try:
             await self._mark([job for job in pending if job.record.held and job not in ours], held=False)
-            if paused and self._others_wait():
-                self._give_way(paused)
+            if paused and self._others_wait():  # A held job would keep its room under submit limits and quotas.
+                table.apply_all((job, On.DISPLACED) for job in paused)
             else:
                 await self._hold([job for job in paused if pending[job].reason != USER_HOLD])
             await self._release(resumed)
@@ -48,33 +45,24 @@ class Holds:
         queued = (job for token, job in table.jobs.items() if table.budget.is_queued(token))
         return not (table.outage or all(map(table.paused, queued)))
 
-    def _give_way(self, jobs: list[Job]) -> None:
-        """A held job would keep its room under submit limits and quotas for as long as the pause lasts."""
-        for job in (jobs := [job for job in jobs if job.pending]):
-            self._table.cancel(job)
-            self._table.note_end()
-        self._table.resubmit(jobs)
-
     async def _hold(self, jobs: list[Job]) -> None:
         await self._mark(jobs, held=True)
-        for job in jobs:
-            self._table.set_ineligible(job)
-        if ids := [job.record.id for job in jobs if job.pending]:
+        if ids := [job.record.id for job in jobs if job.state.pending]:
             self._report(await self._commands.hold(ids))
 
     async def _release(self, jobs: list[Job]) -> None:
         jobs = sorted(jobs, key=lambda job: -self._table.budget.priority(job.record.queue))
-        if ids := [job.record.id for job in jobs if job.pending]:
+        if ids := [job.record.id for job in jobs if job.state.pending]:
             self._report(problem := await self._commands.release(ids))
             if not problem:
                 await self._mark(jobs, held=False)
 
     async def _mark(self, jobs: list[Job], *, held: bool) -> None:
         """Raises OSError."""
-        for job in jobs:
-            job.record.held, job.row = held, None
-            self._table.notify(job.record.action)
-        await asyncio.gather(*map(self._table.save, jobs))
+        jobs = [job for job in jobs if job.state.pending]
+        self._table.apply_all((job, On.HELD if held else On.RELEASED) for job in jobs)
+        if problem := await self._table.stored(*jobs):
+            raise OSError(problem)
 
     def _report(self, problem: str) -> None:
         if problem and problem != self._problem:

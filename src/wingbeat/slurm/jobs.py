@@ -1,10 +1,9 @@
-"""A launch as a Slurm job: what is stored about it, its status, and the facts of its end. Pure."""
+"""A launch as a Slurm job: its state, the part of it that is stored, and its status. lifecycle.py changes them."""
 
 from __future__ import annotations
 
-import asyncio
 import datetime as dt
-import re
+import enum
 import signal
 
 import msgspec
@@ -13,19 +12,12 @@ from wingbeat.database.samples import Point
 from wingbeat.machine import APP_TOKEN, LaunchSpec, ProcessState, ProcessStatus
 from wingbeat.machine.protocol import BatchJob, Cause
 from wingbeat.resources import ActionId, ErrorInfo, ErrorKind
-from wingbeat.scheduling.budget import Claim
 from wingbeat.slurm.commands import Row
 
 ENDED_STATES = frozenset(
     {"BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "TIMEOUT"}
 )
 SUSPENDED = "suspended by Slurm"
-NEVER_STARTS = re.compile(
-    r"Partition(TimeLimit|NodeLimit|Config)|BadConstraints|DependencyNeverSatisfied|(Account|QOS)NotAllowed|"
-    r"(QOS|Assoc(iation)?)(Max\w+Per(Job|Node)(Limit)?|Min\w+)"
-)
-"""Pending reasons that waiting does not cure."""
-_LACKS_CAPACITY = re.compile(r"Resources|Priority|Nodes required|^(QOS|Assoc)")
 
 
 class End(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -65,7 +57,7 @@ class End(msgspec.Struct, kw_only=True, omit_defaults=True):
         return (self.got_sigterm or bool(self.lost_nodes)) and not known
 
 
-class Record(msgspec.Struct, kw_only=True, omit_defaults=True):
+class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What the next server needs to adopt a job. It has no secrets."""
 
     token: str
@@ -82,6 +74,7 @@ class Record(msgspec.Struct, kw_only=True, omit_defaults=True):
     claim: str = ""
     """The random name of the one supervisor that may run it."""
     host: str = ""
+    partition: str = ""
     started_at: float = 0.0
     deadline: float = 0.0
     end: End | None = None
@@ -89,6 +82,12 @@ class Record(msgspec.Struct, kw_only=True, omit_defaults=True):
     terminating: bool = False
     held: bool = False
     """The server has held it for a pause, or was about to."""
+    avoids_until: float = 0.0
+    """If it was submitted with broken nodes excluded: when that expires."""
+    requeued: bool = False
+    """Slurm has started the job a second time."""
+    abandoned: bool = False
+    """The server has cancelled it, because its supervisor was silent."""
     project: str = ""
     """This field and those below are those of its `Claim`."""
     user: str = ""
@@ -103,28 +102,44 @@ class Record(msgspec.Struct, kw_only=True, omit_defaults=True):
         return self.token.startswith(APP_TOKEN)
 
 
-class Job(msgspec.Struct, kw_only=True, eq=False):
+class Phase(enum.Enum):
+    QUEUED = enum.auto()  # in the server's budget
+    SUBMITTING = enum.auto()  # it has a name, and sbatch has not returned
+    PENDING = enum.auto()  # Slurm has it, or may have
+    CLAIMING = enum.auto()  # a supervisor's claim is being stored
+    RUNNING = enum.auto()
+    TERMINATED = enum.auto()  # its supervisor has reported an end whose cause only Slurm knows
+    ENDING = enum.auto()  # its end is being stored
+    ENDED = enum.auto()
+    FORGOTTEN = enum.auto()
+
+
+class JobState(msgspec.Struct, frozen=True, kw_only=True):
+    """All that the server knows of a job. Its node, partition and deadline are in `record` once it has started."""
+
     record: Record
-    budgeted: Claim
+    phase: Phase = Phase.QUEUED
+    version: int = 0
+    """Counts its changes of phase. A poll that began at an earlier version says nothing about it."""
     kind: BatchJob | None = None
     """None after a restart, until its plugin launches it again."""
     spec: LaunchSpec | None = None
-    """None after a restart, until its plugin launches it again. It is dropped once the job has started."""
-    has_spec: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
-    ended: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
-    changed_at: float = 0.0
-    """When it was admitted, submitted, claimed or reported, by the monotonic clock. Older rows of squeue are void."""
+    """The same, and it is dropped once the task has started."""
     row: Row | None = None
     adopted: bool = False
-    """An earlier server submitted it, and this one has not seen it in the queue yet."""
+    """An earlier server submitted it, so it may have started and found no server."""
+    hopeless: bool = False
+    """According to the last poll, it can never start."""
     killed: str = ""
-    connection: asyncio.StreamWriter | None = None
+    connected: bool = False
+    silence: float | None = None
+    """Seconds for which polls have found it running, since the last heartbeat of its supervisor."""
+    touched: float = 0.0
+    """The last modification time that was seen on its output file."""
     received: int = 0
     """The number of the supervisor's last message."""
     usage: Point | None = None
-    memory: int = 0
-    """Of the last `usage`, which is cleared when it is read."""
-    ports: list[int] = []
+    ports: tuple[int, ...] = ()
     frozen: bool = False
 
     @property
@@ -132,20 +147,33 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
         return f"Slurm job {self.record.id}" if self.record.id else "its Slurm job"
 
     @property
+    def nodes(self) -> str:
+        """The node of its supervisor, or else the host list that Slurm has assigned."""
+        return self.record.host or (self.row.nodes if self.row else "")
+
+    @property
     def placement(self) -> str:
         """Empty until it has started."""
         state = SUSPENDED if self.row is not None and self.row.state == "SUSPENDED" else "running"
-        return f"{state} in {self.title} on {self.record.host}" if self.record.claim else ""
+        return f"{state} in {self.title} on {self.record.host}" if self.started else ""
 
     @property
     def pending(self) -> bool:
-        """Submitted, and not started."""
-        return bool(self.record.name) and not self.record.claim and self.record.end is None
+        """Submitted, and not claimed."""
+        return self.phase in (Phase.SUBMITTING, Phase.PENDING)
 
     @property
-    def lacks_capacity(self) -> bool:
-        """It waits for something that running jobs may hold."""
-        return bool(self.row and _LACKS_CAPACITY.search(self.row.reason))
+    def started(self) -> bool:
+        return bool(self.record.claim) and self.phase is not Phase.CLAIMING
+
+    @property
+    def over(self) -> bool:
+        return self.phase in (Phase.ENDED, Phase.FORGOTTEN)
+
+    @property
+    def live(self) -> bool:
+        """Submitted, and not over."""
+        return bool(self.record.name) and not self.over
 
     def status(self, notes: str = "", address: str = "") -> ProcessStatus:
         """`notes` concern every job that waits. `address` is where jobs reach the server."""
@@ -160,7 +188,7 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
             frozen=self.frozen,
             terminating=record.terminating or (end is not None and end.needs_cause),
         )
-        if end is not None and self.ended.is_set():
+        if end is not None and self.phase is Phase.ENDED:
             return msgspec.structs.replace(
                 facts,
                 state=ProcessState.EXITED,
@@ -180,9 +208,9 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
                 failure=end.failure,
                 place=end.place,
             )
-        if record.claim:
+        if self.started:
             return facts
-        if self.spec is None:
+        if self.spec is None and end is None:
             return ProcessStatus(state=ProcessState.UNKNOWN)
         if self.row is not None and self.row.state == "RUNNING":
             reason = f"{self.title} has started on {self.row.nodes}, and has yet to connect to {address}"

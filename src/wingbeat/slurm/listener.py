@@ -21,18 +21,49 @@ from wingbeat.database.samples import Point
 from wingbeat.machine import LaunchSpec
 from wingbeat.machine.forkserver.output import Log
 from wingbeat.machine.launch.spawner import secret_files_unsupported
-from wingbeat.plugins.process.results import SHUTDOWN
 from wingbeat.sdk.reusable.server import notice_silence
-from wingbeat.slurm.jobs import End, Job, refusal
+from wingbeat.slurm.events import Greeted, Measured, On, Received, Reported, Serving
+from wingbeat.slurm.jobs import End, Phase, refusal
+from wingbeat.slurm.lifecycle import dismissal
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.node.protocol import Hello
-from wingbeat.slurm.table import JobTable
+from wingbeat.slurm.table import Job, JobTable
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 HELLO_SECONDS = 30.0
 SPEC_SECONDS = 60.0
 """After a restart: how long a job that has started waits for its plugin to launch it again."""
+OPEN_LOGS = 8
+"""For each supervisor. A reusable worker has a log for each of its actions."""
 log = structlog.get_logger("wingbeat.slurm")
+
+
+class OpenLogs:
+    """The logs that one supervisor has written to last. They stay open, since opening one lists its folder."""
+
+    def __init__(self, folders: tuple[str, ...]) -> None:
+        self._folders = folders
+        self._open: dict[str, Log] = {}
+
+    async def get(self, path: str, limit: int) -> Log | None:
+        """None for a path outside the folders."""
+        if not os.path.normpath(path).startswith(self._folders):
+            return None
+        found = self._open.pop(path, None)
+        found = self._open[path] = found if found and not found.broken else await asyncio.to_thread(_open, path, limit)
+        if len(self._open) > OPEN_LOGS:
+            self._open.pop(next(iter(self._open))).close()
+        return found
+
+    def close(self) -> None:
+        while self._open:
+            self._open.popitem()[1].close()
+
+
+def _open(path: str, limit: int) -> Log:
+    file = Path(path)
+    pieces = (each.suffix[1:] for each in file.parent.glob(f"{file.name}.*"))
+    return Log(path, limit, piece=max((int(piece) for piece in pieces if piece.isdecimal()), default=0))
 
 
 class Listener:
@@ -69,6 +100,7 @@ class Listener:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writers.add(writer)
+        hello = None
         try:
             async with asyncio.timeout(HELLO_SECONDS):
                 if not hmac.compare_digest(await reader.readexactly(len(self._key)), self._key.encode()):
@@ -76,108 +108,97 @@ class Listener:
                 hello = msgspec.json.decode(await reader.readline(), type=Hello)
             notice_silence(writer)
             job = self._table.submitted.get((hello.name, hello.index))
-            if why := self._rejection(job, hello):
+            if hello.protocol != protocol.VERSION:
+                why = f"this server has version {protocol.VERSION} of the job protocol, not {hello.protocol}"
+            elif job is None or hello.worker:
+                why = dismissal(job.state if job else None, hello)
+            else:
+                why = await self._greet(job, hello, writer)
+            if why or job is None:
                 protocol.send(writer, op="exit", why=why)
-            elif job is not None and hello.worker:
+            elif hello.worker:
                 self._workers.setdefault(job.record.token, asyncio.Queue()).put_nowait((reader, writer))
                 await writer.wait_closed()
-            elif job is not None:
-                await self._supervise(job, hello, reader, writer)
-        except (OSError, EOFError, ValueError, LookupError, TypeError, msgspec.MsgspecError) as error:
+            else:
+                await self._supervise(job, reader, writer)
+        except (OSError, EOFError) as error:
             log.debug("the connection of a job ended", error=repr(error))
+        except (ValueError, LookupError, TypeError, msgspec.MsgspecError) as error:
+            log.warning("cannot handle a message of a job", job=hello and hello.id, error=repr(error))
         finally:
             self._writers.discard(writer)
             writer.close()
 
-    def _rejection(self, job: Job | None, hello: Hello) -> str:
-        if hello.protocol != protocol.VERSION:
-            return f"this server has version {protocol.VERSION} of the job protocol, not {hello.protocol}"
-        if job is None or job.ended.is_set():
-            return "the server no longer needs this job"
-        if job.record.claim != hello.claim and (job.record.claim or hello.started):
-            return f"{job.title} has already started this task"
-        return ""
-
-    async def _supervise(
-        self, job: Job, hello: Hello, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
-        if not hello.started and (why := await self._start(job, hello, writer)):
-            return protocol.send(writer, op="exit", why=why)
-        if job.connection is not None:
-            job.connection.transport.abort()
-        job.connection = writer
-        try:
-            protocol.send(writer, op="received", number=job.received)
-            if job.killed:
-                protocol.send(writer, op="terminate", why=job.killed, grace=1.0)
-            while (line := await reader.readline()).endswith(b"\n"):
-                message = json.loads(line)
-                await self.handle(job, message, live=True)
-                if "number" in message:
-                    protocol.send(writer, op="received", number=job.received)
-        finally:
-            if job.connection is writer:
-                job.connection = None
-        return None
-
-    async def _start(self, job: Job, hello: Hello, writer: asyncio.StreamWriter) -> str:
-        """Give the launch to this supervisor and no other, ever. Returns why not."""
-        table, record = self._table, job.record
-        if job.spec is None and not record.claim:
+    async def _greet(self, job: Job, hello: Hello, writer: asyncio.StreamWriter) -> str:
+        """Send the launch to a supervisor that lacks it, once its claim is stored. Returns why it must exit."""
+        if job.state.pending and job.state.spec is None and not hello.started:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(job.has_spec.wait(), SPEC_SECONDS)
-        if why := self._rejection(table.submitted.get((hello.name, hello.index)), hello):
-            return why
-        if (spec := job.spec) is None or record.end is not None:
-            if record.claim:  # The server died between the claim and its answer.
-                await table.finish(job, End(ended_at=time.time(), killed=job.killed or SHUTDOWN))
-            table.resubmit([job])
-            return "the server has no task for this job now"
+                async with asyncio.timeout(SPEC_SECONDS):
+                    await job.has_spec.wait()
         crash_point("slurm.before-claim")
-        now = time.time()
-        record.claim, record.id, record.host, record.started_at = hello.claim, hello.id, hello.host, now
-        record.deadline = record.minutes and now - hello.elapsed + 60 * record.minutes
-        job.changed_at = time.monotonic()
-        await table.save(job)
+        self._table.apply(job, Greeted(hello, time.time()))
+        if (why := dismissal(job.state, hello)) or hello.started:
+            return why
+        problem = await self._table.stored(job)
+        state = job.state
+        if state.phase is not Phase.RUNNING or state.spec is None or dismissal(state, hello):
+            return f"the server cannot store its claim: {problem}" if problem else "the server has no task for this job"
         crash_point("slurm.after-claim")
-        protocol.send(writer, op="launch", request=self._request(spec, hello))
+        try:
+            request = self._request(state.spec, hello)
+        except (OSError, ValueError, LookupError, TypeError) as error:
+            log.warning("cannot prepare the launch of a job", job=hello.id, error=repr(error))
+            return f"the server cannot prepare its launch: {error!r}"
+        protocol.send(writer, op="launch", request=request)
         crash_point("slurm.after-request")
-        table.started(job)
         return ""
 
-    async def handle(self, job: Job, message: dict[str, Any], *, live: bool = False) -> None:
-        """A message from the connection or, unless it is `live`, from a result file."""
-        if message["event"] == "usage":
-            job.usage = Point(round(time.time() * 1000), message["cpus"], message["memory"])
-            job.memory = message["memory"]
-            return
-        if message["event"] == "ports":
-            job.ports = message["ports"]
-            return
-        if message["event"] == "frozen":
-            job.frozen = message["frozen"]
-            return
-        if message["event"] == "listens":
-            self._table.notify(job.record.action)
-            return
-        if message["number"] <= job.received:
-            return
-        job.spec = None
-        if message["event"] == "log":
-            self._append(message["path"], message["limit"], message["data"].encode("latin-1"))
-        elif message["event"] in ("serving", "terminating"):
-            if message["event"] == "serving":
-                job.record.address = message["host"], message["port"]
-            job.record.terminating = message["event"] == "terminating"
-            self._table.notify(job.record.action)
-            await self._table.save(job)
-        elif job.record.end is None:
-            crash_point("slurm.before-result")
-            self._table.exiting[job.record.id] = time.monotonic()
-            end = self._end(job, message, live)
-            await self._table.finish(job, end, final=not end.needs_cause)
-            crash_point("slurm.after-result")
-        job.received = message["number"]
+    async def _supervise(self, job: Job, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        protocol.send(writer, op="received", number=job.state.received)
+        self._table.connect(job, writer)
+        try:
+            with contextlib.closing(OpenLogs(self._logs)) as logs:
+                while (line := await reader.readline()).endswith(b"\n") and job.connection is writer:
+                    message = json.loads(line)
+                    await self._handle(job, message, logs, live=True)
+                    if "number" in message:
+                        protocol.send(writer, op="received", number=job.state.received)
+        finally:
+            self._table.disconnect(job, writer)
+
+    async def replay(self, job: Job, messages: list[dict[str, Any]]) -> None:
+        """The messages of a result file."""
+        with contextlib.closing(OpenLogs(self._logs)) as logs:
+            for message in messages:
+                await self._handle(job, message, logs, live=False)
+
+    async def _handle(self, job: Job, message: dict[str, Any], logs: OpenLogs, *, live: bool) -> None:
+        table, kind = self._table, message["event"]
+        if kind == "usage":
+            table.apply(job, Measured(usage=Point(round(time.time() * 1000), message["cpus"], message["memory"])))
+        elif kind == "ports":
+            table.apply(job, Measured(ports=tuple(message["ports"])))
+        elif kind == "frozen":
+            table.apply(job, Measured(frozen=message["frozen"]))
+        elif kind == "heartbeat":
+            table.apply(job, Measured())
+        elif kind == "listens":
+            table.notify(job.record.action)
+        elif kind == "log":
+            target = await logs.get(message["path"], message["limit"])
+            if target and message["number"] > job.state.received:
+                target.append(message["data"].encode("latin-1"))
+            table.apply(job, Received(message["number"]))
+        elif message["number"] > job.state.received:
+            if kind in ("serving", "terminating"):
+                table.apply(job, Serving(message["host"], message["port"]) if kind == "serving" else On.TERMINATING)
+                await table.stored(job)
+            else:
+                crash_point("slurm.before-result")
+                table.apply(job, Reported(self._end(job, message, live)))
+                await table.stored(job)  # The supervisor exits when it is acknowledged.
+                crash_point("slurm.after-result")
+            table.apply(job, Received(message["number"]))
 
     def _end(self, job: Job, message: dict[str, Any], live: bool) -> End:
         if message["event"] == "no_namespaces":
@@ -192,13 +213,4 @@ class Listener:
         end = msgspec.convert(message["exit"], End)
         # The node's clock may differ.
         at = time.time() if live else min(max(end.ended_at, job.record.started_at), time.time())
-        return msgspec.structs.replace(end, ended_at=at, killed=job.killed)
-
-    def _append(self, path: str, limit: int, data: bytes) -> None:
-        if not os.path.normpath(path).startswith(self._logs):
-            return
-        file = Path(path)
-        pieces = (each.suffix[1:] for each in file.parent.glob(f"{file.name}.*"))
-        target = Log(path, limit, piece=max((int(piece) for piece in pieces if piece.isdecimal()), default=0))
-        target.append(data)
-        target.close()
+        return msgspec.structs.replace(end, ended_at=at)

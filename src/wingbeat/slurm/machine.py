@@ -22,11 +22,13 @@ from wingbeat.scheduling.budget import Budget, Capacity, Queue
 from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.commands import Commands
 from wingbeat.slurm.environment import launch_request
+from wingbeat.slurm.events import Killed, On, Withdrawn
 from wingbeat.slurm.files import JobFiles, Records
-from wingbeat.slurm.jobs import End, Record
+from wingbeat.slurm.jobs import Record
 from wingbeat.slurm.listener import Listener
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.poller import Poller
+from wingbeat.slurm.reasons import lacks_capacity
 from wingbeat.slurm.site import Demand, Site
 from wingbeat.slurm.submitter import Submitter
 from wingbeat.slurm.table import JobTable
@@ -70,10 +72,11 @@ class SlurmMachine:
         self.turns = self._table.slots
         self._listener = Listener(self._table, self._records.identity.key, logs, self._request)
         self._submitter = Submitter(self._table, commands, self._files, site.poll_interval)
-        self.poller = Poller(self._table, commands, self._files, site.poll_interval, self._listener.handle)
+        self.poller = Poller(self._table, commands, self._files, site.poll_interval, self._listener.replay)
         self.connect_worker = self._listener.worker
         self.apps_route: protocol.AppsRoute | None = None
         self._loops: list[asyncio.Task[None]] = []
+        self._sampled: dict[str, Point] = {}
 
     async def start(self) -> None:
         await self._table.load()
@@ -95,7 +98,8 @@ class SlurmMachine:
         """Jobs always outlive the server: they may have waited for days to start."""
         self._listener.close()
         await cancel(*self._loops)
-        if self._table.to_cancel and not self._table.outage:
+        await self._table.flush()
+        if self.poller.may_cancel:
             await self.poller.cancel_jobs()
 
     def batch_job(self, demand: Demand, label: str) -> BatchJob:
@@ -116,36 +120,29 @@ class SlurmMachine:
         table = self._table
         if (job := table.jobs.get(token)) is None:
             return ProcessStatus(state=ProcessState.UNKNOWN)
-        notes, queued = "", self.budget.is_queued(token)
-        at_limit = queued and job.kind is not None and self._submitter.limits.covers(job.kind)
+        state, notes, queued = job.state, "", self.budget.is_queued(token)
+        at_limit = queued and state.kind is not None and self._submitter.limits.covers(state.kind)
         if table.outage:
             notes = f"Slurm does not answer: {table.outage}"
         elif job.record.held:
             notes = table.paused(job)
-        elif self.poller.only_parents and (job.lacks_capacity or at_limit):
+        elif self.poller.only_parents and (at_limit or (state.row and lacks_capacity(state.row))):
             notes = _DEADLOCK.format(self.poller.only_parents)
         if queued:
             reason = ". ".join(filter(None, (self.budget.reason(token), notes)))
             return ProcessStatus(state=ProcessState.WAITING, reason=reason)
-        return job.status(notes, f"{self.site.address}:{self._records.identity.port}")
+        return state.status(notes, f"{self.site.address}:{self._records.identity.port}")
 
     def withdraw(self, token: str, *, from_slurm: bool) -> None:
         """Forget a launch that has not been submitted or, with `from_slurm`, not started. It may be launched again.
         A job that someone else has held stays, since a new one would be free of that hold."""
-        if (job := self._table.jobs.get(token)) is None or job.record.claim or job.record.end:
-            return
-        if job.pending:
-            if not from_slurm or (job.row and job.row.held and not job.record.held):
-                return
-            self._table.cancel(job)
-            self._table.note_end()
-        self._table.remove(job)
-        self._table.admit()
+        if job := self._table.jobs.get(token):
+            self._table.apply(job, Withdrawn(from_slurm))
 
     def placement(self, token: str) -> str:
         """Its job and node, once it has started."""
         job = self._table.jobs.get(token)
-        return job.placement if job else ""
+        return job.state.placement if job else ""
 
     def had_memory_kill(self, token: str) -> bool:
         return False  # Its supervisor relays nothing after one.
@@ -153,30 +150,25 @@ class SlurmMachine:
     async def kill(self, token: str, *, why: str, grace: float = 5.0) -> None:
         if (job := self._table.jobs.get(token)) is None or job.ended.is_set():
             return
-        job.killed = why
-        if job.record.claim and job.record.end is None:
-            if job.connection is not None:
-                protocol.send(job.connection, op="terminate", why=why, grace=grace)
-            else:
-                self._table.cancel(job)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(job.ended.wait(), grace + KILL_SECONDS)
-        if not job.ended.is_set():
-            self._table.cancel(job)
-            await self._table.finish(job, End(ended_at=time.time(), killed=why))
+        self._table.apply(job, Killed(why, time.time(), grace))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(grace + KILL_SECONDS):
+                await job.ended.wait()
+        self._table.apply(job, Killed(why, time.time(), None))
+        await job.ended.wait()
 
     async def forget(self, token: str, *, keep_work: bool = False) -> None:
         await self.kill(token, why="superseded")  # It may be a pending job of an earlier server.
         self._listener.forget(token)
         if job := self._table.jobs.get(token):
-            self._table.remove(job)
+            self._table.apply(job, On.FORGOTTEN)
 
     async def no_redirects(self, interpreter: str, preload: tuple[str, ...] = ()) -> str:
         return "jobs have no port redirection"
 
     async def listening(self, token: str) -> list[int]:
         job = self._table.jobs.get(token)
-        return job.ports if job else []
+        return list(job.state.ports) if job else []
 
     def set_waiting(self, action: ActionId, waiting: bool) -> None:
         self.budget.waits.mark(action, waiting)
@@ -186,14 +178,14 @@ class SlurmMachine:
 
     def usage(self) -> Iterator[tuple[Record, Point]]:
         """The measurements that have arrived since the last call."""
-        for job in self._table.jobs.values():
-            if (point := job.usage) is not None:
-                job.usage = None
-                yield job.record, point
+        points = {token: job.state.usage for token, job in self._table.jobs.items() if job.state.usage}
+        before, self._sampled = self._sampled, points
+        return iter([(self._table.jobs[token].record, x) for token, x in points.items() if x is not before.get(token)])
 
     async def memory_in_use(self, tokens: Collection[str]) -> dict[str, int]:
         """Bytes, as last reported by those of these launches that are jobs."""
-        return {token: job.memory for token in tokens if (job := self._table.jobs.get(token)) and job.memory}
+        points = {token: job.state.usage for token in tokens if (job := self._table.jobs.get(token))}
+        return {token: point.memory for token, point in points.items() if point and point.memory}
 
     def _request(self, spec: LaunchSpec, hello: protocol.Hello) -> dict[str, Any]:
         credential, mark = self._confinement.variables(spec), self._files.mark

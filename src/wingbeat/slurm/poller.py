@@ -15,30 +15,33 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import structlog
+from msgspec.structs import replace
 
-from wingbeat.slurm.causes import final_state, reached_deadline, with_cause
-from wingbeat.slurm.commands import Commands, Row, Unreachable
+from wingbeat.slurm import lifecycle
+from wingbeat.slurm.broken_nodes import own_exclusions
+from wingbeat.slurm.commands import Commands, Limits, Row
+from wingbeat.slurm.errors import Unreachable
+from wingbeat.slurm.events import On, Polled
 from wingbeat.slurm.files import JobFiles
 from wingbeat.slurm.holds import Holds
-from wingbeat.slurm.jobs import ENDED_STATES, NEVER_STARTS, End, Job, refusal
+from wingbeat.slurm.jobs import ENDED_STATES
 from wingbeat.slurm.node import protocol
+from wingbeat.slurm.reasons import may_never_start
 from wingbeat.slurm.site import Partition
-from wingbeat.slurm.table import EXIT_SECONDS, JobTable
+from wingbeat.slurm.table import EXIT_SECONDS, Job, JobTable
 
 SOON_SECONDS = 2.0
 """The interval while the cause of a termination is awaited, and the first after an idle time or a failure."""
-CAUSE_SECONDS = 30.0
-"""For so long after a termination, Slurm is asked for its cause more often."""
-EPILOG_SECONDS = 900.0
-"""A terminated job that Slurm still lists after this long, without a cause, counts as cancelled."""
 HOLD_SECONDS = 0.5
 """The interval while a job may have to be held or released."""
 CANCEL_BATCH = 500
+QUIET_SECONDS = 60.0
+"""The output file of a job whose supervisor has been silent for this long is checked for a heartbeat."""
 log = structlog.get_logger("wingbeat.slurm")
 
 
 class Poller:
-    """`replay` handles a message of a supervisor that it found in a result file."""
+    """`replay` handles the messages of a supervisor that it found in a result file."""
 
     def __init__(
         self,
@@ -46,7 +49,7 @@ class Poller:
         commands: Commands,
         files: JobFiles,
         interval: float,
-        replay: Callable[[Job, dict[str, Any]], Awaitable[None]],
+        replay: Callable[[Job, list[dict[str, Any]]], Awaitable[None]],
     ) -> None:
         self._table, self._commands, self._files, self._interval = table, commands, files, interval
         self._replay, self._holds = replay, Holds(table, commands)
@@ -56,6 +59,10 @@ class Poller:
         self._unsure = True
         """Slurm may have jobs of this server that the table does not."""
         self._failures = 0
+        self._names: dict[str, str] = {}
+        """Of all the user's jobs at the last poll, by id."""
+        self._answered_at = math.inf
+        """When the last poll began, if it was answered."""
 
     async def run(self) -> None:
         table, last, idle = self._table, -math.inf, False
@@ -70,7 +77,7 @@ class Poller:
             if wait <= 0:
                 await self._poll()
                 last = time.monotonic()
-            elif table.to_cancel and not table.outage:
+            elif self.may_cancel:
                 await self.cancel_jobs()
             elif table.exiting and not busy:
                 await self._wait(SOON_SECONDS)
@@ -89,35 +96,56 @@ class Poller:
             return min(self._interval, SOON_SECONDS * 2.0 ** min(self._failures, 10))
         if self._table.holds_due:
             return min(self._interval, HOLD_SECONDS)
-        recent = any(_since_end(job) <= CAUSE_SECONDS for job in self._table.terminated)
+        recent = any(_since_end(job) <= lifecycle.CAUSE_SECONDS for job in self._table.terminated)
         return min(self._interval, SOON_SECONDS) if recent else self._interval
 
+    @property
+    def may_cancel(self) -> bool:
+        """After a restart or an outage, only a poll can show that an id has not passed to another job."""
+        return bool(self._table.to_cancel) and not (self._table.outage or self._unsure)
+
     async def cancel_jobs(self) -> None:
-        ids = sorted(self._table.to_cancel)[:CANCEL_BATCH]
+        jobs = dict(sorted(self._table.to_cancel.items())[:CANCEL_BATCH])
         try:
-            await self._commands.cancel(ids)
+            if ids := [id for id, name in jobs.items() if self._names.get(id, name) == name]:
+                await self._commands.cancel(ids)
         except Unreachable as error:
             self._table.set_outage(str(error))
         else:
-            self._table.to_cancel.difference_update(ids)
+            for id in jobs:
+                self._table.to_cancel.pop(id, None)
 
     async def _poll(self) -> None:
         table, began = self._table, time.monotonic()
+        versions = {job: job.state.version for job in table.submitted.values() if job.state.live}
         rows: list[Row] | None = None
+        limits: dict[str, Limits] = {}
         table.holds_due = False
         self._failures = self._failures + 1 if table.outage else 0  # It may be sbatch alone that keeps failing.
         try:
-            rows = [row for row in await self._commands.jobs() if self._files.is_ours(row.name)]
+            everything = await self._commands.jobs()
+            self._names = {row.id: row.name for row in everything}
+            listed = [row for row in everything if self._files.is_ours(row.name)]
             self.partitions = self.partitions or await self._commands.partitions()
+            rows, limits = listed, await self._commands.limits() if any(map(may_never_start, listed)) else {}
         except Unreachable as error:
             self._unsure = True
             table.set_outage(str(error))
         # After squeue, because a supervisor writes its result before its job ends.
         if await self._read_results() and rows is not None:
-            self._unsure = False
-            await self._reconcile(rows, began)
+            elapsed = max(0.0, min(began - self._answered_at, 2 * self._interval))
+            self._unsure, self._answered_at = False, began
+            found = self._match(rows)
+            await self._report(versions, found, Polled(version=0, now=0.0, elapsed=elapsed, partitions=limits))
+            if not table.holds_due:  # Otherwise the rows are older than the pause, and may miss someone else's hold.
+                await self._holds.reconcile({job: row for job, row in found.items() if job.record.id == row.id})
+            await self._lift_exclusions(found)
+            self._count_parents()
             table.set_outage("")
-        await self._conclude({job: "" for job in table.terminated if job.changed_at < began}, listed=True)
+        else:
+            self._answered_at = math.inf
+            terminated = {job: version for job, version in versions.items() if job in table.terminated}
+            await self._report(terminated, {}, Polled(version=0, now=0.0, answered=False))
         await self._remove_files()
 
     async def _read_results(self) -> bool:
@@ -128,8 +156,7 @@ class Poller:
             for (name, index), job in list(self._table.submitted.items()):
                 if (file := f"{name}.{index}{protocol.RESULT}") in listing and job.record.end is None:
                     with contextlib.suppress(ValueError):  # Its node failed while writing it.
-                        for message in await asyncio.to_thread(self._files.result, file):
-                            await self._replay(job, message)
+                        await self._replay(job, await asyncio.to_thread(self._files.result, file))
         except OSError as error:
             log.warning("cannot read the results of jobs", folder=str(self._files.folder), error=str(error))
             return False
@@ -143,41 +170,63 @@ class Poller:
             await asyncio.to_thread(self._files.remove_others, listing, keep)
         table.exiting = {id: at for id, at in table.exiting.items() if now - at < EXIT_SECONDS}
 
-    async def _reconcile(self, rows: list[Row], began: float) -> None:
+    def _match(self, rows: list[Row]) -> dict[Job, Row]:
+        """The row of each live job. Other jobs of this server are strays, and are cancelled."""
         table = self._table
         found: dict[Job, Row] = {}
         for row in rows:
             job = table.submitted.get((row.name, row.index))
-            if job is not None and not job.ended.is_set() and job.record.id in ("", row.id):
-                found[job] = row
-            elif row.state not in (*ENDED_STATES, "COMPLETING") and row.id not in table.exiting:
-                table.to_cancel.add(row.id)
-        gone, unsubmitted = {}, []
-        for job in [job for job in table.submitted.values() if not job.ended.is_set() and job.changed_at < began]:
-            record, row_now = job.record, found.get(job)
-            if row_now is not None and row_now != job.row:
-                job.row, record.id = row_now, row_now.id
-                table.notify(record.action)
-            if row_now is None and job.connection is not None:
-                continue
-            if row_now is None or row_now.state in ENDED_STATES:
-                if job.pending and (job.adopted or not record.id):  # It was never submitted, or found no server.
-                    unsubmitted.append(job)
-                else:
-                    gone[job] = row_now.state if row_now else ""
-            elif row_now.state == "PENDING" and record.claim:  # The site requeues jobs despite --no-requeue.
-                table.cancel(job)
-                gone[job] = "PREEMPTED"
-            elif row_now.state == "PENDING" and NEVER_STARTS.fullmatch(row_now.reason):
-                table.cancel(job)
-                options = f"\nIts options were: {' '.join(job.spec.job.options)}" if job.spec and job.spec.job else ""
-                message = f"{job.title} can never start, and was cancelled: {row_now.reason}{options}"
-                await table.finish(job, refusal("JobCannotStart", message, time.time()))
-            job.adopted = False
-        table.resubmit(unsubmitted)
-        if not table.holds_due:  # Otherwise the rows are older than the pause, and may miss someone else's hold.
-            await self._holds.reconcile({job: row for job, row in found.items() if job.record.id == row.id})
-        await self._conclude(gone)
+            if job and job.state.live and (row.id == job.record.id or not job.record.claim):
+                # Until the claim the name decides: a wrapper of sbatch may submit twice, or print other numbers.
+                if row.id == job.record.id or job not in found:
+                    found[job] = row
+            elif row.state == "PENDING" or not (row.state in (*ENDED_STATES, "COMPLETING") or row.id in table.exiting):
+                table.to_cancel[row.id] = row.name
+        return found
+
+    async def _report(self, versions: dict[Job, int], rows: dict[Job, Row], poll: Polled) -> None:
+        """Gather what else the jobs' state machines need to know, and give each its `poll`."""
+        jobs = [job for job, version in versions.items() if job.state.version == version]
+        ending = {job: rows.get(job) for job in jobs if lifecycle.needs_evidence(job.state, rows.get(job))}
+        unclear = [job.record for job, row in ending.items() if job.record.id and _sacct_knows_more(row)]
+        accounted: dict[str, Row] = {}
+        for start in range(0, len(unclear), CANCEL_BATCH):
+            accounted |= await self._commands.accounted({x.id: x.name for x in unclear[start : start + CANCEL_BATCH]})
+        quiet = [job for job in jobs if (job.state.silence or 0.0) >= QUIET_SECONDS]
+        outputs, touched = await asyncio.to_thread(self._read_outputs, list(ending), quiet)
+        poll = replace(poll, now=time.time(), folder=str(self._files.folder))
+
+        def event(job: Job) -> Polled:
+            return replace(
+                poll,
+                version=versions[job],
+                row=rows.get(job),
+                accounted=_with_user_name(accounted.get(job.record.id)),
+                output=outputs.get(job, ""),
+                touched=touched.get(job, 0.0),
+            )
+
+        self._table.apply_all((job, event(job)) for job in jobs)
+        await self._table.stored(*ending)
+
+    def _read_outputs(self, ending: list[Job], quiet: list[Job]) -> tuple[dict[Job, str], dict[Job, float]]:
+        outputs = {job: self._files.output(job.record.name, job.record.index) for job in ending}
+        return outputs, {job: self._files.output_time(job.record.name, job.record.index) for job in quiet}
+
+    async def _lift_exclusions(self, rows: dict[Job, Row]) -> None:
+        """Of pending jobs, once they have expired. A new submission would cost a job its place in the queue."""
+        expired: dict[str, list[Job]] = {}
+        for job, row in rows.items():
+            if (kind := job.state.kind) and row.state == "PENDING" and 0 < job.record.avoids_until <= time.time():
+                expired.setdefault(own_exclusions(kind), []).append(job)
+        for own, jobs in expired.items():
+            if problem := await self._commands.exclude([rows[job].id for job in jobs], own):
+                log.debug("cannot lift the exclusions of pending jobs", said=problem)
+            else:
+                self._table.apply_all((job, On.EXCLUSIONS_LIFTED) for job in jobs if job.record.id == rows[job].id)
+
+    def _count_parents(self) -> None:
+        table = self._table
         running = [job for job in table.live if job.record.claim and not job.record.is_app]
         all_wait = all(map(table.is_idle, running))
         only_parents = sum(not job.record.shared for job in running) if all_wait else 0  # An idle pilot ends by itself.
@@ -185,31 +234,17 @@ class Poller:
             self.only_parents = only_parents
             table.notify_waiting()
 
-    async def _conclude(self, jobs: dict[Job, str], *, listed: bool = False) -> None:
-        """`jobs` have their final states in squeue, if any. Those that are still `listed` can wait for one."""
-        unclear = [job.record.id for job, state in jobs.items() if state in ("", "CANCELLED", "FAILED")]
-        accounted = await self._commands.accounted_states(unclear[:CANCEL_BATCH]) if unclear else {}
-        for job, state in jobs.items():
-            record, detail = job.record, accounted.get(job.record.id, "")
-            if detail.partition(" ")[0] in ENDED_STATES:
-                state = re.sub(r"(?<= by )[0-9]+", lambda uid: _user_name(int(uid[0])), detail)
-            output = await asyncio.to_thread(self._files.output, record.name, record.index)
-            state, end = final_state(job, state, output), record.end or End(ended_at=time.time())
-            if listed and not state and self._waits_for_cause(job, end):
-                continue
-            if job.connection is not None:
-                job.connection.transport.abort()
-            await self._table.finish(job, with_cause(job, end, state, output=output, folder=str(self._files.folder)))
 
-    def _waits_for_cause(self, job: Job, end: End) -> bool:
-        """Waiting is cheaper than a wrong guess, which runs a job to its time limit again."""
-        if reached_deadline(job, end) or not end.got_sigterm:
-            return _since_end(job) <= CAUSE_SECONDS
-        return bool(self._table.outage) or _since_end(job) <= EPILOG_SECONDS
+def _sacct_knows_more(row: Row | None) -> bool:
+    return row is None or row.state in ("CANCELLED", "FAILED") or row.state not in ENDED_STATES
 
 
 def _since_end(job: Job) -> float:
     return time.time() - job.record.end.ended_at if job.record.end else 0.0
+
+
+def _with_user_name(row: Row | None) -> Row | None:
+    return row and replace(row, state=re.sub(r"(?<= by )[0-9]+", lambda uid: _user_name(int(uid[0])), row.state))
 
 
 def _user_name(uid: int) -> str:

@@ -39,7 +39,7 @@ class SubmitLimits:
         return bool(self._limits) and (kind in self._limits or limit_scope(kind) in self._limits)
 
     def refused(self, scope: Hashable, count: int, message: str, now: float) -> None:
-        """The caller puts the jobs back."""
+        """`count` jobs were too many. The caller puts them back."""
         table, freed = self._table, self._table.last_end + AFTER_END_SECONDS
         retry_at = min(now + self._retry, freed if freed > now else math.inf)
         reason = f"waiting for Slurm to accept more jobs: {message}"

@@ -11,11 +11,13 @@ import time
 from wingbeat.crashpoints import crash_point
 from wingbeat.machine.protocol import BatchJob
 from wingbeat.slurm.claims import MAX_JOBS, limit_scope
-from wingbeat.slurm.commands import AgainstPolicy, ArrayTooLarge, AtLimit, Commands, Refused, Unreachable
+from wingbeat.slurm.commands import Commands
+from wingbeat.slurm.errors import AgainstPolicy, ArrayTooLarge, AtLimit, Deferred, Refused, Unavailable, Unreachable
+from wingbeat.slurm.events import Named, On, Rejected, Submitted
 from wingbeat.slurm.files import JobFiles
-from wingbeat.slurm.jobs import Job, refusal
+from wingbeat.slurm.jobs import refusal
 from wingbeat.slurm.submit_limits import SubmitLimits
-from wingbeat.slurm.table import Batch, JobTable
+from wingbeat.slurm.table import Batch, Job, JobTable
 
 QUIET_SECONDS, COALESCE_SECONDS = 0.1, 1.0
 """A batch is complete when nothing has joined it for the first, or after the second."""
@@ -65,7 +67,7 @@ class Submitter:
         table, wait = self._table, math.inf
         for batch in sorted(table.admitted, key=lambda batch: -batch[0]):
             kind, jobs = batch[1], table.admitted[batch].values()
-            first, last = next(iter(jobs)).changed_at, next(reversed(jobs)).changed_at
+            first, last = next(iter(jobs)).admitted_at, next(reversed(jobs)).admitted_at
             if self.limits.covers(kind):
                 return batch, 0.0
             if len(jobs) < len(table.eligible.get(kind, ())):
@@ -78,40 +80,40 @@ class Submitter:
         return None, wait
 
     async def _submit(self, kind: BatchJob, jobs: list[Job]) -> None:
-        table, name = self._table, self._files.new_name(kind.name)
+        table, name, id = self._table, self._files.new_name(kind.name), ""
+        avoiding, until = table.broken_nodes.avoided_by(kind, time.time())
+        table.apply_all((job, Named(name, index, until)) for index, job in enumerate(jobs))
         try:
-            await table.name(jobs, name)
+            if problem := await table.stored(*jobs):
+                raise OSError(f"the server cannot store their records: {problem}")
             await asyncio.to_thread(self._files.repair)
             if any(map(table.paused, jobs)):  # A pause has begun meanwhile.
-                table.resubmit(jobs)
-                return
+                return self._put_back(jobs)
             crash_point("slurm.before-sbatch")
-            id = await self._commands.submit(*self._files.submission(kind, name, len(jobs)))
+            id = await self._commands.submit(*self._files.submission(avoiding, name, len(jobs)))
             crash_point("slurm.after-sbatch")
+            self.limits.accepted(kind, len(jobs))
         except Unreachable as error:
             table.set_outage(str(error))  # The poller finds out by the name whether it was submitted.
+        except ArrayTooLarge:
+            self._largest = max(1, len(jobs) // 2)
+            self._put_back(jobs)
+        except (Deferred, OSError) as error:
+            scope = kind if isinstance(error, AgainstPolicy | Unavailable) else limit_scope(kind)
+            self.limits.refused(scope, len(jobs) if isinstance(error, AtLimit) else 1, str(error), time.monotonic())
+            self._put_back(jobs)
         except Refused as error:
+            if until:
+                table.broken_nodes.waive(kind, time.time())
+                return self._put_back(jobs)
             message = f"Slurm refused the job: {error}\nIts options were: {' '.join(kind.options)}"
-            for job in jobs:
-                await table.finish(job, refusal("SlurmRefused", message, time.time()))
-        except (AtLimit, ArrayTooLarge, OSError) as error:
-            if isinstance(error, ArrayTooLarge):
-                self._largest = max(1, len(jobs) // 2)
-            else:
-                scope = kind if isinstance(error, AgainstPolicy) else limit_scope(kind)
-                self.limits.refused(scope, len(jobs), str(error), time.monotonic())
-            table.resubmit(jobs)
-            table.readmit()
-        else:
-            self.limits.accepted(kind, len(jobs))
-            for index, job in enumerate(jobs):
-                job.record.id = job.record.id or (f"{id}_{index}" if len(jobs) > 1 else id)
-                if job not in table.live and not job.record.claim:  # aborted or withdrawn meanwhile
-                    table.cancel(job)
-                table.notify(job.record.action)
+            table.apply_all((job, Rejected(refusal("SlurmRefused", message, time.time()))) for job in jobs)
         finally:
-            for job in jobs:
-                job.changed_at = min(job.changed_at, time.monotonic())
-                table.accepted(job)
+            ids = [f"{id}_{index}" if id and len(jobs) > 1 else id for index in range(len(jobs))]
+            table.apply_all((job, Submitted(name, each)) for job, each in zip(jobs, ids, strict=True))
             table.admit()
-            table.wake_poller.set()
+        return None
+
+    def _put_back(self, jobs: list[Job]) -> None:
+        self._table.apply_all((job, On.RETURNED) for job in jobs)
+        self._table.readmit()

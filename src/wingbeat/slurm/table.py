@@ -1,8 +1,9 @@
-"""The server's jobs. Every change of their state goes through this table, which stores it and tells the plugins."""
+"""The server's jobs. The table feeds events to their state machine, and performs its instructions."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Iterable
 from weakref import WeakValueDictionary
@@ -15,10 +16,13 @@ from wingbeat.machine.protocol import BatchJob, ChangeCallbacks
 from wingbeat.resources import ActionId
 from wingbeat.scheduling.budget import Budget, Claim
 from wingbeat.scheduling.slots import ConcurrencySlots
-from wingbeat.slurm.causes import notice_seconds
-from wingbeat.slurm.claims import MAX_JOBS, SUBMISSION, claim_of, requested
+from wingbeat.slurm import lifecycle
+from wingbeat.slurm.broken_nodes import BrokenNodes
+from wingbeat.slurm.claims import MAX_JOBS, SUBMISSION, claim_of
+from wingbeat.slurm.events import Avoid, Cancel, Do, Event, Instruction, On, Relaunched, Stored, Terminate
 from wingbeat.slurm.files import Records
-from wingbeat.slurm.jobs import End, Job, Record
+from wingbeat.slurm.jobs import JobState, Phase, Record
+from wingbeat.slurm.node import protocol
 
 EXIT_SECONDS = 120.0
 """For which a job that has reported its end may stay in squeue without being cancelled."""
@@ -28,10 +32,27 @@ Batch = tuple[int, BatchJob]
 """The priority and the kind of jobs that can share an array."""
 
 
+class Job:
+    """A job's current state, and what waits for it. Only `JobTable` assigns its attributes."""
+
+    def __init__(self, state: JobState, budgeted: Claim) -> None:
+        self.state, self.budgeted = state, budgeted
+        self.has_spec, self.ended = asyncio.Event(), asyncio.Event()
+        self.connection: asyncio.StreamWriter | None = None
+        self.storing: asyncio.Task[str] | None = None
+        self.admitted_at = 0.0
+        """When the budget first admitted it for its next submission, by the monotonic clock."""
+
+    @property
+    def record(self) -> Record:
+        return self.state.record
+
+
 class JobTable:
     """A job is queued in the budget until it is submitted, so the budget's order, pauses and quotas decide what goes to
     Slurm next. `admitted` has only what the next calls of sbatch may take: a job that cannot go now is put back.
 
+    `apply` is the only way to change a job, and keeps the sets below in step with the jobs' phases.
     The cost of one job's event does not depend on the number of jobs."""
 
     def __init__(self, records: Records, budget: Budget, max_jobs: int) -> None:
@@ -47,8 +68,10 @@ class JobTable:
         self.admitted: dict[Batch, dict[str, Job]] = {}
         """By token, in the order of admission."""
         self.eligible: dict[BatchJob, set[Job]] = {}
-        """Those that this server has submitted, and that have neither started nor been held."""
-        self.to_cancel: set[str] = set()
+        """Those that are pending, and not held."""
+        self.broken_nodes = BrokenNodes()
+        self.to_cancel: dict[str, str] = {}
+        """Job names by id."""
         self.exiting: dict[str, float] = {}
         """By job id: when it reported its end."""
         self.outage = ""
@@ -65,71 +88,59 @@ class JobTable:
         self._uncounted: set[Job] = set()
         self._pauses = budget.pauses
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._storing: set[asyncio.Task[str]] = set()
+        self._admission_due = False
         self._set_cap()
         budget.waits.subscribe(lambda action, waiting: self._recount_action(action))
         budget.on_change(self._budget_changed)
 
     async def load(self) -> None:
         for record in await asyncio.to_thread(self._records.load):
-            job = self.submitted[record.name, record.index] = self._new(record, None)
-            job.adopted = True
-            if record.end is None or record.end.needs_cause:
-                self.live.add(job)
-                self.terminated.update([job] if record.end else ())
-                self.budget.adopt(job.budgeted)
-                self._recount(job)
-            else:
-                job.ended.set()
+            state, instructions = lifecycle.recover(record)
+            job = self._insert(state, self._claim(state))
+            for instruction in instructions:
+                self._perform(job, instruction)
+            self._index(job, JobState(record=replace(record, name="")))
 
     def add(self, spec: LaunchSpec) -> None:
         """Queue a launch, or give a job of an earlier server its command and secrets again. Raises LaunchError."""
-        assert spec.job is not None
-        if (job := self.jobs.get(spec.token)) is None:
-            record = Record(
-                token=spec.token, action=spec.action, attempt=spec.attempt, shared=spec.shared, minutes=spec.job.minutes
-            )
-            record.notice = notice_seconds(spec.job.options)
-            claim, _ = self.budget.fit(self._claim(_describe(record, spec), spec.job))
-            job = self._new(record, spec.job)
-            job.budgeted = claim
-            self.budget.add(claim)
-        elif job.spec is None and job.pending:
-            job.kind, job.budgeted = spec.job, self._claim(_describe(job.record, spec), spec.job)
-            self.budget.adopt(job.budgeted)
-            self.accepted(job)
-        else:
+        if job := self.jobs.get(spec.token):
+            self.apply(job, Relaunched(spec))
             return
-        job.spec = spec
-        job.has_spec.set()
+        state = lifecycle.new(spec)
+        claim, _ = self.budget.fit(self._claim(state))
+        self._insert(state, claim).has_spec.set()
+        self.budget.add(claim)
         self.admit()
 
-    def _claim(self, record: Record, kind: BatchJob | None) -> Claim:
+    def _claim(self, state: JobState) -> Claim:
         """Without a quota, the budget need not track the holders of memory and GPUs, which it does by scanning them."""
-        claim = claim_of(record, kind)
+        claim = claim_of(state.record, state.kind)
         return claim if self.budget.settings.quota(claim.project) else replace(claim, memory=0, gpus=0)
 
-    def _new(self, record: Record, kind: BatchJob | None) -> Job:
-        job = self.jobs[record.token] = Job(record=record, kind=kind, budgeted=self._claim(record, kind))
-        self._by_action.setdefault(record.action, set()).add(job)
+    def _insert(self, state: JobState, claim: Claim) -> Job:
+        job = self.jobs[state.record.token] = Job(state, claim)
+        self._by_action.setdefault(state.record.action, set()).add(job)
         return job
 
     # -- admission ---------------------------------------------------------------------------------------------------
 
     def admit(self) -> None:
+        self._admission_due = False
         for admission in self.budget.admit():
             if job := self.jobs.get(admission.claim.token):
                 self.admitted.setdefault(self._batch(job), {})[job.record.token] = job
-                job.changed_at = job.changed_at or time.monotonic()
+                job.admitted_at = job.admitted_at or time.monotonic()
                 self.wake_submitter.set()
             else:
                 self.slots.grant(admission.claim.token)
 
     def _batch(self, job: Job) -> Batch:
-        assert job.kind is not None
-        return self.budget.priority(job.record.queue), job.kind
+        assert job.state.kind is not None
+        return self.budget.priority(job.record.queue), job.state.kind
 
     def _leave_batch(self, job: Job) -> None:
-        if job.kind is not None and (batch := self.admitted.get(key := self._batch(job))):
+        if job.state.kind is not None and (batch := self.admitted.get(key := self._batch(job))):
             batch.pop(job.record.token, None)
             if not batch:
                 del self.admitted[key]
@@ -160,7 +171,7 @@ class JobTable:
 
     def is_idle(self, job: Job) -> bool:
         """Whether it has started and only waits: for children, for actions or for requests."""
-        return bool(job.record.claim) and job in self.live and self.budget.waits.is_waiting(job.record.action)
+        return job.state.started and job.state.live and self.budget.waits.is_waiting(job.record.action)
 
     def _recount_action(self, action: ActionId) -> None:
         if jobs := self._by_action.get(action):
@@ -178,120 +189,157 @@ class JobTable:
         reason = f"waiting to be submitted: the limit of {self._max_jobs} jobs (slurm_max_jobs) is reached"
         self.budget.set_capacity(MAX_JOBS, self._max_jobs + len(self._uncounted), reason)
 
-    # -- the life of a job -------------------------------------------------------------------------------------------
+    # -- events ------------------------------------------------------------------------------------------------------
 
-    async def name(self, jobs: list[Job], name: str) -> None:
-        """Record a submission that is about to be made. Raises OSError."""
-        for index, job in enumerate(jobs):
-            assert job.kind is not None
-            self._leave_batch(job)
-            job.record.name, job.record.index, job.changed_at = name, index, float("inf")
-            self.submitted[name, index] = job
-            self.live.add(job)
-            self.eligible.setdefault(job.kind, set()).add(job)
-        await asyncio.to_thread(self._records.save, *(job.record for job in jobs))
-        for job in jobs:
-            if self.jobs.get(job.record.token) is not job:  # forgotten meanwhile
-                self._records.remove(job.record.token)
+    def apply(self, job: Job, event: Event) -> None:
+        self.apply_all([(job, event)])
 
-    def accepted(self, job: Job) -> None:
-        """Slurm has it, or may have. The caller runs admission."""
-        if job in self.live:
-            self.budget.ready(job.record.token)
-            if job.record.held or self.paused(job):
-                self._check_holds()
-
-    def resubmit(self, jobs: Iterable[Job]) -> None:
-        """Their submission never ran them. If it appears after all, its name is unknown and it is refused."""
-        for job in [job for job in jobs if job.pending and self.jobs.get(job.record.token) is job]:
-            record = job.record
-            del self.submitted[record.name, record.index]
-            self._leave_slurm(job)
-            record.name, record.id, record.held, job.row, job.changed_at = "", "", False, None, 0.0
-            if job.spec is None:
-                self.remove(job)  # Its plugin launches it again.
-            else:
-                self.budget.put_back(record.token)
-            self.notify(record.action)
-        self.admit()
-
-    def started(self, job: Job) -> None:
-        """A supervisor has claimed it."""
-        self.set_ineligible(job)
-        self._recount_action(job.record.action)
-        self.notify(job.record.action)
-        self.wake_submitter.set()
-
-    def set_ineligible(self, job: Job) -> None:
-        if job.kind is not None and (alike := self.eligible.get(job.kind)):
-            alike.discard(job)
-            if not alike:
-                del self.eligible[job.kind]
-
-    def _leave_slurm(self, job: Job) -> None:
-        self.live.discard(job)
-        self.terminated.discard(job)
-        self.set_ineligible(job)
-        self._recount(job)
-
-    async def save(self, job: Job) -> None:
-        """Raises OSError."""
-        async with self._locks.setdefault(job.record.token, asyncio.Lock()):
-            if job.record.name and self.jobs.get(job.record.token) is job:
-                await asyncio.to_thread(self._records.save, job.record)
-
-    async def finish(self, job: Job, end: End, *, final: bool = True) -> None:
-        """Unless it is `final`, the poller asks Slurm for the cause and then calls this again."""
-        if job.ended.is_set():
-            return
-        job.record.end, job.changed_at = end, time.monotonic()
-        self._leave_batch(job)
-        if job in self.live:
-            self.terminated.add(job)
-        elif self.jobs.get(job.record.token) is job:
-            self.budget.remove(job.record.token)  # It must not be admitted during the next await.
-        try:
-            await self.save(job)
-        except OSError as error:  # The stored outputs still decide after a restart.
-            log.warning("cannot record the end of a job", job=job.record.id, error=str(error))
-        self.wake_poller.set()
-        if final:
-            if job.record.id:
-                self.note_end()
-            job.spec = None
-            job.ended.set()
-            job.has_spec.set()
-            self._leave_slurm(job)
-            if self.jobs.get(job.record.token) is job:
-                self.budget.remove(job.record.token)
-            self.notify(job.record.action)
+    def apply_all(self, events: Iterable[tuple[Job, Event]]) -> None:
+        """The records that change are stored together, and admission runs once."""
+        changed = []
+        for job, event in events:
+            before = job.state
+            job.state, instructions = lifecycle.step(before, event)
+            for instruction in instructions:
+                self._perform(job, instruction)
+            if Do.STORE in instructions:
+                changed.append(job)
+            if instructions or job.state.phase is not before.phase:
+                self._index(job, before)
+            if Do.NOTIFY in instructions:
+                self.notify(job.record.action)
+        if changed:
+            task = asyncio.create_task(self._store(changed))
+            self._storing.add(task)
+            task.add_done_callback(self._storing.discard)
+            for job in changed:
+                job.storing = task
+        if self._admission_due:
             self.admit()
 
-    def note_end(self) -> None:
-        """A job leaves Slurm, which makes room under its submit limits."""
-        self.ends, self.last_end = self.ends + 1, time.monotonic()
-        self.wake_submitter.set()
+    async def stored(self, *jobs: Job) -> str:
+        """Waits until their records are stored, and `Stored` is applied. Returns the error, if there was one."""
+        errors = [await asyncio.shield(task) for task in dict.fromkeys(job.storing for job in jobs) if task]
+        return next(filter(None, errors), "")
 
-    def cancel(self, job: Job) -> None:
-        """A job whose id is unknown is cancelled when squeue shows it."""
-        self.to_cancel.update(filter(None, [job.record.id]))
-        self.wake_poller.set()
+    async def flush(self) -> None:
+        while self._storing:
+            await asyncio.wait(self._storing)
 
-    def remove(self, job: Job) -> None:
-        record = job.record
-        if self.jobs.get(record.token) is not job:
+    def connect(self, job: Job, writer: asyncio.StreamWriter) -> None:
+        """It replaces an earlier connection of the job's supervisor."""
+        self._perform(job, Do.DISCONNECT)
+        job.connection = writer
+        self.apply(job, On.CONNECTED)
+
+    def disconnect(self, job: Job, writer: asyncio.StreamWriter) -> None:
+        if job.connection is writer:
+            job.connection = None
+            self.apply(job, On.DISCONNECTED)
+
+    def _perform(self, job: Job, instruction: Instruction) -> None:
+        state, token = job.state, job.record.token
+        match instruction:
+            case Do.REQUEUE:
+                job.admitted_at, self._admission_due = 0.0, True
+                self.budget.put_back(token)
+            case Do.ADOPT:
+                job.budgeted, self._admission_due = self._claim(state), True
+                self.budget.adopt(job.budgeted)
+                self._leave_submission(job)
+            case Do.RELEASE:
+                self._leave_batch(job)
+                self.budget.remove(token)
+                self._admission_due = True
+            case Do.VACATE:
+                self.ends, self.last_end = self.ends + 1, time.monotonic()
+                self.wake_submitter.set()
+            case Do.LET_EXIT:
+                self.exiting[state.record.id] = time.monotonic()
+            case Do.DISCONNECT if job.connection is not None:
+                job.connection.transport.abort()
+            case Do.WAIVE_EXCLUSIONS if state.kind is not None:
+                self.broken_nodes.waive(state.kind, time.time())
+            case Cancel(id, name):
+                self.to_cancel[id] = name
+                self.wake_poller.set()
+            case Terminate(why, grace) if job.connection is not None:
+                protocol.send(job.connection, op="terminate", why=why, grace=grace)
+            case Avoid(nodes, setup):
+                if seconds := self.broken_nodes.add(nodes, setup, time.time()):
+                    log.warning("new jobs avoid a node", node=nodes, minutes=round(seconds / 60), job=state.record.id)
+
+    def _index(self, job: Job, before: JobState) -> None:
+        """Bring the table's sets, and what waits for the job, in line with its state."""
+        state, record = job.state, job.record
+        if before.phase is Phase.FORGOTTEN:  # Its token may be another job's by now.
             return
+        self.submitted.pop((before.record.name, before.record.index), None)
+        if record.name and state.phase is not Phase.FORGOTTEN:
+            self.submitted[record.name, record.index] = job
+        _keep(self.live, job, state.live)
+        _keep(self.terminated, job, state.phase is Phase.TERMINATED)
+        if state.kind is not None:
+            _keep(self.eligible.setdefault(state.kind, set()), job, state.pending and not record.held)
+            if not self.eligible[state.kind]:
+                del self.eligible[state.kind]
+        if state.spec is not None or state.over:
+            job.has_spec.set()
+        if state.phase is before.phase:
+            return
+        if before.phase is Phase.QUEUED:
+            self._leave_batch(job)
+        elif before.phase is Phase.SUBMITTING and state.live:
+            self._leave_submission(job)
+        if state.phase is Phase.RUNNING:
+            self._admission_due = True
+            self.wake_submitter.set()
+        else:
+            self.wake_poller.set()
+        self._recount(job)
+        if state.over:
+            job.ended.set()
+        if state.phase is Phase.FORGOTTEN:
+            self._remove(job)
+
+    def _leave_submission(self, job: Job) -> None:
+        """Slurm has it, or may have."""
+        self.budget.ready(job.record.token)
+        self._admission_due = True
+        if job.state.pending and (job.record.held or self.paused(job)):
+            self._check_holds()
+
+    def _remove(self, job: Job) -> None:
+        record = job.record
         del self.jobs[record.token]
         self._by_action[record.action].discard(job)
         if not self._by_action[record.action]:
             del self._by_action[record.action]
-        self._leave_batch(job)
-        self._leave_slurm(job)
-        self.submitted.pop((record.name, record.index), None)
-        self.budget.remove(record.token)
-        if record.action not in self._by_action:
             self.budget.waits.mark(record.action, False)  # The next launch of an app starts out active.
-        self._records.remove(record.token)
+        self._remove_record(record.token)
+
+    def _remove_record(self, token: str) -> None:
+        try:
+            self._records.remove(token)
+        except OSError as error:
+            log.warning("cannot remove the record of a job", token=token, error=str(error))
+
+    async def _store(self, jobs: list[Job]) -> str:
+        problem = ""
+        async with contextlib.AsyncExitStack() as locks:
+            for token in sorted({job.record.token for job in jobs}):
+                await locks.enter_async_context(self._locks.setdefault(token, asyncio.Lock()))
+            records = {job: job.record for job in jobs if job.state.phase is not Phase.FORGOTTEN}
+            try:
+                await asyncio.to_thread(self._records.save, *(each for each in records.values() if each.name))
+            except OSError as error:
+                problem = str(error)
+                log.warning("cannot store the record of a job", job=jobs[0].record.id, error=problem)
+            for job in records:
+                if job.state.phase is Phase.FORGOTTEN:  # meanwhile
+                    self._remove_record(job.record.token)
+        self.apply_all((job, Stored(record, problem)) for job, record in records.items())
+        return problem
 
     def set_outage(self, message: str) -> None:
         if bool(message) != bool(self.outage):
@@ -307,9 +355,5 @@ class JobTable:
                 self.notify(job.record.action)
 
 
-def _describe(record: Record, spec: LaunchSpec) -> Record:
-    """Fill in what the job's claim needs."""
-    amount = requested(spec)
-    record.project, record.user, record.queue, record.depth = spec.owner[1], spec.user, spec.queue, spec.depth
-    record.cpus, record.memory, record.gpus = amount.cpus, amount.memory, amount.gpus
-    return record
+def _keep(jobs: set[Job], job: Job, member: bool) -> None:
+    (jobs.add if member else jobs.discard)(job)

@@ -45,7 +45,8 @@ from wingbeat.server.local.slurm_apps import SlurmApps
 from wingbeat.server.web.gate import seen_from_here
 from wingbeat.slurm import options as sbatch
 from wingbeat.slurm.checks import WrongSetting, check_site
-from wingbeat.slurm.commands import REQUIRED, Unreachable
+from wingbeat.slurm.commands import REQUIRED
+from wingbeat.slurm.errors import Unreachable
 from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, FUNCTION
 from wingbeat.slurm.machine import SlurmMachine
 from wingbeat.slurm.node.protocol import SERVER_NAME, AppsRoute

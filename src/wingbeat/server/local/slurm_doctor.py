@@ -13,7 +13,7 @@ from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.local.slurm import STATE, prepare_site
 from wingbeat.slurm.checks import WrongSetting, check_site, run_probe
-from wingbeat.slurm.commands import SlurmError
+from wingbeat.slurm.errors import SlurmError
 from wingbeat.slurm.files import Records
 from wingbeat.slurm.node.probe import Report, Request
 from wingbeat.slurm.site import ANY_GPU, Demand, Site

@@ -25,6 +25,7 @@ BACKLOG_BYTES = 16 << 20
 """Of output that is kept while the server is unreachable. Beyond it, the oldest is dropped."""
 CONNECT_SECONDS = 10.0
 LONGEST_PAUSE = 5.0
+HEARTBEAT_SECONDS = 60.0
 
 
 class Link:
@@ -54,7 +55,7 @@ class Link:
             await asyncio.sleep(0.01)
 
     def undelivered(self) -> list[dict[str, Any]]:
-        return [*sorted(self._gaps.values(), key=lambda message: message["number"]), *self._backlog]
+        return sorted([*self._gaps.values(), *self._backlog], key=lambda message: message["number"])
 
     def post(self, **message: Any) -> None:
         """Deliver it in order, whenever that is possible."""
@@ -63,7 +64,10 @@ class Link:
         self._bytes += len(message.get("data", ""))
         self.delivered.clear()
         while self._bytes > BACKLOG_BYTES:
-            self._bytes -= len((dropped := self._backlog.popleft())["data"])
+            oldest = next(at for at, each in enumerate(self._backlog) if "data" in each)
+            dropped = self._backlog[oldest]
+            del self._backlog[oldest]
+            self._bytes -= len(dropped["data"])
             note = f"{time.time_ns() // 1000} S output was dropped here while the server was unreachable\n"
             self._gaps.setdefault(dropped["path"], dropped | {"data": note})
         self.tell(**message)
@@ -75,6 +79,7 @@ class Link:
 
     async def run(self) -> None:
         pause = 0.1
+        asyncio.get_running_loop().call_later(HEARTBEAT_SECONDS, self._heartbeat)
         while True:
             try:
                 reader, writer = await self.connect()
@@ -89,6 +94,15 @@ class Link:
                 self._writer, self._lost_at = None, time.monotonic()
             await asyncio.sleep(pause * random.uniform(0.5, 1))
             pause = min(2 * pause, LONGEST_PAUSE)
+
+    def _heartbeat(self) -> None:
+        """Without a connection it goes through the shared file system, for a server that is up but out of reach."""
+        asyncio.get_running_loop().call_later(HEARTBEAT_SECONDS, self._heartbeat)
+        self.tell(event="heartbeat")
+        if self._writer is None:
+            hello = self._hello()
+            with contextlib.suppress(OSError):
+                os.utime(self._folder / f"{hello.name}.{hello.index}{protocol.OUTPUT}")
 
     async def connect(self, *, worker: bool = False) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Raises OSError."""

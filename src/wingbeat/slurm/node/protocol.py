@@ -16,6 +16,7 @@ The supervisor connects with TLS and sends the server's key, then one JSON objec
     -> ports      ports: those that the app listens on in the node's own network
     -> frozen     frozen: whether the app's server is stopped; sent every second
     -> usage      cpus, memory
+    -> heartbeat  every minute; while it has no connection, it touches the job's output file instead
 
 After a `Hello` with `worker`, the connection carries the protocol of sdk/reusable/server.py instead.
 """
