@@ -325,3 +325,19 @@ async def test_the_counters_of_many_apps_are_read_whole() -> None:
         async with await asyncio.start_unix_server(envoy, str(path)):
             found = await Admin(path).statistics()
     assert found == {f"cluster.a{number}.upstream_rq_total": str(number) for number in range(20_000)}
+
+
+async def test_an_idle_connection_is_not_reused_when_the_app_may_be_closing_it(planes: Planes) -> None:
+    """Gunicorn closes one after 2 seconds. A request that crosses that cannot be sent again."""
+
+    async def once(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+        await reader.read(1)
+        writer.close()
+
+    async with await asyncio.start_server(once, "127.0.0.1", 0) as app, planes.client() as client:
+        await planes.serve(app.sockets[0].getsockname()[1])
+        assert (await client.post("/")).status_code == 200
+        await asyncio.sleep(3)
+        assert (await client.post("/")).status_code == 200

@@ -28,13 +28,15 @@ def cluster(target: Target, route: Route, endpoints: str, nodes: NodeAccess | No
         tls = {"name": "node", "match": _ON_A_NODE, "transport_socket": mutual_tls(nodes.certificate, upstream=True)}
         to_nodes = {"transport_socket_matches": [tls], "upstream_connection_options": {"tcp_keepalive": _KEEP_ALIVE}}
     options = protocol(h2=route.h2c, limit=route.max_concurrency)
-    sessions: Json = {}
-    if route.sticky:
-        sessions = {"common_lb_config": _FOR_SESSIONS}
-        # With a limit, HTTP/2 has a single connection. Retiring it would block all requests behind one stream.
-        timer = "idle_timeout" if route.h2c and route.max_concurrency else "max_connection_duration"
-        [http] = options.values()
-        http["common_http_protocol_options"] = {timer: f"{CONNECTION_REUSE_SECONDS:g}s"}
+    [http] = options.values()
+    reuse = f"{CONNECTION_REUSE_SECONDS:g}s"
+    # With a limit, HTTP/2 has a single connection. Retiring it would block all requests behind one stream.
+    if route.sticky and not (route.h2c and route.max_concurrency):
+        http["common_http_protocol_options"] = {"max_connection_duration": reuse}
+    elif route.sticky or not route.h2c:
+        # Before the app closes it, as gunicorn does after 2 seconds: a request that crosses that would get 503.
+        http["common_http_protocol_options"] = {"idle_timeout": reuse}
+    sessions = {"common_lb_config": _FOR_SESSIONS} if route.sticky else {}
     return {
         **to_nodes,
         **sessions,
