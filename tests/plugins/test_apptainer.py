@@ -72,6 +72,24 @@ def test_the_container_gets_only_named_variables_and_no_command_line_has_their_v
     assert command[-4:] == ["/a.sif", "tool", "--", "--env=x"] and "$(x)" not in " ".join(command)
 
 
+def test_a_container_in_a_slurm_job_gets_the_sites_interconnect(tmp_path, monkeypatch):
+    for name in ("cxi0", "topology.xml", "private"):
+        (tmp_path / name).touch()
+    monkeypatch.setattr(apptainer_launcher, "DEVICES", (f"{tmp_path}/cxi[0-9]*", "/dev/missing"))
+    passed = {
+        "NCCL_IB_HCA": "mlx5",
+        "UCX_TLS": "rc",
+        "FI_PROVIDER": "cxi",
+        "NCCL_TOPO_FILE": f"{tmp_path}/topology.xml",
+    }
+    passed |= {"SLURM_JOB_ID": "7", "NCCL_OF_TASK": f"{tmp_path}/private"}
+    command, env = invoke(passed | {"FI_PROVIDER_PATH": str(tmp_path)}, variables=["NCCL_OF_TASK"])
+    assert {x.removeprefix("APPTAINERENV_"): env[x] for x in env if x.startswith("APPTAINERENV_")} == passed
+    binds = [word.removeprefix("--bind=") for word in command if word.startswith("--bind=")]
+    assert binds == [f"{tmp_path}/cxi0", f"{tmp_path}/topology.xml:{tmp_path}/topology.xml:ro"]
+    assert not [word for word in invoke({"NCCL_TOPO_FILE": passed["NCCL_TOPO_FILE"]})[0] if "--bind" in word]
+
+
 @pytest.mark.parametrize(("devices", "options", "nv"), [("0,1", [], True), ("", [], False), ("0", ["--rocm"], False)])
 def test_a_launch_with_gpus_gets_the_driver(devices, options, nv):
     command, env = invoke({"CUDA_VISIBLE_DEVICES": devices}, options=options)

@@ -7,19 +7,24 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import glob
 import json
 import os
 import re
 import signal
 import struct
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from fnmatch import fnmatchcase
 from typing import Any
 
 NOT_STARTED = 125
 """As for Podman and Docker."""
 OF_THE_NODE = ("CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "ROCR_VISIBLE_DEVICES", "SLURM_*")
+OF_THE_INTERCONNECT = ("NCCL_", "RCCL_", "UCX_", "FI_", "NVSHMEM_", "GLOO_")
+"""Prefixes of the variables with which a site's modules choose and tune its network."""
+DEVICES = ("/dev/infiniband", "/dev/cxi[0-9]*", "/dev/hfi1_[0-9]*", "/dev/gdrdrv")
+"""InfiniBand, RoCE and EFA; Slingshot; Omni-Path; GDRCopy. Without them, NCCL silently falls back to sockets."""
 _FORWARDED = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2}
 _PREFIX = "APPTAINERENV_"
 """Only such a variable overrides the image's ENV."""
@@ -64,11 +69,29 @@ def parse(argv: list[str]) -> argparse.Namespace:
     return parser.parse_args(argv[:end], argparse.Namespace(command=argv[end + 1 :]))
 
 
+def interconnect(environ: Mapping[str, str], own: Collection[str]) -> tuple[list[str], list[str]]:
+    """The variables and the binds with which a container in a Slurm job uses the site's network. `own` are the task's
+    variables, which must not choose files of the host."""
+    if "SLURM_JOB_ID" not in environ:
+        return [], []
+    names, binds = [], [path for pattern in DEVICES for path in sorted(glob.glob(pattern))]
+    for name, value in environ.items():
+        if name in own or not name.startswith(OF_THE_INTERCONNECT):
+            continue
+        if re.fullmatch("/[^:,]+", value) and os.path.isfile(value):  # such as NCCL_TOPO_FILE
+            binds.append(f"{value}:{value}:ro")
+        elif value.startswith("/"):
+            continue  # A folder of the host's software would replace the image's.
+        names.append(name)
+    return names, binds
+
+
 def invocation(
     given: argparse.Namespace, config: Mapping[str, Any], environ: Mapping[str, str], folder: str
 ) -> tuple[list[str], dict[str, str]]:
-    """Apptainer's command line and environment. The container's changes go into `folder`. Pure."""
-    names = {word for word in given.env if "=" not in word}
+    """Apptainer's command line and environment. The container's changes go into `folder`."""
+    of_site, binds = interconnect(environ, given.env)
+    names = {*of_site, *(word for word in given.env if "=" not in word)}
     inside = {x: value for x, value in environ.items() if x in names or any(fnmatchcase(x, p) for p in OF_THE_NODE)}
     inside |= dict(word.partition("=")[::2] for word in given.env if "=" in word)
     home = inside.pop("HOME", "") or home_of(config)
@@ -82,6 +105,7 @@ def invocation(
         options.append(f"--bind={folder}/unmark.sh:/.singularity.d/env/99-wingbeat.sh:ro")
     if environ.get("CUDA_VISIBLE_DEVICES") and "--rocm" not in given.option:
         options.append("--nv")
+    options += [f"--bind={each}" for each in binds]
     if given.socket:
         socket = environ[given.socket[1:]] if given.socket.startswith("$") else given.socket
         options.append(f"--bind={socket.rpartition('/')[0]}")
