@@ -38,15 +38,16 @@ class Gateway:
 
     def __init__(self, host: str, certificate: str, *, port: int, private: bool, probe: str) -> None:
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        too_old = _kernel_problem()
+        problem = isolation_problem()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         with theirs, socket.create_server((host, 0), family=family, backlog=BACKLOG) as listener:
             self.port: int = listener.getsockname()[1]
             self.pid = os.fork()
             if self.pid == 0:
-                exit_after(lambda: _main(listener, theirs, certificate, probe, too_old))
-        said = self._control.recv(4096)
-        self.problem = "" if said == _ISOLATED else said.decode() or "its gateway has exited"
+                exit_after(lambda: _main(listener, theirs, certificate, probe, problem))
+        if not (said := self._control.recv(4096)):
+            raise OSError("the app's gateway has exited")
+        self.problem = "" if said == _ISOLATED else said.decode()
         """Why the port is not isolated."""
         if self.problem and private:
             raise NotIsolated(self.problem)
@@ -67,14 +68,16 @@ class Gateway:
 
 
 def isolation_problem() -> str:
-    """Why this node cannot isolate a port; empty if it can."""
+    """Why this node cannot isolate a port; empty if it can. It tries in a process of its own, because one that fails
+    halfway has lost the node's network."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         if (pid := os.fork()) == 0:
-            exit_after(lambda: theirs.send((_kernel_problem() or _isolate()).encode()))
+            exit_after(lambda: theirs.send((_kernel_problem() or _isolate()).encode() or _ISOLATED))
         theirs.close()
         os.waitpid(pid, 0)
-        return ours.recv(4096).decode()
+        said = ours.recv(4096)
+    return "" if said == _ISOLATED else said.decode() or "the trial of a private network has crashed"
 
 
 def _kernel_problem() -> str:
@@ -96,13 +99,13 @@ def _main(listener: socket.socket, control: socket.socket, certificate: str, pro
 
 
 def _isolate() -> str:
-    """Returns the problem. The kernel creates both namespaces or neither."""
+    """Returns the problem. Ubuntu allows the namespaces, and denies all privileges in them."""
     try:
         kernel.unshare(kernel.USER | kernel.NET)
+        with socket.socket() as any_socket:
+            fcntl.ioctl(any_socket, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
     except OSError as error:
-        return mount_namespace.explain(str(error.strerror))
-    with socket.socket() as any_socket:
-        fcntl.ioctl(any_socket, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
+        return mount_namespace.explain(f"a private network cannot be set up ({error.strerror})")
     return ""
 
 
