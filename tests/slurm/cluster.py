@@ -28,7 +28,10 @@ EXTRAS = ("flyteplugins-slurm==2.12.1", "humanize==4.12.1")
 """The second is what the image under test installs."""
 FRAMES = tuple(f"{name}=={version(name)}" for name in ("pandas", "pyarrow"))
 """For the programs of the contract suite."""
-LIBRARIES = ("flyteplugins-pytorch==2.12.1", "torch", "transformers", "fastapi", "uvicorn", "websockets")
+LIBRARIES = (
+    *("flyteplugins-pytorch==2.12.1", "torch", "pytorch-lightning", "transformers"),
+    *("fastapi", "uvicorn", "websockets"),
+)
 MODEL, MODELS = "HuggingFaceTB/SmolLM2-135M-Instruct", "/mnt/models"
 """The second is a cache of the Hugging Face Hub."""
 USER_ID = 61001

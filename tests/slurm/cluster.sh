@@ -47,6 +47,7 @@ configure() {
         install -d -m 700 -o $id -g $id "$STATE/shared/$user"
         id=$((id + 1))
     done
+    echo lab:x:61100:user1,user2 >>"$STATE/etc/group"
     printf '%s: files\n' passwd group hosts >"$STATE/etc/nsswitch.conf"
     echo "127.0.0.1 localhost" >"$STATE/etc/hosts"
     for host in "${!ADDRESS[@]}"; do echo "${ADDRESS[$host]} $host" >>"$STATE/etc/hosts"; done
@@ -108,6 +109,7 @@ END
             Storage{Type=accounting_storage/mysql,Host=127.0.0.1,User=root} >"$STATE/conf/slurmdbd.conf")
     fi
     echo "${CLUSTER_CONF:-}" >>"$STATE/conf/slurm.conf"
+    echo "${CLUSTER_CGROUP_CONF:-}" >>"$STATE/conf/cgroup.conf"
 }
 
 # Process 1 of a host. It has its own name, network, processes, cgroups, /run, /tmp, /var/tmp and /dev/shm.

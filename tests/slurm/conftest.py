@@ -60,8 +60,8 @@ def cluster():
 
 @pytest.fixture(scope="session")
 def stale_cluster():
-    """No accounting, and each host caches what it has seen of the shared folder for 30 seconds."""
-    with Cluster(STALE="30", ACCOUNTING="0") as cluster:
+    """No accounting, each host caches the shared folder for 30 seconds, and Slurm signals every process of a job."""
+    with Cluster(STALE="30", ACCOUNTING="0", CGROUP_CONF="SignalChildrenProcesses=yes") as cluster:
         yield cluster
 
 

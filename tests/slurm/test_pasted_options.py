@@ -77,6 +77,32 @@ def test_a_job_gets_the_pasted_options(show, tmp_path, encoding):
     assert (options["account"], options["partition"], minutes) == ("lab", "gpu", 240)
 
 
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [("SBATCH_ACCOUNT", "slurm_options"), ("SLURM_HINT", "slurm_options"), ("SLURM_CLUSTERS", "own cluster")],
+)
+def test_a_default_of_the_users_sbatch_is_named(show, name, advice):
+    (warning,) = (line for line in show("", **{name: "other"}).stderr.splitlines() if f"ignoring {name}" in line)
+    assert advice in warning
+
+
+@pytest.mark.parametrize(
+    ("line", "flags", "warned"),
+    [
+        ("#!/bin/bash", "", False),
+        ("#! /bin/sh -eu", "eu", False),
+        ("#!/usr/bin/env -S bash --login -x", "lx", False),
+        ("#!/bin/tcsh -e", "", True),
+        ("#!/usr/bin/env python3", "", True),
+        ("# bash -e", "", False),
+    ],
+)
+def test_the_first_line_of_a_script_applies_or_is_reported(line, flags, warned):
+    template = TaskTemplate(type="slurm_script")
+    template.custom.update({"script": f"{line}\r\ntrue"})
+    assert (line in ignored_warning(template), config_of(template).shell_flags) == (warned, flags)
+
+
 def test_flags_and_environment_variables(show):
     header = HEADER.replace("\n", "\r\n")
     flags = ("--slurm-options=-A lab", "--slurm-options=#SBATCH -t 4:00:00", f"--slurm-gpus=a={header}")

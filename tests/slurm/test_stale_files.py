@@ -3,7 +3,7 @@
 import pytest
 from tests.support.waiting import until
 
-from .conftest import events, serving, started
+from .conftest import events, lines, serving, started
 
 
 @pytest.fixture(scope="module")
@@ -67,3 +67,14 @@ def test_uploads_of_running_jobs_survive_a_restart_and_those_of_killed_jobs_are_
     assert stored == list(range(1500))
     assert [path.read_text() for path in storage.glob("raw/**/a.k*")] == ["before, after"] * 2
     assert not any((storage / ".incoming").iterdir())
+
+
+def test_a_task_gets_one_sigterm_although_slurm_signals_every_process(server, stale_cluster):
+    gates = {"waits": gate(server, "function"), "script_waits": gate(server, "script")}
+    runs = [server.start("signals", task, "--gate", path) for task, path in gates.items()]
+    stale_cluster.shell(f"scancel {started(server, 'function')} {started(server, 'script')}")
+    for name in ("function", "script"):
+        started(server, name, 2)
+        assert lines(server, f"{name}.signals") == ["TERM"]
+        (server.home / name).touch()
+    assert [server.finish(run)["phase"] for run in runs] == ["SUCCEEDED"] * 2

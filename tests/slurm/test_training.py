@@ -135,3 +135,10 @@ def test_every_rank_has_its_image_and_secrets_and_a_live_masked_log(server, ml_c
     }
     assert f"running in Slurm job {job['id']} on node[1-2]" in events(done)
     assert "plain task" not in events(done) and "one machine" not in events(done)
+
+
+def test_lightning_in_a_plain_task_uses_both_devices_as_on_one_machine(server):
+    here, in_job = (succeeded(server.go("lit", task, timeout=200)) for task in ("on_one_machine", "in_a_job"))
+    assert (here[0], in_job[0][:4]) == ("login", "node")
+    _, sizes, (first, second) = here
+    assert in_job[1:] == here[1:] and (sizes, sorted(first + second)) == ([2, 2], [*range(8)])

@@ -366,6 +366,11 @@ def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
         raise Failure("CommandNotFound", f"{command[0]} cannot be run: {error.strerror}") from error
 
     signalled = []
+    witness = runpy.run_path(request["adapter"])["load"]("sdk.witness") if "forwarded_signals" in request else None
+
+    def forward(number: int, _: Any = None) -> None:
+        if not (witness and witness.saw(number)):
+            process.send_signal(number)
 
     def end(number: int, _: Any) -> None:
         signalled.append(number)
@@ -374,14 +379,14 @@ def execute(request: dict[str, Any], inputs: str, outputs: str) -> int:
                 os.kill(sandboxed, number)
             return
         if request["engine"] != "podman":  # `podman rm --force` sends SIGTERM itself
-            process.send_signal(number)
+            forward(number)
         if request["end"]:
             subprocess.run(request["end"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             process.send_signal(number)
 
     signal.signal(signal.SIGTERM, end)
     for number in request.get("forwarded_signals", ()):
-        signal.signal(number, lambda number, _: process.send_signal(number))
+        signal.signal(number, forward)
     code = process.wait()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     if signalled:

@@ -19,6 +19,8 @@ import os
 import secrets
 import shlex
 import shutil
+import site
+import stat
 import sys
 import threading
 from collections.abc import Collection
@@ -29,6 +31,7 @@ import msgspec
 import structlog
 
 from wingbeat.images.locks import write_durably
+from wingbeat.machine.launch.variables import DEFAULT_PATH
 from wingbeat.machine.protocol import BatchJob
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm.commands import start_folder
@@ -60,7 +63,8 @@ class JobFiles:
         self.folder.parents[1].mkdir(mode=0o700, exist_ok=True)
         for folder in (self.folder.parent, self.folder):
             folder.mkdir(mode=0o700, exist_ok=True)
-            folder.chmod(0o700)
+            if (mode := folder.stat().st_mode) & 0o777 != 0o700:
+                folder.chmod(0o700 | mode & stat.S_ISGID)  # A site may give only the folder's group a quota.
 
     def new_name(self, label: str) -> str:
         return f"{label}-wb{self.mark}{secrets.token_hex(4)}"
@@ -76,6 +80,8 @@ class JobFiles:
         step = after = ""
         # Only a step gets the grace period of a preemption. Since Slurm 22.05 it does not inherit --cpus-per-task.
         srun = "srun --export=ALL --mpi=none ${SLURM_CPUS_PER_TASK:+--cpus-per-task=$SLURM_CPUS_PER_TASK}"
+        if not any(word.startswith("--exclusive") for word in job.step_options or ()):
+            srun += " --overlap"  # With --mem-per-cpu, Slurm 24.11 would find no memory for an srun of the task.
         if job.step_options is None:
             role = "run-shared"
         elif job.nodes:
@@ -86,7 +92,8 @@ class JobFiles:
             step = f"{srun} --nodes=1 --ntasks=1 {shlex.join(job.step_options)} "
         command = shlex.join([sys.executable, "-I", str(ENTRY), role, str(self.folder), name])
         lines = (
-            *(("#!/bin/bash -l", "set -e", job.setup, "set +eu") if job.setup else ("#!/bin/bash",)),
+            *(_login(job.setup) if job.setup or job.step_options is None else ["#!/bin/bash"]),
+            *_imports(),
             f'PATH="$PATH":{shlex.quote(str(Path(shutil.which("srun") or "/usr/bin/srun").parent))}',
             f'exec {step}{command} "$SECONDS"{after}',
         )
@@ -137,6 +144,21 @@ class JobFiles:
             job, _, kind = file.rpartition(".")
             if f".{kind}" in (protocol.OUTPUT, protocol.RESULT, protocol.WORK) and job not in keep:
                 remove_tree(self.folder / file)
+
+
+def _login(setup: str) -> list[str]:
+    """The first lines of a job with the site's login environment. Some profiles reset PATH, and so lose what the user
+    has added before starting the server."""
+    added = [x for x in os.environ.get("PATH", "").split(":") if x.startswith("/") and x not in DEFAULT_PATH.split(":")]
+    restore = (f"[[ :$PATH: == *:{each}:* ]] || PATH={each}:$PATH" for each in map(shlex.quote, reversed(added)))
+    return ["#!/bin/bash -l", *restore, "set -e", setup, "set +eu"]
+
+
+def _imports() -> list[str]:
+    """The line that lets the job find an installation in PYTHONPATH or, as after `pip install --user`, in the home."""
+    outside = {*os.environ.get("PYTHONPATH", "").split(":"), site.getusersitepackages()}
+    folders = ":".join(entry for entry in sys.path if entry in outside and entry.startswith("/"))
+    return [f"export {protocol.IMPORTS_VARIABLE}={shlex.quote(folders)}"] if folders else []
 
 
 class Records:

@@ -21,6 +21,7 @@ from wingbeat.plugins.container.requests import MOST_INPUT_BYTES, data_request
 from wingbeat.plugins.protocol import PermanentPluginError
 from wingbeat.sdk import runner
 from wingbeat.slurm import options as sbatch
+from wingbeat.slurm.environment import SHELL_VARIABLE
 from wingbeat.slurm.node.protocol import FORWARDED_SIGNALS
 from wingbeat.slurm.options import Options
 from wingbeat.storage import COPYING_SCRIPT, Storage
@@ -30,6 +31,8 @@ MAX_SCRIPT_BYTES = 120_000
 """It is passed in a variable, which Linux limits to 128 KiB."""
 _MOST_WARNINGS = 10
 _SCRIPT_VARIABLE = "_WINGBEAT_SCRIPT"
+_BASH = re.compile(r"#!\s*\S*/(?:env\s+(?:-S\s*)?)?(?:ba)?sh(?:\s+(.*))?")
+_EXPORT_FUNCTIONS = 'for name in $(compgen -A function); do export -f -- "$name" || true; done'
 
 
 class _Container(msgspec.Struct):
@@ -65,7 +68,20 @@ class Config(msgspec.Struct):
 
     @property
     def setup(self) -> list[str]:
-        return [f"module load {shlex.quote(module)}" for module in self.modules]
+        """A script that asks for a login shell gets the job's, since a second login could undo the modules."""
+        loads = [f"module load {shlex.quote(module)}" for module in self.modules]
+        return [*loads, _EXPORT_FUNCTIONS] if "l" in self.shell_flags else loads
+
+    @property
+    def shebang(self) -> str:
+        return self.text.partition("\n")[0].strip() if self.text.startswith("#!") else ""
+
+    @property
+    def shell_flags(self) -> str:
+        """The letters of the options in a first line such as `#!/bin/bash -el`."""
+        match = _BASH.fullmatch(self.shebang)
+        words = (match[1] or "").replace("--login", "-l").split() if match else []
+        return "".join(word[1:] for word in words if re.fullmatch("-[a-zA-Z]+", word))
 
     @property
     def step_options(self) -> tuple[str, ...]:
@@ -126,7 +142,7 @@ def with_apptainer(context: TaskExecutionContext) -> TaskExecutionContext:
 
 
 def ignored_warning(template: Any) -> str:
-    """Names the container settings and `#SBATCH` lines that have no effect, if any. Raises PermanentPluginError."""
+    """Names the container settings and script lines that have no effect, if any. Raises PermanentPluginError."""
     if (config := config_of(template)) is None:
         return ""
     if OPTIONS in template.config:
@@ -135,6 +151,8 @@ def ignored_warning(template: Any) -> str:
     else:
         why, ignored = "in the image's environment and not in a container", config.ignored()
     warnings = [f"ignored, because the job runs {why}: {ignored}"] if ignored else []
+    if config.shebang and not _BASH.fullmatch(config.shebang):
+        warnings.append(f"ignoring {config.shebang[:100]!r}: the script runs in Bash, as with Flyte's connector")
     sbatch.parse_script(config.text, warnings.append)
     return ". ".join(warnings[:_MOST_WARNINGS])
 
@@ -159,7 +177,9 @@ async def script_launch(
     inputs = Inputs.FromString(await storage.get(context.input_uri, limit=MOST_INPUT_BYTES))
     variables = {_variable("INPUT", each.name): _input_text(context, each.name, each.value) for each in inputs.literals}
     exports = (f'export {_variable("OUTPUT", name)}="$1"/{shlex.quote(name)}' for name in config.outputs)
-    run = f'cd; eval "set --; unset {_SCRIPT_VARIABLE}; ${_SCRIPT_VARIABLE}"'
+    flags = "".join(f"set -{flag}; " for flag in config.shell_flags if flag in "aefuvx")
+    prepare = f'eval "${SHELL_VARIABLE}"; unset {SHELL_VARIABLE}; cd'
+    run = f'{prepare}; eval "set --; unset {_SCRIPT_VARIABLE}; {flags}${_SCRIPT_VARIABLE}"'
     request = {
         **data_request(context, context.template.container.data_config),
         "output_names": {name: f"${_variable('OUTPUT', name)}" for name in config.outputs},

@@ -87,8 +87,13 @@ class OnSlurm:
         context = with_apptainer(context) if self._apptainer else context
         transition = _explain_size(context, await self._inner.handle(with_command(context)))
         before, reasons = context.state or {}, transition.reasons
-        if context.state is None and (message := ignored_warning(context.template)):
-            reasons += (Reason(message, context.now, warning=True),)
+        if context.state is None:
+            gpu = context.template.extended_resources.gpu_accelerator
+            warnings = (
+                ignored_warning(context.template),
+                self._machine.site.gpu_warning(gpu.device, gpu.partition_size),
+            )
+            reasons += tuple(Reason(message, context.now, warning=True) for message in warnings if message)
         if not (state := before if transition.state is None else transition.state):
             return transition
         placement = self._machine.placement(state.get("replica") or state.get("token", ""))
@@ -118,12 +123,13 @@ async def as_job(
     if framework:
         cpus, memory = framework.allocation(cpus, memory)
         spec = msgspec.structs.replace(spec, threads=max(1, cpus // framework.processes))
+    gpu = template.extended_resources.gpu_accelerator
     demand = Demand(
         queue=context.queue,
         cpus=cpus,
         memory=memory,
         gpus=spec.gpus,
-        device=template.extended_resources.gpu_accelerator.device,
+        device=machine.site.gpu_type(gpu.device, gpu.partition_size),
         interruptible=template.metadata.interruptible if interruptible is None else interruptible,
         timeout=0.0 if reusable else task_facts(context.action.spec.task_template).max_runtime,
         own=config.options() if config else None,

@@ -99,6 +99,19 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
             minutes = limits.default_minutes or limits.max_minutes or FALLBACK_MINUTES
         return options | ({"time": sbatch.format_minutes(minutes)} if minutes else {}), minutes
 
+    def gpu_type(self, device: str, size: str) -> str:
+        """The `Demand.device` for a MIG slice of that `size`. Unless `gpus` maps the slice, it is the whole device."""
+        name = f"{_plain(device)} {size}"
+        return name if size and _plain(name) in map(_plain, self.gpus) else device
+
+    def gpu_warning(self, device: str, size: str) -> str:
+        if not size or self.gpu_type(device, size) != device:
+            return ""
+        return (
+            f"the job takes a whole GPU, because slurm_gpus does not map the MIG size {size[:100]!r}; add an entry "
+            f"such as `{_plain(device)[:100]} {size[:100]}: --gres=gpu:TYPE:{{gpus}}`"
+        )
+
     def _gpu_options(self, device: str) -> Options:
         table = {_plain(name): options for name, options in self.gpus.items()}
         if not device:

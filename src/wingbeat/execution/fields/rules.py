@@ -118,7 +118,14 @@ RULES = (
     ),
     # Devices
     Rule("core.GPUAccelerator.device", 1, "accelerator type {}", _ANY_GPU, modes=Mode.MACHINE, unless=Mode.SLURM),
-    Rule("core.GPUAccelerator.partition_size", 3, "accelerator partition {}", _ANY_GPU, modes=Mode.MACHINE),
+    Rule(
+        "core.GPUAccelerator.partition_size",
+        3,
+        "accelerator partition {}",
+        _ANY_GPU,
+        modes=Mode.MACHINE,
+        unless=Mode.SLURM,
+    ),
     Rule("core.GPUAccelerator.device_class", 4, "device class {}", _ANY_GPU, modes=Mode.MACHINE),
     Rule(
         "core.GPUAccelerator.device_class",

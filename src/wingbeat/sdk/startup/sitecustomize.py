@@ -49,6 +49,23 @@ class _Loader:
             __import__("_wingbeat.sdk.ports", fromlist=["install"]).install()
 
 
+def _rank_modules_last() -> None:
+    """In the interpreter of a Slurm job's image, move the folders of the site's modules behind the image's packages,
+    and drop those for another version of Python. See slurm/environment.py."""
+    entries = os.environ.get("_WINGBEAT_MODULES", "").split(os.pathsep)
+    if not entries[1:] or os.path.dirname(sys.executable) != entries[0]:
+        return
+    import site
+
+    own = site.getsitepackages() + [site.getusersitepackages()]  # noqa: RUF005 (for any Python 3)
+    moved = [entry for entry in map(os.path.abspath, entries[1:]) if entry in sys.path and entry not in own]
+    sys.path[:] = [entry for entry in sys.path if entry not in moved]
+    import re  # Only now, because a module may hide parts of the standard library.
+
+    other = re.compile("/python(?!" + "[.]".join(map(str, sys.version_info[:2])) + "/)[0-9][.][0-9]+/")
+    sys.path += [entry for entry in moved if not other.search(entry + "/")]
+
+
 def _import_shadowed() -> None:
     """Run the sitecustomize module that this one hides."""
     sys.path[:] = [entry for entry in sys.path if entry != _FOLDER]
@@ -64,4 +81,5 @@ def _import_shadowed() -> None:
 
 if __name__ == "sitecustomize":
     sys.meta_path.insert(0, _Finder())
+    _rank_modules_last()
     _import_shadowed()

@@ -62,6 +62,8 @@ STATE = "slurm"
 APPS_CERTIFICATE = "apps.pem"
 PILOT_PREFIX = SHARED + "pilot-"
 RENEW_SECONDS = 30 * 86400
+_NOT_INHERITED = "jobs do not inherit sbatch's defaults from the server's variables; set the option in slurm_options"
+_OTHER_CLUSTER = "jobs go to this node's own cluster; start the server on a login node of the cluster that you want"
 log = structlog.get_logger("wingbeat.slurm")
 
 
@@ -75,9 +77,9 @@ def site_of(settings: Settings) -> Site:
         )
 
     warnings = [
-        f"ignoring {name}: jobs do not inherit the server's SBATCH_ variables; set the option in slurm_options"
+        f"ignoring {name}: {_OTHER_CLUSTER if name.endswith('_CLUSTERS') else _NOT_INHERITED}"
         for name, value in sorted(os.environ.items())
-        if name.startswith("SBATCH_") and value
+        if value and (name.startswith("SBATCH_") or name in ("SLURM_CLUSTERS", "SLURM_HINT"))
     ]
     setup = trimmed(settings.slurm_setup.replace("\r\n", "\n"))
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+import structlog
 from msgspec.structs import replace
 
 from wingbeat.apps.backend import Revision
@@ -18,6 +19,7 @@ from wingbeat.slurm.site import Demand
 IDLE_SECONDS = 900.0
 """The default of `scaledown_after`. The next job may wait long in the queue."""
 _NO_POOL = ("", "default")
+log = structlog.get_logger("wingbeat.slurm")
 
 
 class SlurmApps:
@@ -46,7 +48,10 @@ class SlurmApps:
         if not spec.autoscaling.HasField("scaledown_period"):
             revision = replace(revision, scale=replace(revision.scale, idle_seconds=IDLE_SECONDS))
         env = revision.env | {"_U_EP_OVERRIDE": self._endpoint}
-        return replace(revision, env=env, queue=queue, gpu_type=spec.extended_resources.gpu_accelerator.device)
+        gpu = spec.extended_resources.gpu_accelerator
+        if warning := site.gpu_warning(gpu.device, gpu.partition_size):
+            log.warning(warning, app=revision.app.name)
+        return replace(revision, env=env, queue=queue, gpu_type=site.gpu_type(gpu.device, gpu.partition_size))
 
     def check(self, revision: Revision) -> None:
         queues = ", ".join(self.machine.site.queues) or "none"

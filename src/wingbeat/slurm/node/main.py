@@ -2,11 +2,21 @@
 
 import importlib.util
 import os
+import site
 import sys
 from functools import partial
 
 
+def _find_installation() -> None:
+    """Add the folders of `protocol.IMPORTS_VARIABLE`, ahead of the interpreter's own packages."""
+    for folder in reversed([*filter(None, os.environ.get("_WINGBEAT_IMPORTS", "").split(":"))]):
+        first = next((index for index, entry in enumerate(sys.path) if entry.endswith("-packages")), len(sys.path))
+        sys.path.insert(first, folder)
+        site.addsitedir(folder)
+
+
 def main(role: str, folder: str, name: str, elapsed: str, *more: str) -> int:
+    _find_installation()
     if role == "probe":
         from wingbeat.slurm.node.probe import report
 

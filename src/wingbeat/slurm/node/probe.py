@@ -11,8 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from wingbeat.machine.system import limits, mount_namespace
+from wingbeat.machine.system import cgroups, mount_namespace
 from wingbeat.slurm.node.gateway import isolation_problem
+from wingbeat.slurm.node.protocol import OF_THE_INTERPRETER
 
 REQUEST_FILE = "probe.json"
 PREFIX = "wingbeat-probe: "
@@ -47,12 +48,21 @@ def report(folder: str) -> int:
         python=_python(request.python),
         folders=", ".join(each for each in request.folders if not os.access(each, os.W_OK)),
         namespaces=mount_namespace.mount_problem(mount_namespace.AT_THE_TOP, tempfile.gettempdir()),
-        limits_memory="/step_" in str(limits.own_events()),
+        limits_memory=limits_memory(cgroups.lineage("memory")),
         app_ports=isolation_problem(),
         gpus=os.environ.get("CUDA_VISIBLE_DEVICES", ""),
     )
     print(PREFIX + json.dumps(msgspec.to_builtins(found)), flush=True)
     return 0
+
+
+def limits_memory(lineage: list[Path]) -> bool:
+    """Whether the step or its job has a memory limit. Their cgroups exist also where the site sets none."""
+    of_job = [path for path in lineage if "/step_" in str(path)]
+    of_job += [path.parent for path in of_job[-1:]]
+    values = [cgroups.read(path / name) for path in of_job for name in ("memory.max", "memory.limit_in_bytes")]
+    physical = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    return any(value.isdecimal() and int(value) < physical for value in values)
 
 
 def _connection(address: str, port: int) -> str:
@@ -65,7 +75,10 @@ def _connection(address: str, port: int) -> str:
 
 def _python(interpreter: str) -> str:
     try:
-        done = subprocess.run([interpreter, "-c", "import flyte"], capture_output=True, text=True, errors="replace")
+        env = {name: value for name, value in os.environ.items() if name not in OF_THE_INTERPRETER}
+        # As in a task, the site's packages rank last.
+        code = f"import sys; sys.path += {[*filter(None, env.pop('PYTHONPATH', '').split(':'))]!r}; import flyte"
+        done = subprocess.run([interpreter, "-c", code], env=env, capture_output=True, text=True, errors="replace")
     except OSError as error:
         return str(error)
     return (done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}") if done.returncode else ""

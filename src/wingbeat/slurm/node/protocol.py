@@ -38,6 +38,10 @@ TMP = "tmp"
 FORWARDED_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGINT, signal.SIGHUP, signal.SIGURG, signal.SIGXCPU)
 """They reach the task, for sbatch's --signal."""
 MAX_MESSAGE = 1 << 26
+IMPORTS_VARIABLE = "_WINGBEAT_IMPORTS"
+"""The folders that the server imports from, and that `python -I` leaves out."""
+OF_THE_INTERPRETER = ("PYTHONHOME", "PYTHONPLATLIBDIR", "PYTHONUSERBASE", "PYTHONNOUSERSITE")
+"""They move an interpreter's own libraries, so a task does not get the site's values."""
 
 
 class Server(NamedTuple):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import math
 import os
 import signal
@@ -20,6 +19,7 @@ from wingbeat.machine.forkserver.monitor import Child
 from wingbeat.machine.system import host, limits, mount_namespace
 from wingbeat.machine.system.kill import Killer
 from wingbeat.machine.system.processes import ProcessTable, Root
+from wingbeat.sdk import witness
 from wingbeat.sdk.freezes import FreezeDetector
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.slurm.node import protocol, tunnel
@@ -54,7 +54,7 @@ class JobSupervisor(JobClient):
         loop.add_signal_handler(signal.SIGCHLD, self._task.woken, wake)
         loop.add_signal_handler(signal.SIGTERM, self._on_sigterm)
         for number in protocol.FORWARDED_SIGNALS:
-            loop.add_signal_handler(number, self._forward, number)
+            loop.add_signal_handler(number, loop.call_later, witness.SECONDS, self._forward, number)
         self._spawn(self._link.run())
         self._spawn(self._watch())
         await self._done.wait()
@@ -87,9 +87,12 @@ class JobSupervisor(JobClient):
         if request["apps"] and not self._connect_apps(protocol.AppsRoute(*request["apps"]), request):
             self._done.set()
             return
+        request["env"] |= witness.start()
         self._task.do_launch(request)
         self._child = self._task.children[request["token"]]
         self._child.log.note(f"in Slurm job {self._hello.id} on {self._hello.host}")
+        for note in request.get("notes", ()):
+            self._child.log.note(note)
         if (gateway := self._task.gateway) and gateway.problem:
             self._child.log.note(f"other users of this node can reach the app's port: {gateway.problem}")
         if gateway:
@@ -126,15 +129,20 @@ class JobSupervisor(JobClient):
             self._terminated = True
             if self._child is None:
                 self._done.set()
-            terminate = functools.partial(self._terminate, "terminating: the job got SIGTERM", math.inf)
+            delay = witness.SECONDS
             if self._task.gateway and not self._link.seconds_alone:
                 self._link.post(event="terminating")
-                asyncio.get_running_loop().call_later(UNROUTE_SECONDS, terminate)
-            else:
-                terminate()
+                delay = UNROUTE_SECONDS
+            if self._child is not None and not self._child.exited:
+                self._child.log.note("terminating: the job got SIGTERM")
+                asyncio.get_running_loop().call_later(delay, self._forward, signal.SIGTERM)
 
     def _forward(self, number: int) -> None:
-        if self._child is not None and not self._child.exited:
+        if self._child is None or self._child.exited or witness.saw(number, self._request["env"]):
+            return
+        if number == signal.SIGTERM:
+            self._spawn(self._end_tree(math.inf))
+        else:
             os.kill(self._child.pid, number)
 
     def _terminate(self, note: str, grace: float) -> None:

@@ -87,16 +87,17 @@ def _rank_variables(local_rank: int) -> dict[str, str]:
     return {name: str(value) for name, value in values.items()}
 
 
-def _run_ranks(target: Callable[..., None], *args: Any) -> bool:
+def _run_ranks(target: Callable[..., None], adapter: str, *args: Any) -> bool:
     """Call `target` in a new interpreter for each rank of this node. Returns whether all succeeded."""
     running: dict[int, Any] = {}
     pending: list[int] = []
+    witness = runpy.run_path(adapter)["load"]("sdk.witness")
     for number in (signal.SIGTERM, *FORWARDED_SIGNALS):
         signal.signal(number, lambda number, _: pending.append(number))
     own = dict(os.environ)
     for local_rank in range(int(own["NPROC_PER_NODE"])):
         os.environ.update(_rank_variables(local_rank))
-        process = multiprocessing.get_context("spawn").Process(target=target, args=args)
+        process = multiprocessing.get_context("spawn").Process(target=target, args=(adapter, *args))
         process.start()
         running[int(os.environ["RANK"])] = process
     for name in {*os.environ} - {*own}:
@@ -105,7 +106,7 @@ def _run_ranks(target: Callable[..., None], *args: Any) -> bool:
     while running:
         time.sleep(POLL_SECONDS)
         while pending:
-            if (received := pending.pop(0)) != signal.SIGTERM or not terminated:
+            if not witness.saw(received := pending.pop(0)) and (received != signal.SIGTERM or not terminated):
                 for process in running.values():
                     if process.exitcode is None:
                         os.kill(process.pid, received)
