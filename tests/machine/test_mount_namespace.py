@@ -80,3 +80,44 @@ for folder in {private!r}:
     assert done.stdout == "['base.txt']\n[]\n[]\n", done.stderr
     assert (tmp_path / "image/base.txt").read_text() == "old"
     assert not (tmp_path / "host/base.txt").exists() and not (tmp_path / "closed/models").exists()
+
+
+LATER_MOUNT = """
+import os, subprocess, sys
+from wingbeat.machine.sandbox import root
+from wingbeat.machine.system import kernel, mount_namespace
+
+maps, scratch, kind = sys.argv[1:]
+kernel.mount_new("tmpfs", maps)
+subprocess.run(["mount", "--make-shared", maps], check=True)
+os.mkdir(maps + "/lab")
+(entered, tell), (mounted, go_on) = os.pipe(), os.pipe()
+if os.fork() == 0:
+    if kind == "view":
+        mount_namespace.enter(scratch, files=("/wingbeat-secrets", {}))
+    else:
+        kernel.unshare(kernel.MOUNT | kernel.PID)
+        if os.fork():
+            os._exit(os.wait()[1])
+        root.enter(scratch, [[maps, maps, kind == "writable"]], [])
+    os.write(tell, b"!")
+    os.read(mounted, 1)
+    print(os.listdir(maps + "/lab"), flush=True)
+    os._exit(0)
+os.close(tell)
+os.read(entered, 1)
+kernel.mount_new("tmpfs", maps + "/lab")
+open(maps + "/lab/data", "w").close()
+os.write(go_on, b"!")
+os.wait()
+"""
+
+
+@pytest.mark.usefixtures("starts_processes")
+@pytest.mark.parametrize(("kind", "seen"), [("view", ["data"]), ("writable", ["data"]), ("read-only", [])])
+def test_what_an_automounter_mounts_later_is_seen_except_where_a_sandbox_may_not_write(tmp_path, kind, seen):
+    for name in ("maps", "scratch"):
+        (tmp_path / name).mkdir()
+    command = ["unshare", "-Urm", sys.executable, "-c", LATER_MOUNT, tmp_path / "maps", tmp_path / "scratch", kind]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert done.stdout == f"{seen}\n", done.stderr

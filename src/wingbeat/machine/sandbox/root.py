@@ -30,7 +30,7 @@ def enter(root: str, mounts: list[list[Any]], hidden: list[str]) -> list[str]:
     `root` is an existing folder to build in. `mounts` are source, target and whether it is writable. A source that
     does not exist or has a symbolic link in its path is skipped: a task could have made that link. `hidden` paths are
     empty, apart from the mounts below them. Returns the topmost mounts below `layout.OWN`."""
-    kernel.mount("none", "/", kernel.RECURSIVE | kernel.PRIVATE)
+    kernel.mount("none", "/", kernel.RECURSIVE | kernel.SLAVE)  # An automounter mounts in the host's namespace.
     system = [[x, x, False] for x in (*layout.SYSTEM, *linked_stores())]
     system += [[f"/dev/{x}", f"/dev/{x}", True] for x in layout.DEVICES]
     binds = {target: (source, writable) for source, target, writable in (*system, *mounts) if _is_plain(source)}

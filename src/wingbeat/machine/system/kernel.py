@@ -81,7 +81,8 @@ def mount_new(kind: str, target: str, options: str = "") -> None:
 
 
 def set_read_only(target: str, *, recursive: bool = True) -> None:
-    attributes = struct.pack("4Q", 1, 0, 0, 0)
+    """Also makes it private, because what the host mounts below it later would be writable."""
+    attributes = struct.pack("4Q", 1, 0, PRIVATE, 0)
     arguments = (_CWD, os.fsencode(target), _AT_RECURSIVE if recursive else 0, attributes, len(attributes))
     _call(f"making {target} read-only, which needs Linux 5.12", "syscall", _MOUNT_SETATTR, *arguments)
 

@@ -72,7 +72,7 @@ def enter(
         kernel.new_user_namespace(kernel.MOUNT, os.getuid(), os.getgid())
     else:
         kernel.unshare(kernel.MOUNT)
-    kernel.mount("none", "/", kernel.RECURSIVE | kernel.PRIVATE)
+    kernel.mount("none", "/", kernel.RECURSIVE | kernel.SLAVE)  # An automounter mounts in the host's namespace.
     pairs = list(folders)
     folders = [(source, target) for source, target in pairs if source and target]
     targets = [target for _, target in folders] + ([files[0]] if files else [])
