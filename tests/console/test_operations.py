@@ -336,3 +336,19 @@ def test_add_and_revoke_a_key_of_an_app(page, shop):
     confirm(page, "Revoke")
     expect(region(page, "API keys")).to_contain_text("no API keys")
     assert httpx.post(f"{shop.url}/wingbeat/apps/keys").json() == []
+
+
+def test_slurm_jobs_are_shown_on_the_pages_of_capacity_apps_and_actions(page):
+    """tests/slurm has the route with real jobs."""
+    amount = {"cpus": 4, "memory": 1 << 30, "gpus": 1}
+    job = {"id": "41_2", "state": "running", "reason": "", "partition": "gpu", "nodes": "node[1-2]", "app": ""}
+    job |= {"deadline": "2100-01-01T00:00:00Z", "actions": ["release-candidate/a0"], "requested": amount}
+    job |= {"project": "default", "domain": "development"}
+    listed = {"counts": {"running": 1, "pending": 0}, "allocated": amount, "jobs": [job]}
+    page.route("**/v1/session", lambda route: route.fulfill(json={"user": "", "roles": {}, "slurm": True}))
+    page.route("**/v1/jobs*", lambda route: route.fulfill(json=listed))
+    for path, name in (("capacity", "Slurm jobs"), ("apps/web", "Slurm jobs"), ("runs/release-candidate", "Slurm job")):
+        page.goto(f"{PROJECT}/{path}")
+        expect(region(page, name)).to_contain_text(re.compile(r"41_2.*running.*gpu.*node\[1-2\].*\d+ ?[dh]"))
+    page.goto(f"{PROJECT}/capacity")
+    expect(region(page, "Slurm jobs")).to_contain_text(re.compile("1 running, 4 CPUs, 1(.0)? GiB and 1 GPU allocated"))

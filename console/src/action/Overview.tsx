@@ -3,6 +3,7 @@ import { keepPreviousData } from "@tanstack/react-query";
 import type { ActionAttemptJson, ActionDetailsJson, ErrorInfoJson } from "flyteidl2/workflow/run_definition_pb";
 import { LIVE_MS, useResource } from "../api/queries";
 import type { Why } from "../api/types";
+import { ActionJob } from "../jobs/Jobs";
 import { bytes, clock, dateTime, visible, withoutRepeatedMessage } from "../lib/format";
 import { actionPath, useScope } from "../lib/location";
 import { phaseOf } from "../lib/phases";
@@ -48,6 +49,7 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
           )}
           {why.cache && status?.cacheStatus !== "CACHE_HIT" && <CacheMiss action={id?.name} />}
           <Pod pod={why.pods[attempt.attempt ?? 1]} />
+          {!status?.endTime && <ActionJob run={id?.run?.name} action={id?.name} />}
           <Usage why={why} attempt={attempt} />
           <Events events={why.events.filter((event) => [0, attempt.attempt].includes(event.attempt))} />
         </Stack>

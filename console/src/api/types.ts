@@ -266,6 +266,28 @@ export interface IssuedKey {
   roles: Record<string, string>;
 }
 
+/** One that Slurm has. `actions` are those that it runs, as `RUN/ACTION`: any number for a reusable worker. */
+export interface Job {
+  id: string;
+  state: "pending" | "running" | "suspended";
+  reason: string;
+  partition: string;
+  nodes: string;
+  deadline: string | null;
+  project: string;
+  domain: string;
+  app: string;
+  actions: string[];
+  requested: Amount;
+}
+
+/** `counts` are by state, and `allocated` is the sum of the jobs that have started. Both include the jobs beyond the limit of the list. */
+export interface JobList {
+  allocated: Amount;
+  counts: Record<string, number>;
+  jobs: Job[];
+}
+
 export interface Key {
   id: string;
   user: string;
@@ -515,6 +537,7 @@ export interface ServerStatus {
 export interface Session {
   project: string;
   roles: Record<string, string>;
+  slurm?: boolean;
   user: string;
 }
 
@@ -533,6 +556,7 @@ export interface Story {
   lines: Line[];
   children: string[];
   next: string;
+  job: string;
 }
 
 /** `paused`, in the list of runs, says that one of its conditions waits for a signal. */

@@ -2,6 +2,7 @@ import { Text } from "@mantine/core";
 import { LIVE_MS, useResource } from "../api/queries";
 import { useMayAdminister, useMayRun } from "../api/session";
 import type { AppDetails, AppView } from "../api/types";
+import { Jobs } from "../jobs/Jobs";
 import { dateTime, visible } from "../lib/format";
 import { useNamed } from "../lib/location";
 import { AppLog } from "../logs/AppLog";
@@ -32,6 +33,7 @@ export default function AppPage() {
             )}
             {details.view.warning && <Notice state="degraded">{details.view.warning} in the last hour.</Notice>}
             <AppFacts {...details} />
+            <Jobs app={name} />
             {details.view.statistics && <Statistics {...details.view.statistics} />}
             <div className="columns">
               <HistoryChart title="Replicas" field="replicas" history={details.history} />

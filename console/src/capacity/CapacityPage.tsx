@@ -1,6 +1,7 @@
 import { useResource } from "../api/queries";
 import { useMayAdminister } from "../api/session";
 import type { Capacity, Holder } from "../api/types";
+import { Jobs } from "../jobs/Jobs";
 import { bytes, plural } from "../lib/format";
 import { actionPath, pagePath, useScope } from "../lib/location";
 import { PauseButton } from "../pauses/PauseButton";
@@ -41,6 +42,7 @@ export default function CapacityPage() {
               </Section>
             )}
             {holders.length > 0 && <Holders holders={holders} />}
+            <Jobs />
             <Section title="Queues">
               <DataTable
                 rows={queues}

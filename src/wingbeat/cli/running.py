@@ -11,6 +11,7 @@ import click
 
 from wingbeat.cli import client
 from wingbeat.cli.errors import command
+from wingbeat.cli.slurm_status import slurm_facts
 from wingbeat.server.config.reserve import disk_problem
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
@@ -100,7 +101,7 @@ def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None =
         lines["Log"] = info.log
     if problem := disk_problem(folder.path):
         lines["Warning"] = problem
-    lines |= more or {}
+    lines |= slurm_facts(folder, info) | (more or {})
     first = folder.first_command
     init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)

@@ -19,6 +19,7 @@ from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, command, status_c
 from wingbeat.cli.expiry import SERVED_CERTIFICATE, expiry_of
 from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
+from wingbeat.cli.slurm_status import fetch_jobs, job_lines, tunnel_command
 from wingbeat.cli.tables import printable
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.local.folder import DataFolder
@@ -75,6 +76,11 @@ def status(output: str, **values: Any) -> None:
         pauses = _pauses(folder, info.endpoint) if ready else None
         facts["pauses"] = msgspec.to_builtins(pauses)
         text += _pause_lines(folder, pauses or [])
+        if info.slurm_folder:
+            jobs = fetch_jobs(folder, info) if ready else None
+            facts |= {"slurm_queues": info.slurm_queues, "slurm_jobs": msgspec.to_builtins(jobs)}
+            facts["ssh_tunnel"] = tunnel_command(folder, info)
+            text += job_lines(jobs) if jobs else ""
         text += describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None)
         code = 0 if ready else EXIT_FAILED
     click.echo(json.dumps(facts, indent=2) if output == "json" else text)

@@ -35,6 +35,7 @@ from wingbeat.log_files import rotate
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.config.slurm import parse_table
 from wingbeat.server.local.folder import DataFolder, ServerInfo, listen, listen_near, port_is_free, process_start
 from wingbeat.server.local.isolation import choose_isolation
 
@@ -115,6 +116,8 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
             isolation=settings.isolation,
             settings=configured,
             host=socket.gethostname(),
+            slurm_folder=str(settings.slurm_folder or ""),
+            slurm_queues=tuple(parse_table(settings.slurm_queues)),
         )
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)

@@ -92,6 +92,8 @@ def _text(story: Story) -> str:
     rows = [f"{click.style(story.action, bold=True)}  {story.name}  {story.summary}"]
     if story.why:
         rows.append(f"{click.style('Why:', bold=True)} {story.why}")
+    if story.job:
+        rows.append(f"{click.style('Job:', bold=True)} {story.job}")
     if story.cache:
         rows.append(f"{click.style('Cache:', bold=True)} {story.cache}")
     rows.append("")

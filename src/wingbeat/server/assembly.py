@@ -7,6 +7,7 @@ import contextlib
 import functools
 import socket
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypedDict
 
@@ -40,6 +41,7 @@ from wingbeat.server.config.settings import Settings
 from wingbeat.server.console.apps import AppMonitor
 from wingbeat.server.console.debugger import Debugger, Expose
 from wingbeat.server.console.files import Files
+from wingbeat.server.console.jobs import Job
 from wingbeat.server.console.routes import (
     APPS,
     BACKFILLS,
@@ -108,6 +110,7 @@ class Assembly(ABC):
     logs: LogSource
     run_logs: RunLogs
     budget: Budget | None = None
+    slurm_jobs: Callable[[], list[Job]] = list
     usage_probe: UsageProbe | None = None
     """Measures running attempts for the console. `open_backend` or `start_engine` sets it."""
     observe_launches: ObserveLaunches | None = None
@@ -418,6 +421,7 @@ class Assembly(ABC):
             monitor,
             self.budget,
             server,
+            self.slurm_jobs,
         )
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
         routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))

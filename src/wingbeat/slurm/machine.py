@@ -24,7 +24,7 @@ from wingbeat.slurm.commands import Commands
 from wingbeat.slurm.environment import launch_request
 from wingbeat.slurm.events import Killed, On, Withdrawn
 from wingbeat.slurm.files import JobFiles, Records
-from wingbeat.slurm.jobs import Record
+from wingbeat.slurm.jobs import JobState, Record
 from wingbeat.slurm.listener import Listener
 from wingbeat.slurm.node import protocol
 from wingbeat.slurm.poller import Poller
@@ -138,6 +138,10 @@ class SlurmMachine:
         A job that someone else has held stays, since a new one would be free of that hold."""
         if job := self._table.jobs.get(token):
             self._table.apply(job, Withdrawn(from_slurm))
+
+    def submitted(self) -> list[JobState]:
+        """The jobs that Slurm has accepted, and that have not ended."""
+        return [job.state for job in self._table.jobs.values() if job.state.live and job.state.record.id]
 
     def placement(self, token: str) -> str:
         """Its job and node, once it has started."""

@@ -16,6 +16,8 @@ ROOM = 2 << 20
 """Free bytes after `make_room`. Tasks need more to start, so they cannot use up the reserve."""
 LOW = 2 << 30
 """Free bytes below which the server warns, or a tenth of a small disk."""
+LOW_INODES = 10_000
+"""The same for inodes. A small image takes about 5,000."""
 
 
 class DiskLow(Exception):
@@ -47,6 +49,21 @@ class Reserve:
                     file.write(os.urandom(lacking))  # Zeros might be compressed.
         if problem := disk_problem(self._folder):
             raise DiskLow(problem)
+
+
+def shared_disk_problem(folder: Path) -> str:
+    """Empty unless `slurm_folder` is unreachable, or nearly out of space or inodes. It does not see quotas."""
+    try:
+        disk = os.statvfs(folder)
+    except OSError as error:
+        return f"slurm_folder cannot be read: {error.strerror}"
+    if disk.f_favail < min(LOW_INODES, disk.f_files // 10):
+        left = f"room for {disk.f_favail:,} more files"
+    elif (free := disk.f_bavail * disk.f_frsize) < min(LOW, disk.f_blocks * disk.f_frsize // 10):
+        left = f"{format_size(free)} free"
+    else:
+        return ""
+    return f"the file system of slurm_folder has {left}; see `wingbeat usage`, and free space with `wingbeat prune`"
 
 
 def disk_problem(folder: Path) -> str:

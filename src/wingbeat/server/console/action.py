@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any, TypedDict
 
@@ -21,6 +21,7 @@ from wingbeat.plugins.common.quantities import parse_quantity
 from wingbeat.resources import ActionId, ActionRecord, ActionType, PodRecord
 from wingbeat.resources.event_data import CacheHit, Usage
 from wingbeat.server.console import literals
+from wingbeat.server.console.jobs import Job
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.stored_values import MAX_LITERALS as MAX_LITERALS
 from wingbeat.server.console.stored_values import Loader, Unreadable, load_inputs, load_outputs
@@ -101,7 +102,10 @@ async def _history(records: Records, record: ActionRecord, holds: FindHolds | No
     return History(record, await records.attempts(record.id), await holds(record) if holds else Holds())
 
 
-async def story(records: Records, query: ActionQuery, holds: FindHolds | None = None) -> Story:
+async def story(
+    records: Records, query: ActionQuery, holds: FindHolds | None = None, jobs: Mapping[str, Job] | None = None
+) -> Story:
+    """`jobs` are by `RUN/ACTION`."""
     id = query.action_id
     action, below = await _history(records, await records.get(id), holds), _children_of(id)
     children: dict[ActionId, History] = {}
@@ -109,7 +113,7 @@ async def story(records: Records, query: ActionQuery, holds: FindHolds | None = 
         chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
         for child in await records.list(replace(below, filters=(chosen,), limit=SHOWN_CHILDREN)):
             children[child.id] = await _history(records, child, holds) if child.phase in WAITING else History(child)
-    return build_story(action, await records.phase_counts(below), list(children.values()), now())
+    return build_story(action, await records.phase_counts(below), list(children.values()), now(), jobs)
 
 
 def _children_of(id: ActionId) -> RecordQuery:

@@ -31,6 +31,13 @@ class ListQuery(ProjectQuery, frozen=True):
     limit: Limit = 50
 
 
+class JobsQuery(ListQuery, frozen=True):
+    """`action` is `RUN/ACTION`."""
+
+    action: str = ""
+    app: str = ""
+
+
 class RunsQuery(ListQuery, frozen=True):
     """`search` is part of a run, task or user name or of a run's error or note, or a label as `key=value`.
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from types import NoneType
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 import msgspec
 
@@ -45,6 +46,7 @@ from wingbeat.server.console.compare import Comparison, compare
 from wingbeat.server.console.debugger import Debugger
 from wingbeat.server.console.failures import RunFailures, run_failures
 from wingbeat.server.console.input_index import InputMatches, Summaries
+from wingbeat.server.console.jobs import Job, JobList, job_list
 from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
@@ -89,6 +91,7 @@ class Session(TypedDict):
     user: str
     roles: dict[str, str]
     project: str
+    slurm: NotRequired[bool]
 
 
 class PruneRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -111,10 +114,20 @@ class Console:
     apps: apps.AppMonitor
     budget: Budget | None
     server: ServerMonitor | None = None
+    slurm_jobs: Callable[[], list[Job]] = list
 
     async def session(self, query: q.NoQuery) -> Session:
         roles = {project: str(role) for project, role in caller().roles.items()}
-        return {"user": caller().name, "roles": roles, "project": self.settings.project}
+        session: Session = {"user": caller().name, "roles": roles, "project": self.settings.project}
+        return session | {"slurm": True} if self.settings.slurm_folder else session
+
+    async def jobs(self, query: q.JobsQuery) -> JobList:
+        return job_list(self.slurm_jobs(), query)
+
+    async def story(self, query: q.ActionQuery) -> Story:
+        started = (job for job in self.slurm_jobs() if job.state != "pending")
+        ours = [job for job in started if (job.project, job.domain) == (query.project, query.domain)]
+        return await action.story(self.records, query, self.holds, {name: job for job in ours for name in job.actions})
 
     async def holds(self, record: ActionRecord) -> Holds:
         blocker = await suspension_blocker(self.store, self.storage, self.settings.namespace, record)
@@ -168,10 +181,11 @@ V1.raw(GET, "/openapi.json", AUTHENTICATED, Console.openapi)
 V1.json(GET, "/session", AUTHENTICATED, q.NoQuery, Session, Console.session)
 V1.json(GET, "/runs", filtered(), q.RunsQuery, runs.RunPage, lambda c, r: runs.runs(c.db, r))
 V1.json(GET, "/overview", filtered(), q.OverviewQuery, Overview, Console.overview)
+V1.json(GET, "/jobs", filtered(), q.JobsQuery, JobList, Console.jobs)
 V1.json(GET, "/pauses", filtered(), q.NoQuery, list[Pause], lambda c, r: visible_pauses(c.db))
 V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
 V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r, c.holds))
-V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, lambda c, r: action.story(c.records, r, c.holds))
+V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, Console.story)
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
 V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
 V1.json(GET, f"{IN}/files", viewer(), q.FileQuery, files.FileList, lambda c, r: c.files.listing(r))

@@ -12,6 +12,7 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.resources import ActionPhase, ActionRecord, AttemptRecord, ErrorInfo, Reason
 from wingbeat.resources.event_data import ReplayDifference, Retry, SystemFailure
 from wingbeat.scheduling.pauses import Pause
+from wingbeat.server.console.jobs import Job
 from wingbeat.server.console.words import (
     cache_words,
     error_line,
@@ -57,6 +58,8 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     children: tuple[str, ...] = ()
     next: str = ""
     """A command that tells more, or that helps."""
+    job: str = ""
+    """Where it runs on Slurm, and for how long it may."""
 
 
 class Holds(msgspec.Struct, frozen=True):
@@ -74,10 +77,15 @@ class History(msgspec.Struct, frozen=True):
 
 
 def build_story(
-    action: History, counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime
+    action: History,
+    counts: Mapping[ActionPhase, int],
+    children: Sequence[History],
+    now: dt.datetime,
+    jobs: Mapping[str, Job] | None = None,
 ) -> Story:
     """`counts` has the number of children in each phase. `children` are the oldest unsuccessful ones, followed by the
-    oldest in each group of `URGENCY`. Only those that wait need their attempts and holds."""
+    oldest in each group of `URGENCY`. Only those that wait need their attempts and holds.
+    `jobs` are by `RUN/ACTION`."""
     record, phase = action.record, action.record.phase
     tries = f" after {plural(record.attempts, 'attempt')}" if phase.terminal else f" in attempt {record.attempts}"
     state = phase_word(phase) + (tries if record.attempts > 1 else "")
@@ -91,9 +99,15 @@ def build_story(
         why="; ".join(filter(None, why)),
         cache=cache_words(record.cache_status),
         lines=tuple(_lines(record, _with_wait_reason(action))),
-        children=tuple(_children(counts, children, now)) if counts else (),
+        children=tuple(_children(counts, children, now, jobs)) if counts else (),
         next=_next(action, [child.record for child in children]),
+        job=_job(record, jobs, now),
     )
+
+
+def _job(record: ActionRecord, jobs: Mapping[str, Job] | None, now: dt.datetime) -> str:
+    job = (jobs or {}).get(f"{record.id.run}/{record.id.action}")
+    return job.describe(now) if job else ""
 
 
 def _with_wait_reason(action: History) -> list[AttemptRecord]:
@@ -222,11 +236,14 @@ def _open_warning(action: History) -> str:
     return event.message if event.warning and began and event.occurred_at > began else ""
 
 
-def _children(counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime) -> list[str]:
+def _children(
+    counts: Mapping[ActionPhase, int], children: Sequence[History], now: dt.datetime, jobs: Mapping[str, Job] | None
+) -> list[str]:
     rows = [", ".join(f"{count:,} {phase_word(phase)}" for phase, count in in_order(counts))]
     for child in children[:SHOWN_CHILDREN]:
         # The engine writes no wait reason for the tail of a large fan-out.
         record, reason = child.record, _wait_reason(child, now) or "; ".join(_notes(child))
+        reason = reason or _job(record, jobs, now)
         row = f"{record.id.run}/{record.id.action}  {short(record.name, 30)}  {phase_word(record.phase)}"
         rows.append(f"{row}: {reason}" if reason else row)
     if (more := sum(counts.get(phase, 0) for phase in UNSUCCESSFUL) - SHOWN_CHILDREN) > 0:

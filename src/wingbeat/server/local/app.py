@@ -152,6 +152,7 @@ class Server(Assembly):
             self._stack.push_async_callback(self.slurm.machine.stop)
             await self.slurm.start()
             self.background("job certificate", self.slurm.keep_certificate)
+            self.slurm_jobs = self.slurm.jobs
             machines[self.slurm.machine.marker] = self.slurm.machine
         self.observe_launches = LaunchObserver(machines).observe
         if (limit := self.settings.cache_disk) and settings.isolation == "sandbox":

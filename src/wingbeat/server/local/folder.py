@@ -96,6 +96,8 @@ class ServerInfo(msgspec.Struct, frozen=True, kw_only=True):
     host: str = ""
     warnings: tuple[str, ...] = ()
     """About its storage, as of its start."""
+    slurm_folder: str = ""
+    slurm_queues: tuple[str, ...] = ()
 
     def is_alive(self) -> bool:
         """Whether this very process still runs."""

@@ -36,8 +36,10 @@ from wingbeat.plugins.process import ProcessPlugin, ProcessSettings, Secrets
 from wingbeat.plugins.reusable import ReusablePlugin
 from wingbeat.plugins.reusable.replicas import Remote
 from wingbeat.resources import ActionId, TaskAction
+from wingbeat.scheduling.budget import Amount
 from wingbeat.server.config.settings import Settings, SettingsError
 from wingbeat.server.config.slurm import parse_table
+from wingbeat.server.console.jobs import Job
 from wingbeat.server.console.samples import UsageProbe
 from wingbeat.server.local.apps import REPLICAS
 from wingbeat.server.local.confinement import credential_check
@@ -48,6 +50,7 @@ from wingbeat.slurm.checks import WrongSetting, check_site
 from wingbeat.slurm.commands import REQUIRED
 from wingbeat.slurm.errors import Unreachable
 from wingbeat.slurm.flyte_plugin import BATCH_SCRIPT, FUNCTION
+from wingbeat.slurm.jobs import JobState
 from wingbeat.slurm.machine import SlurmMachine
 from wingbeat.slurm.node.protocol import SERVER_NAME, AppsRoute
 from wingbeat.slurm.node.tunnel import forward
@@ -254,10 +257,33 @@ class SlurmBackend:
         self._left = [token for token in await self.machine.tokens() if not token.startswith((SHARED, APP_TOKEN))]
         return JobMetrics(local, self, controller.informer.get)
 
+    def jobs(self) -> list[Job]:
+        return [_job(each, self.reusable.replicas.actions_of) for each in self.machine.submitted()]
+
     async def sweep(self, live: list[dict[str, Any] | None]) -> None:
         """Cancel the jobs that an earlier server left for actions that have gone on without them."""
         await self._tasks.sweep(self._left, live)
         await self.reusable.sweep(live)
+
+
+def _job(state: JobState, actions_in: Callable[[str], list[ActionId]]) -> Job:
+    record, row = state.record, state.row
+    slurm_state = row.state if row else ""
+    started = state.started or slurm_state == "RUNNING"
+    actions = actions_in(record.token) if record.shared else [record.action]
+    return Job(
+        id=record.id,
+        state="suspended" if slurm_state == "SUSPENDED" else "running" if started else "pending",
+        reason=row.reason if row and not started else "",
+        partition=record.partition or (row.partition if row else ""),
+        nodes=(row.nodes if row else "") or record.host,
+        deadline=dt.datetime.fromtimestamp(record.deadline, dt.UTC) if record.deadline else None,
+        project=record.project or record.action.project,
+        domain=actions[0].domain if actions else "",
+        app=record.action.run.removeprefix("app:") if record.is_app else "",
+        actions=() if record.is_app else tuple(f"{each.run}/{each.action}" for each in actions),
+        requested=Amount(cpus=record.cpus, memory=record.memory, gpus=record.gpus),
+    )
 
 
 class JobMetrics:
