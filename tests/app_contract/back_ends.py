@@ -137,7 +137,7 @@ class Knative(OneMachine):
 
 
 def image_archive_with(package):
-    """The node's default image with another package, and `VOCABULARY` in /models. The first call needs a package index."""
+    """The node's default image with another package, and `VOCABULARY` in /models. Building it needs an index."""
     from tests.kubernetes.image import base_image, write_archive
 
     folder = cached(f"image-with-{package}", Path(base_image.__file__).read_text(), base_image.NAME, VOCABULARY.name)
