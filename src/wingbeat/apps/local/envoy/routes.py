@@ -57,7 +57,7 @@ def table(door: Listener, ingress: Ingress, routes: Iterable[Route], pins: Pins 
     shown = [route for route in routes if route.public or not listener.public]
     own = machine_names(ingress)
     taken = set(own)
-    hosts = []
+    hosts: list[Json] = []
     for route, revision, names in _names(listener, ingress, shown):
         free = [name for name in dict.fromkeys(name.lower() for name in names) if name not in taken]
         taken.update(free)
