@@ -47,7 +47,7 @@ class Tab:
 
     async def go(self, url: str) -> None:
         await self.call("Page.navigate", url=url)
-        await self.until("document.readyState === 'complete'")
+        await self.until("document.readyState === 'complete'", 120)
 
     async def run(self, expression: str) -> Any:
         """The value of a JavaScript expression; promises are awaited."""
