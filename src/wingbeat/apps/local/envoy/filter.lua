@@ -237,6 +237,7 @@ function envoy_on_request(handle)
   local context = handle:filterContext()
   if context:get("astray") then return lead_back(handle) end
   local keys, prefix, app = context:get("keys"), context:get("prefix"), context:get("app")
+  local new_session = context:get("new_session") -- `context` is invalid once the script has waited for the server.
   local delegate, admitted, token = context:get("delegate")
   local session = app and take_session(handle:headers())
   local remembered = (keys or app) and take_cookies(handle:headers(), COOKIE .. "=")
@@ -250,7 +251,7 @@ function envoy_on_request(handle)
     if not admitted then return refuse(handle) end
   end
   if app then take_bearer(handle:headers()) end
-  if context:get("new_session") then take_cookies(handle:headers(), STICKY .. "=") end
+  if new_session then take_cookies(handle:headers(), STICKY .. "=") end
   if delegate then with_caller(handle:headers(), token) end
   if prefix then
     handle:streamInfo():dynamicMetadata():set("wingbeat", "host", handle:headers():get(":authority"))
