@@ -60,17 +60,17 @@ def test_resources_and_queues_become_job_options_and_the_node_sets_the_environme
 
 
 def test_files_traces_reports_and_the_cache_work_and_no_job_file_is_left(server):
+    def on_nodes():
+        return {each for node in ("node1", "node2") for each in server.cluster.outside("/tmp", node).glob("wb-*")}
+
+    earlier = on_nodes()  # Slurm kills a suspended job outright, as in other tests, so that it cannot clean up.
     first, second = server.go("jobs", "data"), server.go("jobs", "data")
     assert succeeded(first)[0] == ["rows"] * 3 and succeeded(second) == succeeded(first)
     (producer,) = (each["id"] for each in first["actions"].values() if each["name"] == "work.produce")
     assert "<p>rows</p>" in server.ask("report", run=first["run"], action=producer)
 
     def left():
-        folders = (
-            *(server.cluster.outside("/tmp", node) for node in ("node1", "node2")),
-            server.data / "slurm/launches",
-        )
-        return [*server.home.glob("shared/jobs/*/*.*.*"), *(each for folder in folders for each in folder.glob("wb-*"))]
+        return [*server.home.glob("shared/jobs/*/*.*.*"), *(on_nodes() - earlier)]
 
     until(lambda: not left() and not [*server.data.glob("slurm/launches/*")], 30, left)
 
