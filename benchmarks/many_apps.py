@@ -10,6 +10,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from benchmarks.processes import at_rest
@@ -25,7 +26,8 @@ while True:
         if connection.recv(65536):
             connection.sendall(b"HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\nConnection: close\\r\\n\\r\\n")
 """
-AT_ONCE = 20
+AT_ONCE = 100
+"""Concurrent deployments share one update of the routes, which takes seconds with many apps."""
 
 
 class Apps:
@@ -34,14 +36,14 @@ class Apps:
     def __init__(self, server: Server, port: int) -> None:
         self.server, self._port, self._count = server, port, 0
 
-    def _create(self) -> int:
-        number, self._count = self._count, self._count + 1
+    def _create(self, number: int) -> int:
         spec = {
             "container": {"command": [sys.executable, "-IS", "-c", SERVER], "ports": [{"containerPort": 8080}]},
             "securityContext": {"allowAnonymous": True},
             "autoscaling": {"replicas": {"min": 0, "max": 1}, "scaledownPeriod": "1s"},
         }
-        self.server.ask("flyteidl2.app.AppService/Create", {"app": {"metadata": {"id": _id(number)}, "spec": spec}})
+        request = {"app": {"metadata": {"id": _id(number)}, "spec": spec}}
+        self.server.another_client().ask("flyteidl2.app.AppService/Create", request)
         return number
 
     def _wait(self, number: int, condition: Callable[[dict[str, Any]], bool], pause: float) -> None:
@@ -55,16 +57,19 @@ class Apps:
         self._wait(number, lambda app: app["state"] == "idle", 0.2)
 
     def fill(self, count: int) -> None:
-        while self._count < count:
-            for number in [self._create() for _ in range(min(AT_ONCE, count - self._count))]:
-                self._wait(number, lambda app: bool(app["serving"]), 0.2)
+        with ThreadPoolExecutor(AT_ONCE) as threads:
+            for first in range(0, count, AT_ONCE):
+                for number in threads.map(self._create, range(first, min(first + AT_ONCE, count))):
+                    self._wait(number, lambda app: bool(app["serving"]), 0.2)
+        self._count = count
         for number in range(count):
             self._idle(number)
 
     def deploy_and_wake(self) -> tuple[float, float]:
         """Milliseconds for one more app."""
+        self._count += 1
         begin = time.monotonic()
-        self._wait(number := self._create(), lambda app: bool(app["serving"]), 0.005)
+        self._wait(number := self._create(self._count), lambda app: bool(app["serving"]), 0.005)
         deployed = time.monotonic() - begin
         self._idle(number)
         begin = time.monotonic()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import http.client
 import json
 import os
@@ -168,6 +169,12 @@ class Server:
         raise RuntimeError("no zygote within 60 s")
 
     # -- calls -------------------------------------------------------------------------------------------------------
+
+    def another_client(self) -> Server:
+        """The same server with a connection of its own, for another thread. Do not enter it."""
+        other = copy.copy(self)
+        other._connection = None
+        return other
 
     def call(self, method: str, body: bytes, content_type: str = "application/proto") -> bytes:
         """A unary Connect call; `method` is `Service/Method`, with its package."""
