@@ -36,7 +36,7 @@ HEADLINES = (
     Headline("steps", "chain of 40, isolated", "Temporal, tuned", "One step after another, each in a new process"),
     Headline("steps", "chain of 200, reusable", "Temporal, tuned", "One step after another, in a warm worker"),
     Headline("steps", "runs of one step, reusable", "Temporal, tuned", "Whole runs of one step, in warm workers"),
-    Headline("ray_serve", "request to a running app", "Ray Serve", "A request to a trivial app that is running"),
+    Headline("ray_serve", "request to a running app", "Ray Serve with HAProxy", "A request to a trivial running app"),
     Headline("ray_serve", "request to an app at zero", "Ray Serve", "A request that wakes that app from zero"),
 )
 
