@@ -47,7 +47,8 @@ def type_of(schema: Schema) -> str:
         item = type_of(schema["items"])
         return f"({item})[]" if "|" in item and not item.startswith("[") else f"{item}[]"
     if schema["type"] == "object":
-        return f"Record<string, {type_of(schema['additionalProperties'])}>"
+        values = schema.get("additionalProperties")
+        return f"Record<string, {type_of(values) if values else 'unknown'}>"
     return PRIMITIVES[schema["type"]]
 
 

@@ -1,4 +1,4 @@
-"""Text files as editors and shells save them, and text with file names that are not UTF-8."""
+"""Text files as editors and shells save them, output for terminals, and text with file names that are not UTF-8."""
 
 from __future__ import annotations
 
@@ -12,6 +12,10 @@ INVISIBLE = "\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
 BLANK = rf"[\s{INVISIBLE}]"
 """A pattern for one space of any width."""
 _LOOKALIKE = re.compile(rf"[{INVISIBLE}\u2010-\u2015\u2212\uff0d\u2018-\u201f\u00ab\u00bb]|[^\S\x00-\x7f]")
+TERMINAL_CODES = re.compile(
+    r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])|\x9b[0-?]*[ -/]*[@-~]"
+)
+"""Escape sequences: colours and cursor moves (CSI), titles and links (OSC and its like), the short ones."""
 
 
 def read_text(path: Path, errors: str = "strict") -> str:
@@ -41,3 +45,9 @@ def encodable(text: str, backslash: str = "\\") -> str:
         return backslash + (f"x{code - 0xDC00:02x}" if 0xDC80 <= code <= 0xDCFF else f"u{code:04x}")
 
     return re.sub("[\ud800-\udfff]", escape, text)
+
+
+def as_displayed(line: str) -> str:
+    """One line of output as a terminal would leave it: no codes, and of progress bars only the last state."""
+    line = TERMINAL_CODES.sub("", line.rstrip("\r\n"))
+    return next((part for part in reversed(line.split("\r")) if part), "") if "\r" in line else line

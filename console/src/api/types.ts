@@ -31,6 +31,23 @@ export interface ActionPage {
   more: boolean;
 }
 
+/** Times are microseconds since 1970. `note` is why it waits, failed or was aborted. `logs` are the attempts that may have a log. `warnings` have times, and include the errors of retried attempts. */
+export interface ActionProgress {
+  attempts: number;
+  cached: boolean;
+  created: number;
+  ended: number | null;
+  group: string;
+  id: string;
+  logs: number[];
+  name: string;
+  note: string;
+  parent: string;
+  phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
+  started: number | null;
+  warnings: [number, string][];
+}
+
 export interface Amount {
   cpus: number;
   memory: number;
@@ -189,6 +206,12 @@ export interface Comparison {
   tasks: TaskComparison[];
 }
 
+/** `values` are complete for outputs, and shortened for inputs. `problem` says why there are none. */
+export interface Data {
+  problem: string;
+  values: Record<string, unknown>;
+}
+
 /** A side without the value is null. `changed` compares whole values, even where their text is cut short. */
 export interface Difference {
   after: string | null;
@@ -213,6 +236,16 @@ export interface FailedRuns {
   message: string;
   newest: RunName[];
   tasks: string[];
+}
+
+/** `error` is one line. `traceback` has no frames of the SDK, and ends with the error's whole message. */
+export interface FailedTask {
+  action: string;
+  attempts: number;
+  error: string;
+  inputs: Data;
+  task: string;
+  traceback: string;
 }
 
 export interface File {
@@ -342,6 +375,25 @@ export interface Offboarded {
   continuing: string[];
 }
 
+/** `failures` has the task that failed first. If its parent then failed with an error of its own, that follows. `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the run, with those words in place of what is not known. `created` is in microseconds since 1970. */
+export interface Outcome {
+  arguments: string[];
+  created: number;
+  failed: number;
+  failures: FailedTask[];
+  outputs: Data | null;
+  phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
+  reason: string;
+  seconds: number;
+}
+
+/** A line is its time in microseconds, its text, whether it is the server's own, and whether it is complete. `next` is the position at which to continue. */
+export interface Output {
+  lines: [number, string, boolean, boolean][];
+  more: boolean;
+  next: number;
+}
+
 /** `server` is for admins of all projects. A cluster has no `budget`. */
 export interface Overview {
   budget?: BudgetUse;
@@ -383,6 +435,13 @@ export interface Pod {
   requests: Record<string, string>;
 }
 
+/** Pass `cursor` to get the next page, and after the last page the actions that have changed. */
+export interface Progress {
+  actions: ActionProgress[];
+  cursor: string;
+  more: boolean;
+}
+
 /** `runs` and `failed` count runs of the period. `running` and `waiting` count actions now. */
 export interface ProjectLoad {
   failed: number;
@@ -420,6 +479,9 @@ export interface Queue {
 /** The responses of /wingbeat/v1/{project}/{domain}/RESOURCE. */
 export interface Resources {
   actions: ActionPage;
+  progress: Progress;
+  output: Output[];
+  outcome: Outcome;
   why: Why;
   story: Story;
   values: Io;

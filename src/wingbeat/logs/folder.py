@@ -12,7 +12,7 @@ from wingbeat.database import RecordNotFound, Records
 from wingbeat.logs.base import Lines, Log, Page, PageRequest
 from wingbeat.logs.files import append_output, follow_log, tail_log, write_output
 from wingbeat.logs.seek import scan
-from wingbeat.logs.sources import AttemptLogs
+from wingbeat.logs.sources import AttemptLogs, Place
 from wingbeat.resources import ActionId, RunId
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.sdk.walker import statuses
@@ -34,10 +34,13 @@ class FileLog(Log):
         return follow_log(self._path, self._ended, tail=tail)
 
     async def page(self, request: PageRequest) -> Page:
-        entries = scan(self._path, request.search, request.start, request.before)
-        found = await asyncio.to_thread(lambda: list(islice(entries, request.limit + 1)))
-        page = found[: request.limit]
-        return Page(page[::-1] if request.start is None else page, len(found) > request.limit)
+        return await asyncio.to_thread(_page, self._path, request)
+
+
+def _page(path: str, request: PageRequest) -> Page:
+    found = list(islice(scan(path, request.search, request.start, request.before), request.limit + 1))
+    page = found[: request.limit]
+    return Page(page[::-1] if request.start is None else page, len(found) > request.limit)
 
 
 async def attempt_ended(records: Records, id: ActionId, attempt: int) -> bool:
@@ -82,6 +85,11 @@ class LogFolder(AttemptLogs):
                 await asyncio.sleep(ENDED_POLL)
 
         return FileLog(self.path(id, attempt), ended)
+
+    async def pages(self, places: Sequence[Place], limit: int) -> list[Page]:
+        """A change of threads for each log would cost more than reading it."""
+        requests = [(self.path(id, attempt), PageRequest(limit, start=start)) for id, attempt, start in places]
+        return await asyncio.to_thread(lambda: [_page(*request) for request in requests])
 
     def _folder(self, run: RunId) -> Path:
         return self._root / run.org / run.project / run.domain / run.run

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import asyncio
 import datetime as dt
 from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
@@ -11,6 +12,10 @@ from wingbeat.logs.base import Lines, Log, LogLine, Page, PageRequest, last, pag
 from wingbeat.resources import ActionId
 
 BATCH = 200
+CONCURRENT_PAGES = 8
+
+Place = tuple[ActionId, int, int]
+"""An action, one of its attempts, and a position in that attempt's log."""
 
 
 class LogSource(Protocol):
@@ -34,6 +39,10 @@ class AttemptLogs(abc.ABC):
     def read(self, id: ActionId, attempt: int, *, follow: bool) -> Lines:
         log = self.open(id, attempt)
         return log.follow() if follow else log.read()
+
+    async def pages(self, places: Sequence[Place], limit: int) -> list[Page]:
+        """Up to `limit` lines from each place."""
+        return await _pages(self, places, limit)
 
     async def lines(
         self, id: ActionId, attempt: int, *, follow: bool, last: int = 0
@@ -62,6 +71,20 @@ class NoLogs:
 
 def open_log(source: LogSource, id: ActionId, attempt: int) -> Log:
     return source.open(id, attempt) if isinstance(source, AttemptLogs) else _FromStart(source, id, attempt)
+
+
+async def read_pages(source: LogSource, places: Sequence[Place], limit: int) -> list[Page]:
+    return await (source.pages(places, limit) if isinstance(source, AttemptLogs) else _pages(source, places, limit))
+
+
+async def _pages(source: LogSource, places: Sequence[Place], limit: int) -> list[Page]:
+    slots = asyncio.Semaphore(CONCURRENT_PAGES)
+
+    async def page(id: ActionId, attempt: int, start: int) -> Page:
+        async with slots:
+            return await open_log(source, id, attempt).page(PageRequest(limit, start=start))
+
+    return await asyncio.gather(*(page(*place) for place in places))
 
 
 class _FromStart(Log):

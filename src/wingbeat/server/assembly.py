@@ -422,6 +422,7 @@ class Assembly(ABC):
             self.budget,
             server,
             self.slurm_jobs,
+            control.feed,
         )
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
         routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))

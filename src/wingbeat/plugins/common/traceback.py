@@ -11,26 +11,30 @@ MAX_LINES = 80
 _SDK_FRAME = re.compile(r'\s+File "[^"]*(?:/site-packages/flyte/|wingbeat[/.]sdk[/.]replay[/.])[^"]*", line ')
 _FRAME = re.compile(r'\s+File "')
 _WORK = re.compile(r'(\s+File ")[^"]*/work/(?:\./)*')
+_CHAINS = ("The above exception was the direct cause of", "During handling of the above exception")
 
 
 def last_traceback(lines: Sequence[str]) -> str:
-    """The last traceback in `lines`, without the frames of the SDK and with paths relative to the task's folder; empty
-    where there is none. Bounded by MAX_LINES (the innermost frames are kept)."""
-    start = max((i for i, line in enumerate(lines) if line.rstrip() == HEADER), default=None)
-    if start is None:
-        return ""
+    """The last traceback in `lines`, after its causes in the user's code, without the frames of the SDK and with paths
+    relative to the task's folder; empty where there is none. Bounded by MAX_LINES (the innermost frames are kept)."""
+    starts = [i for i, line in enumerate(lines) if line.rstrip() == HEADER]
+    found = _one(lines, start := starts.pop()) if starts else []
+    while found and starts and start >= 2 and lines[start - 2].startswith(_CHAINS):
+        link, cause = lines[start - 2].rstrip(), _one(lines, start := starts.pop())
+        if len(cause) <= 2 or len(cause) + len(found) > MAX_LINES:
+            break
+        found = [*cause, "", link, "", *found]
+    return "\n".join(found)
+
+
+def _one(lines: Sequence[str], start: int) -> list[str]:
     frames: list[str] = []
     skipping = False
-    end: list[str] = []
     for line in lines[start + 1 :]:
-        if line.startswith((" ", "\t")) or not line.strip():
-            if _FRAME.match(line):
-                skipping = bool(_SDK_FRAME.match(line))
-            if not skipping:
-                frames.append(_WORK.sub(r"\1", line.rstrip()))
-            continue
-        end.append(line.rstrip())
-        break
-    if not end:
-        return ""
-    return "\n".join([HEADER, *frames[-MAX_LINES:], *end])
+        if line.strip() and not line.startswith((" ", "\t")):
+            return [HEADER, *frames[-MAX_LINES:], line.rstrip()]
+        if _FRAME.match(line):
+            skipping = bool(_SDK_FRAME.match(line))
+        if not skipping:
+            frames.append(_WORK.sub(r"\1", line.rstrip()))
+    return []

@@ -23,6 +23,7 @@ from wingbeat.server.web.asgi import TEXT, ASGIApp, Receive, Scope, Send
 from wingbeat.server.web.markup import Html, join, tag
 from wingbeat.server.web.responses import Request, Response, text_response
 from wingbeat.server.web.streams import Event
+from wingbeat.text import TERMINAL_CODES, as_displayed
 
 SHOWN_LINES = 500
 """Lines from the end of the log that an event stream starts with."""
@@ -33,10 +34,6 @@ BATCH = 500
 LEAST_SECONDS = 0.25
 """The shortest interval between two events of a stream."""
 MAX_STREAMS = 200
-_TERMINAL_CODES = re.compile(
-    r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])|\x9b[0-?]*[ -/]*[@-~]"
-)
-"""Escape sequences: colours and cursor moves (CSI), titles and links (OSC and its like), the short ones."""
 _STYLE = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -93,17 +90,15 @@ def line_text(raw: str) -> LineText:
     text = clean(raw)
     last = raw.rstrip("\r\n").rpartition("\r")[2]
     if len(last) <= 4 * MAX_LINE and _STYLE.search(last):
-        styled = _TERMINAL_CODES.sub(lambda code: code[0] if _STYLE.fullmatch(code[0]) else "", last)
+        styled = TERMINAL_CODES.sub(lambda code: code[0] if _STYLE.fullmatch(code[0]) else "", last)
         if _STYLE.sub("", styled) == text:  # Not for a line that was cut short.
             return {"text": text, "styled": styled}
     return {"text": text}
 
 
 def clean(text: str) -> str:
-    """One line of output as a terminal would leave it: no codes, and of progress bars only the last state."""
-    text = _TERMINAL_CODES.sub("", text.rstrip("\r\n"))
-    if "\r" in text:
-        text = next((part for part in reversed(text.split("\r")) if part), "")
+    """`as_displayed`, and no longer than MAX_LINE."""
+    text = as_displayed(text)
     return text if len(text) <= MAX_LINE else f"{text[:MAX_LINE]}… ({len(text) - MAX_LINE:,} more characters)"
 
 

@@ -69,6 +69,18 @@ class TimelineQuery(ActionQuery, frozen=True):
     limit: Limit = 50
 
 
+class ProgressQuery(TimelineQuery, frozen=True):
+    """The response comes after `wait` seconds, or as soon as the run has ended."""
+
+    wait: Annotated[float, msgspec.Meta(ge=0, le=10)] = 0
+
+
+class OutputQuery(ActionQuery, frozen=True):
+    """`logs` has up to 200 of `ACTION:ATTEMPT:POSITION`, separated by commas."""
+
+    logs: str = ""
+
+
 class InputsQuery(ActionQuery, frozen=True):
     """`actions` has up to 100 names, separated by commas."""
 

@@ -22,6 +22,7 @@ from wingbeat.control.pruning.usage import ProjectUsage, UsageReport, UsageReque
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, InvalidRequest, Missing, NotNow, connect_error
 from wingbeat.control.workflow.callbacks import CALLBACK_PATH, Callbacks
+from wingbeat.control.workflow.feed import Feed
 from wingbeat.control.workflow.pauses import (
     PauseResult,
     PauseService,
@@ -47,7 +48,9 @@ from wingbeat.server.console.debugger import Debugger
 from wingbeat.server.console.failures import RunFailures, run_failures
 from wingbeat.server.console.input_index import InputMatches, Summaries
 from wingbeat.server.console.jobs import Job, JobList, job_list
+from wingbeat.server.console.outcome import Outcome, outcome
 from wingbeat.server.console.overview import Overview, overview
+from wingbeat.server.console.progress import Output, Progress, output, progress
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
 from wingbeat.server.console.server_status import ServerMonitor
@@ -115,6 +118,7 @@ class Console:
     budget: Budget | None
     server: ServerMonitor | None = None
     slurm_jobs: Callable[[], list[Job]] = list
+    feed: Feed | None = None
 
     async def session(self, query: q.NoQuery) -> Session:
         roles = {project: str(role) for project, role in caller().roles.items()}
@@ -184,6 +188,9 @@ V1.json(GET, "/overview", filtered(), q.OverviewQuery, Overview, Console.overvie
 V1.json(GET, "/jobs", filtered(), q.JobsQuery, JobList, Console.jobs)
 V1.json(GET, "/pauses", filtered(), q.NoQuery, list[Pause], lambda c, r: visible_pauses(c.db))
 V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
+V1.json(GET, f"{IN}/progress", viewer(), q.ProgressQuery, Progress, lambda c, r: progress(c.db, c.records, c.feed, r))
+V1.json(GET, f"{IN}/output", viewer(), q.OutputQuery, list[Output], lambda c, r: output(c.db, c.logs, r))
+V1.json(GET, f"{IN}/outcome", viewer(), q.ActionQuery, Outcome, lambda c, r: outcome(c.records, c.storage, r))
 V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r, c.holds))
 V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, Console.story)
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))

@@ -5,8 +5,8 @@ The cursor holds all state, so any replica can answer.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Any, Literal, TypedDict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Literal, TypedDict, TypeVar
 
 import msgspec
 
@@ -21,6 +21,7 @@ from wingbeat.resources.event_data import Retry
 from wingbeat.server.console.query import TimelineQuery
 from wingbeat.server.console.words import Phase, phase_class
 
+T = TypeVar("T")
 SpanKind = Literal["queued", "starting", "running", "backoff", "paused"]
 Span = tuple[int, SpanKind, int, int | None]
 """Attempt, kind, start and end."""
@@ -31,9 +32,9 @@ _KINDS: dict[int, SpanKind] = {
     ActionPhase.RUNNING: "running",
     ActionPhase.PAUSED: "paused",
 }
+_COLUMNS = "parent, display_name, group_name, phase, attempts, cache_status, ended_at, newest_attempt"
 _SELECT = (
-    "SELECT revision, created_at, name, parent, display_name, group_name, phase, attempts, cache_status, ended_at, "
-    "newest_attempt FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
+    "SELECT revision, created_at, name, {1} FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
     f"AND {BY_CREATION} "
     "AND ({0}, name) > (?, ?) ORDER BY {0}, name LIMIT ?"
 )
@@ -70,37 +71,58 @@ class _Cursor(msgspec.Struct, array_like=True):
 
 
 async def actions(db: Database, query: TimelineQuery) -> ActionPage:
-    run = query.action_id.run_id
+    found, cursor, more = await changed_actions(db, query, _COLUMNS, _action)
+    return {"actions": found, "cursor": cursor, "more": more}
+
+
+async def changed_actions(
+    db: Database, query: TimelineQuery, columns: str, convert: Callable[[Connection, Sequence[str], Sequence[Any]], T]
+) -> tuple[list[T], str, bool]:
+    """A page, its cursor, and whether there is more. A row has the revision, creation time, name and `columns`."""
+    run_id = query.action_id.run_id
+    run = (*query.scope, run_id.run)
     try:
         cursor = msgspec.json.decode(query.cursor, type=_Cursor) if query.cursor else _Cursor(db.revision, -(2**62))
     except msgspec.DecodeError:
         raise InvalidRequest("invalid cursor; pass the one from the previous response") from None
-    page = await db.read(lambda c: _page(c, (*query.scope, run.run), cursor, query.limit))
-    if not query.cursor and not page["actions"]:
-        raise missing_run(run)
+
+    def read(c: Connection) -> tuple[list[T], str, bool]:
+        found, following, more = _page(c, run, cursor, query.limit, columns)
+        return [convert(c, run, row) for row in found], msgspec.json.encode(following).decode(), more
+
+    page = await db.read(read)
+    if not query.cursor and not page[0]:
+        raise missing_run(run_id)
     return page
 
 
-def _page(c: Connection, run: Sequence[str], cursor: _Cursor, limit: int) -> ActionPage:
+def _page(
+    c: Connection, run: Sequence[str], cursor: _Cursor, limit: int, columns: str
+) -> tuple[Sequence[Sequence[Any]], _Cursor, bool]:
     column, after = ("revision", cursor.revision) if cursor.created is None else ("created_at", cursor.created)
-    found = c.query(_SELECT.format(column), (*run, after, cursor.name, limit))
+    found = c.query(_SELECT.format(column, columns), (*run, after, cursor.name, limit))
     more = len(found) == limit
     if cursor.created is not None:
         cursor = _Cursor(cursor.revision, *found[-1][1:3]) if more else _Cursor(cursor.revision + 1)
     elif found:
         cursor = _Cursor(found[-1][0], name=found[-1][2])
-    encoded = msgspec.json.encode(cursor).decode()
-    return {"actions": [_action(c, run, row) for row in found], "cursor": encoded, "more": more}
+    return found, cursor, more
+
+
+def attempt_states(c: Connection, key: Sequence[str], attempts: int, newest: bytes | None) -> dict[int, AttemptState]:
+    """By number, in order. `attempts` and `newest` are from the row of the action `key`."""
+    bodies = {}
+    if attempts > 1 or newest is None:
+        bodies = dict(c.query(f"SELECT attempt, body FROM attempts WHERE {rows.KEY}", key))
+    if newest is not None:
+        bodies[attempts] = newest
+    return {number: decode_attempt(bodies[number]) for number in sorted(bodies)}
 
 
 def _action(c: Connection, run: Sequence[str], row: Sequence[Any]) -> Action:
     _, created, id, parent, name, group, phase, attempts, cache, ended, newest = row
-    bodies = {}
-    if attempts > 1 or newest is None:
-        bodies = dict(c.query(f"SELECT attempt, body FROM attempts WHERE {rows.KEY}", (*run, id)))
-    if newest is not None:
-        bodies[attempts] = newest
-    found = [span for number in sorted(bodies) for span in spans(number, decode_attempt(bodies[number]), created)]
+    states = attempt_states(c, (*run, id), attempts, newest)
+    found = [span for number, state in states.items() for span in spans(number, state, created)]
     start, end = created // 1000, ended and max(ended, created) // 1000
     return {
         "id": id,

@@ -79,6 +79,11 @@ def error_line(error: ErrorInfo, limit: int = 240) -> tuple[str, str]:
     return error.code, short(line, limit)
 
 
+def error_text(error: ErrorInfo) -> str:
+    """Such as `KeyError: 'Paris'`."""
+    return ": ".join(filter(None, error_line(error)))
+
+
 def plural(number: int, one: str, many: str = "") -> str:
     return f"{number:,} {one if number == 1 else many or one + 's'}"
 

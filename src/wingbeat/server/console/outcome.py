@@ -1,0 +1,193 @@
+"""How an action ended: its outputs, or the task below it that failed first, with its inputs and traceback."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from itertools import islice
+from typing import Any, TypedDict
+
+from flyteidl2.task.common_pb2 import Inputs, Outputs
+from flyteidl2.task.task_definition_pb2 import TaskSpec
+
+from wingbeat.control.data.specs import Specs
+from wingbeat.control.forms.values import to_json
+from wingbeat.control.rpc.clock import now
+from wingbeat.database import Filter, FilterFunction, Order, RecordQuery, Records
+from wingbeat.database.times import to_micros
+from wingbeat.plugins.common.traceback import last_traceback
+from wingbeat.resources import LOG_TAIL, ActionPhase, ActionRecord, ActionType, ErrorInfo
+from wingbeat.server.console import literals, words
+from wingbeat.server.console.query import ActionQuery
+from wingbeat.server.console.stored_values import Loader, Unreadable, load_inputs, load_outputs
+from wingbeat.server.console.story import History, build_story
+from wingbeat.storage import Storage, StorageUnavailable
+
+SEARCHED_CHILDREN = 100
+MAX_ERROR = 8000
+"""Characters."""
+MAX_ARGUMENT = 500
+"""Characters of an input that a suggested command still spells out."""
+_FAILED = (ActionPhase.FAILED, ActionPhase.TIMED_OUT)
+_SUCCEEDED = (ActionPhase.SUCCEEDED, ActionPhase.RECOVERED)
+
+
+class Data(TypedDict):
+    """`values` are complete for outputs, and shortened for inputs. `problem` says why there are none."""
+
+    values: dict[str, Any]
+    problem: str
+
+
+class FailedTask(TypedDict):
+    """`error` is one line. `traceback` has no frames of the SDK, and ends with the error's whole message."""
+
+    action: str
+    task: str
+    attempts: int
+    inputs: Data
+    error: str
+    traceback: str
+
+
+class Outcome(TypedDict):
+    """`failures` has the task that failed first. If its parent then failed with an error of its own, that follows.
+
+    `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the
+    run, with those words in place of what is not known. `created` is in microseconds since 1970."""
+
+    phase: words.Phase
+    created: int
+    seconds: float
+    reason: str
+    outputs: Data | None
+    failures: list[FailedTask]
+    failed: int
+    arguments: list[str]
+
+
+async def outcome(records: Records, storage: Storage, query: ActionQuery) -> Outcome:
+    record = await records.get(query.action_id)
+    failed, succeeded = record.phase in _FAILED, record.phase in _SUCCEEDED
+    causes = await _causes(records, record) if failed else []
+    id = record.id
+    run = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run)
+    counts = await records.phase_counts(run) if failed else {}
+    can_continue = record.phase.terminal and not succeeded and not record.parent and not record.tracked
+    return {
+        "phase": words.phase_class(record.phase),
+        "created": to_micros(record.created_at),
+        "seconds": ((record.ended_at or now()) - record.created_at).total_seconds(),
+        "reason": _why(record) if record.phase is ActionPhase.ABORTED else "",
+        "outputs": await _data(load_outputs, storage, record) if succeeded else None,
+        "failures": [await _failure(storage, cause) for cause in causes],
+        "failed": sum(counts.get(phase, 0) for phase in _FAILED),
+        "arguments": await _arguments(records, storage, record) if can_continue else [],
+    }
+
+
+async def _causes(records: Records, record: ActionRecord) -> list[ActionRecord]:
+    """Follows an error down through the parents that only passed it on. A failure that a parent caught is left out,
+    unless the parent's own error may be its consequence."""
+    while children := await _failed_children(records, record):
+        source = next((child for child in children if _passed_on(child, record)), None)
+        if source is None:
+            return [(await _causes(records, children[0]))[0], record]
+        record = source
+    return [record]
+
+
+async def _failed_children(records: Records, parent: ActionRecord) -> list[ActionRecord]:
+    id, failed = parent.id, Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, _FAILED)))
+    query = RecordQuery(
+        org=id.org,
+        project=id.project,
+        domain=id.domain,
+        run=id.run,
+        parent=id.action,
+        filters=(failed,),
+        order_by=(Order("ended_at", False),),
+        limit=SEARCHED_CHILDREN,
+    )
+    return list(await records.list(query))
+
+
+def _passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
+    """The SDK raises a child's error in its parent with the same message, or for a timeout with the child's name."""
+    if parent.error is None:
+        return False
+    theirs = words.error_line(child.error)[1] if child.error else None
+    same_code = child.error is not None and child.error.code == parent.error.code
+    same_text = theirs == words.error_line(parent.error)[1]
+    return (same_text and same_code) or child.id.action in parent.error.message[:MAX_ERROR]
+
+
+def _why(record: ActionRecord) -> str:
+    return build_story(History(record), {}, (), now()).why
+
+
+async def _failure(storage: Storage, record: ActionRecord) -> FailedTask:
+    why = _why(record)
+    return {
+        "action": record.id.action,
+        "task": record.name,
+        "attempts": record.attempts,
+        "inputs": await _data(load_inputs, storage, record),
+        "error": why,
+        "traceback": _traceback(record.error, why) if record.error else why,
+    }
+
+
+def _traceback(error: ErrorInfo, why: str) -> str:
+    if error.traceback:  # It ends with the first line of the message.
+        text = "\n".join([error.traceback, *error.message[:MAX_ERROR].strip().splitlines()[1:]])
+    elif LOG_TAIL not in error.message and (found := last_traceback(error.message[-10 * MAX_ERROR :].splitlines())):
+        text = found
+    else:
+        text = error.message.strip()
+        text = f"{error.code}: {text}" if error.code and not text.startswith(error.code) else text
+    if len(text) > MAX_ERROR:
+        text = f"{text[: MAX_ERROR // 2]}\n…\n{text[-MAX_ERROR // 2 :]}"
+    return f"{text}\n\n{why}" if error.code == "ModuleNotFoundError" and why not in text else text
+
+
+async def _data(load: Loader, storage: Storage, record: ActionRecord) -> Data:
+    try:
+        return {"values": await asyncio.to_thread(_values, await load(storage, record)), "problem": ""}
+    except (Unreadable, StorageUnavailable, ValueError) as error:
+        return {"values": {}, "problem": str(error)}
+
+
+def _values(message: Inputs | Outputs) -> dict[str, Any]:
+    if isinstance(message, Inputs):
+        return {each.name: literals.plain(each.value) for each in islice(message.literals, literals.MAX_VALUES)}
+    return {each.name: _complete(each.value) for each in message.literals}
+
+
+def _complete(literal: Any) -> Any:
+    try:
+        return to_json(literal)
+    except ValueError:
+        return literals.plain(literal)
+
+
+async def _arguments(records: Records, storage: Storage, root: ActionRecord) -> list[str]:
+    spec = TaskSpec.FromString(await Specs(records).of(root) if root.action_type == ActionType.TASK else b"")
+    match list(spec.task_template.container.args)[-4:]:
+        case ["mod", module, "instance", name]:
+            task = [module.replace(".", "/") + ".py", name]
+        case _:
+            task = ["FILE", "TASK"]
+    with contextlib.suppress(Unreadable, StorageUnavailable, ValueError):
+        inputs = await load_inputs(storage, root)
+        return task + [word for each in inputs.literals for word in _option(each.name, to_json(each.value))]
+    return [*task, "INPUTS"]
+
+
+def _option(name: str, value: Any) -> list[str]:
+    """Raises ValueError if the command line has no exact form: that of False depends on the task's default."""
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    if value is False or len(text) > MAX_ARGUMENT or (isinstance(value, dict) and "uri" in value):
+        raise ValueError(name)
+    return [] if value is None else [f"--{name}"] if value is True else [f"--{name}", text]
