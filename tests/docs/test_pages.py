@@ -8,6 +8,7 @@ import re
 import pytest
 import reference_pages
 
+from wingbeat.sdk.launcher import run_options
 from wingbeat.server.kubernetes import manifests
 from wingbeat.server.kubernetes.chart import rbac
 from wingbeat.server.local.example import HELLO
@@ -41,12 +42,13 @@ def test_documented_command_lines_use_existing_options() -> None:
         (page.name, name, flag)
         for page in PAGES
         for name, rest in pattern.findall(page.read_text().replace("\\\n", ""))
-        for flag in re.findall(r" (--?[a-z][\w-]*)", rest)
+        for flag in re.findall(r" (--?[a-z][\w-]*)", rest.partition(".py ")[0] if name == "wingbeat run" else rest)
     ]
     known = {
         name: {"--help", *(flag for each in command.params for flag in (*each.opts, *each.secondary_opts))}
         for name, command in commands.items()
     }
+    known["wingbeat run"] |= {flag for each in run_options() for flag in each.opts}
     assert len(used) > 20
     assert [(page, name, flag) for page, name, flag in used if flag not in known[name]] == []
 

@@ -12,7 +12,7 @@ from wingbeat.cli.command_groups import CommandGroup
 
 _SECTIONS = {
     "Set up and run a server": ("up", "init", "status", "stop", "config", "doctor", "version"),
-    "Runs and apps": ("why", "pause", "resume", "triggers", "backfill", "apps"),
+    "Runs and apps": ("run", "watch", "runs", "why", "pause", "resume", "triggers", "backfill", "apps"),
     "Administration": ("users", "images", "usage", "prune", "backup", "restore", "reset"),
     "Kubernetes": ("install", "serve", "controller", "manifests", "projects", "preflight", "handback"),
 }
@@ -39,5 +39,5 @@ class _LazyGroup(CommandGroup):
 def cli() -> None:
     """Run Flyte 2 workflows and apps, on this machine or on Kubernetes.
 
-    Start with `wingbeat up`.
+    Start with `wingbeat run FILE TASK`.
     """

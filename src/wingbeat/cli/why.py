@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import shlex
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 from urllib.parse import quote, urlencode
 
 import click
 import msgspec
-from click.core import ParameterSource
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.cli.apps import NotFound, Server
 from wingbeat.cli.errors import CliError, pasted
-from wingbeat.cli.options import output_option, setting_options, settings_of
+from wingbeat.cli.following import ending
+from wingbeat.cli.following.connection import Connection, Run, given, run_options
+from wingbeat.cli.following.output import safe, safe_lines
+from wingbeat.cli.following.tree import ROOT
+from wingbeat.cli.options import output_option, settings_of
+from wingbeat.resources import ActionPhase
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.console.story import Story
 from wingbeat.server.local.folder import DataFolder
@@ -23,35 +29,37 @@ from wingbeat.server.local.folder import DataFolder
 
 @click.command()
 @click.argument("action", metavar="RUN[/ACTION]")
-@setting_options("data_dir", "project")
-@click.option("--domain", default="", help="Domain of the run. Default: the server's first domain.")
-@click.option(
-    "--endpoint",
-    metavar="URL",
-    envvar="WINGBEAT_ENDPOINT",
-    show_envvar=True,
-    help="URL of a remote server, such as `wingbeat serve` on a cluster. Default: the data folder's server.",
-)
+@run_options
 @output_option
-def why(action: str, domain: str, output: str, endpoint: str | None, **values: Any) -> None:
-    """Explain a run or action: its timeline, and why it failed or what it is waiting for."""
-    from_variable = click.get_current_context().get_parameter_source("endpoint") is not ParameterSource.COMMANDLINE
-    if from_variable and values.get("data_dir"):
-        endpoint = None
-    server = Server({**values, "endpoint": endpoint})
+def why(action: str, output: str, **values: Any) -> None:
+    """Explain a run or action: its timeline, its result or first failure, or what it is waiting for."""
+    connection = Connection(values)
+    server, endpoint = connection.server, values["endpoint"] if given("endpoint") or not values["data_dir"] else None
     if endpoint:
-        suggest = partial(_remote, server, "" if from_variable else server.endpoint)
+        suggest = partial(_remote, server, server.endpoint if given("endpoint") else "")
     else:
         suggest = partial(_here, DataFolder(settings_of(values).data_dir))
-    run, _, name = action.partition("/")
+    name, _, below = action.partition("/")
+    run, below = Run(connection, name), below or ROOT
     try:
-        story = _fetch(server, domain or server.domain, run, name or "a0")
+        story = _fetch(server, run.domain, name, below)
     except CliError as error:
         raise CliError(error.message, suggest(error.next_command), error.exit_code) from None
     on_cluster = endpoint and story.next == "wingbeat status"  # which shows the budget of one machine
-    next_command = f"flyte get action {run} {name or 'a0'}" if on_cluster else story.next
+    next_command = f"flyte get action {name} {below}" if on_cluster else story.next
     story = msgspec.structs.replace(story, next=suggest(next_command))
-    click.echo(msgspec.json.format(msgspec.json.encode(story)).decode() if output == "json" else _text(story))
+    outcome = _outcome(run, below) if ActionPhase[story.phase].terminal else None
+    if output == "json":
+        result = ending.as_json(run, outcome) if outcome else None
+        click.echo(json.dumps({**msgspec.to_builtins(story), "result": result}, indent=2, ensure_ascii=False))
+    else:
+        click.echo(_text(story, [ending.reuse(run, below), *(ending.details(run, outcome) if outcome else ())]))
+
+
+def _outcome(run: Run, action: str) -> Any:
+    """None from a server of an earlier release."""
+    with contextlib.suppress(NotFound):
+        return run.get("outcome", action=action)
 
 
 def _remote(server: Server, endpoint: str, line: str) -> str:
@@ -88,25 +96,26 @@ def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
     raise CliError(f"action {action!r} not found in run {run!r} of {where}", f"flyte get action {run}")
 
 
-def _text(story: Story) -> str:
-    rows = [f"{click.style(story.action, bold=True)}  {story.name}  {story.summary}"]
-    if story.why:
-        rows.append(f"{click.style('Why:', bold=True)} {story.why}")
-    if story.job:
-        rows.append(f"{click.style('Job:', bold=True)} {story.job}")
-    if story.cache:
-        rows.append(f"{click.style('Cache:', bold=True)} {story.cache}")
+def _text(story: Story, paragraphs: Sequence[Sequence[str]] = ()) -> str:
+    rows = [click.style(safe(story.action), bold=True) + safe(f"  {story.name}  {story.summary}")]
+    for title, text in (("Why:", story.why), ("Job:", story.job), ("Cache:", story.cache)):
+        rows += [f"{click.style(title, bold=True)} {_safe(text)}"] if text else []
     rows.append("")
     many = len({line.attempt for line in story.lines}) > 2
     for line in story.lines:
         at = line.at.astimezone().strftime("%H:%M:%S.%f")[:-3]
         attempt = f"#{line.attempt}" if line.attempt and many else ""
-        text = click.style(line.text, fg="yellow") if line.warning else line.text
+        text = click.style(_safe(line.text), fg="yellow") if line.warning else _safe(line.text)
         rows.append(f"  {at}  {attempt:<4}{text}" if many else f"  {at}  {text}")
     if story.children:
         rows += ["", f"{click.style('Children:', bold=True)} {story.children[0]}"]
-        rows += [f"  {row}" for row in story.children[1:]]
+        rows += [f"  {_safe(row)}" for row in story.children[1:]]
+    rows += [row for paragraph in paragraphs if paragraph for row in ("", *paragraph)]
     return "\n".join([*rows, "", f"{click.style('Next:', bold=True)} {story.next}"])
+
+
+def _safe(text: str) -> str:
+    return "\n".join(safe_lines(text))
 
 
 forward_attributes(__name__)

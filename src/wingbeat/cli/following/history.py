@@ -1,0 +1,59 @@
+"""The command lines of recent runs, so that `watch` and `why` suggest the same command as `run` did.
+
+They stay on this machine, because options such as `--env` may hold secrets. Without one, the server reconstructs it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import os
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+
+from wingbeat.cli.errors import command
+from wingbeat.cli.following.connection import Run
+
+KEPT = 500
+
+
+def _path(run: Run, created: int) -> Path:
+    """With the time of its creation, a run is not confused with one of the same name on another server."""
+    key = hashlib.sha256(f"{run.project}/{run.domain}/{run.name}/{created}".encode()).hexdigest()[:32]
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "wingbeat", "commands", key)
+
+
+def remember(run: Run, created: int, arguments: Sequence[str]) -> None:
+    with contextlib.suppress(OSError, RuntimeError):
+        path = _path(run, created)
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path.write_text(json.dumps([str(Path.cwd()), *arguments]))
+        if len(paths := list(path.parent.iterdir())) > 2 * KEPT:
+            for old in sorted(paths, key=lambda each: each.stat().st_mtime)[:-KEPT]:
+                old.unlink()
+
+
+def continuation(run: Run, created: int, reconstructed: Sequence[str], own: Sequence[str] = ()) -> str:
+    """The command that continues a run. `own` are the arguments if this process started it."""
+    folder, arguments = Path.cwd(), list(own)
+    if not own:
+        try:
+            where, *arguments = map(str, json.loads(_path(run, created).read_text()))
+            folder = Path(where)
+        except (OSError, RuntimeError, ValueError, TypeError):
+            arguments = [*run.connection.options, *reconstructed]
+    line = f"{command('wingbeat', 'run', '--recover', run.name)} {' '.join(map(_quoted, arguments))}"
+    return line if folder == Path.cwd() else f"cd {_quoted(str(folder))} && {line}"
+
+
+def _quoted(word: str) -> str:
+    """Control characters are written as Bash and Zsh read them, so that printing the word changes nothing."""
+    if word.isprintable():
+        return shlex.quote(word)
+    escaped = (
+        each if each.isprintable() and each not in "\\'" else "".join(f"\\x{byte:02x}" for byte in os.fsencode(each))
+        for each in word
+    )
+    return f"$'{''.join(escaped)}'"

@@ -1,0 +1,91 @@
+"""A task's log as the terminal shows it: whole lines of plain text, without the SDK's reports of a failure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from wingbeat.text import as_displayed
+
+MAX_LINE = 16_000
+MAX_MESSAGE_LINES = 200
+_UNSAFE = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+_STARTED = re.compile(r"attempt \d+ started, pid \d+")
+_SDK_RECORD = re.compile(r"(?:\[[\w.-]+\]\[[\w.-]+\] )?\[flyte\] [A-Z]+ (.*)")
+_EXCEPTION = "Task failed with error: "
+_DUMP = re.compile(
+    r"Action \S+ failed with error \(msg\): |Server reported failure |Task \S+ failed with error: Error\("
+)
+_DUMP_FIELD = re.compile(r"(?:message|kind|worker|recoverability|error_uri|timestamp|code)\b|  \w+: \d+$|\}$")
+_DUMP_END = re.compile(r"\]?$|, recoverable=")
+_TRACEBACK = re.compile(r"Traceback \(most recent call last\):|  \+ Exception Group Traceback")
+_CHAINED = re.compile(r"$|The above exception was the direct cause|During handling of the above exception")
+
+
+def safe(text: str) -> str:
+    """One line that cannot control the terminal, nor pass for a line of another task."""
+    return _UNSAFE.sub("\ufffd", as_displayed(text))
+
+
+def safe_lines(text: str) -> list[str]:
+    return [safe(line) for line in text.split("\n")]
+
+
+class LogReader:
+    """Takes each piece of one attempt's log once, in order.
+
+    The SDK logs a failure in up to 50 lines, and again in each parent. The view has the error and the ending has the
+    traceback, so those lines are dropped. Lines that the task prints between them are kept."""
+
+    def __init__(self) -> None:
+        self.position = 0
+        self.unfinished = ""
+        self._at = 0
+        self._within = ""
+        self._message: list[str] = []
+
+    def read(self, pieces: Iterable[tuple[int, str, bool, bool]]) -> Iterator[tuple[int, str, bool]]:
+        """The time and text of each line to show, and whether it is the server's own."""
+        for at, piece, system, complete in pieces:
+            self._at = max(self._at, at)
+            if system:
+                yield from self.flush()
+                if not _STARTED.fullmatch(piece):
+                    yield self._at, safe(piece), True
+                continue
+            text = self.unfinished + piece
+            if complete or len(text := text[max(text.rstrip("\r").rfind("\r"), 0) :]) > MAX_LINE:
+                self.unfinished = ""
+                if self._is_shown(text):
+                    yield self._at, safe(text), False
+            else:
+                self.unfinished = text
+
+    def flush(self) -> Iterator[tuple[int, str, bool]]:
+        """For the end of the log."""
+        text, self.unfinished = self.unfinished, ""
+        if text:
+            yield self._at, safe(text), False
+
+    def _is_shown(self, line: str) -> bool:
+        if record := _SDK_RECORD.match(line):
+            self._within = "message" if record[1].startswith(_EXCEPTION) else "dump" if _DUMP.match(record[1]) else ""
+            self._message = []
+            return not self._within
+        if self._within == "dump":
+            field = _DUMP_FIELD.match(line)
+            self._within = "dump" if field else ""
+            return not field and not _DUMP_END.match(line)
+        return not self._within or self._is_beside_exception(line)
+
+    def _is_beside_exception(self, line: str) -> bool:
+        if _TRACEBACK.match(line):
+            self._within = "frames"
+        elif self._within == "message":
+            self._message.append(line)
+            self._within = "message" if len(self._message) < MAX_MESSAGE_LINES else ""
+        elif self._within == "frames":
+            self._within = "frames" if line.startswith(" ") else "after"
+        else:
+            return line not in self._message and not _CHAINED.match(line)
+        return False

@@ -1,0 +1,114 @@
+"""One invocation of `run` or `watch`: its streams, its views, Ctrl-C and its exit code."""
+
+from __future__ import annotations
+
+import gc
+import io
+import json
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import click
+
+from wingbeat.cli.errors import EXIT_FAILED
+from wingbeat.cli.following import ending
+from wingbeat.cli.following.connection import Run
+from wingbeat.cli.following.follower import Follower, View
+from wingbeat.cli.following.history import remember
+from wingbeat.cli.following.output import safe
+from wingbeat.cli.following.plain import PlainView
+
+if TYPE_CHECKING:
+    from wingbeat.server.console.outcome import Outcome
+
+json_option = click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="Print only the result on standard output, as JSON; the rest goes to stderr.",
+)
+
+
+class Session:
+    """With `as_json`, standard output is standard error from here on, also for libraries and child processes, and
+    only `finish` writes to the real one."""
+
+    def __init__(self, *, as_json: bool) -> None:
+        self._result: int | None = None
+        self._followed: Run | None = None
+        self._view: View | None = None
+        self._one_view = threading.Lock()
+        self._signal = signal.SIGINT
+        if isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(errors="replace", line_buffering=True)
+        if as_json:
+            self._result = os.dup(1)
+            os.dup2(2, 1)
+
+    @contextmanager
+    def detachable(self) -> Iterator[None]:
+        """Ctrl-C and SIGTERM leave the run alone."""
+        signal.signal(signal.SIGTERM, self._terminated)
+        try:
+            yield
+        except (KeyboardInterrupt, click.Abort):
+            if self._view:
+                self._view.close()
+            if run := self._followed:
+                click.echo(f"\nDetached. Run {run.name} goes on.", err=True)
+                click.echo(f"Follow it:  {run.connection.wingbeat('watch', run.name)}", err=True)
+                click.echo(f"Abort it:   {run.connection.flyte('abort', 'run', run.name)}", err=True)
+            sys.exit(128 + self._signal)
+
+    def _terminated(self, number: int, frame: object) -> None:
+        self._signal = signal.SIGTERM
+        raise KeyboardInterrupt
+
+    def follow(
+        self, run: Run, title: str, *, own: Sequence[str] = (), link: Callable[[], str | None] | None = None
+    ) -> Outcome:
+        """Shows the run until it ends. `own` are the arguments that started it. `link` waits for its debugger's URL."""
+        with self._one_view:
+            self._followed, self._view = run, (view := _view())
+            follower = Follower(run, view)
+            try:
+                view.say(safe(f"{title} {run.name}: {run.url}"))
+                follower.step()
+                if own:
+                    remember(run, follower.tree.root.action["created"], own)
+                if link:
+                    threading.Thread(target=lambda: view.say(safe(f"Debugger: {link()}")), daemon=True).start()
+                while not follower.finished:
+                    follower.step()
+                outcome: Outcome = follower.get("outcome")
+            finally:
+                view.close()
+            self._followed = None
+            return outcome
+
+    def end(self, run: Run, outcome: Outcome, own: Sequence[str] = ()) -> NoReturn:
+        for paragraph in [ending.reuse(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:
+            if paragraph:
+                click.echo("\n".join(["", *paragraph]))
+        self.finish(ending.as_json(run, outcome, own), success=ending.succeeded(outcome))
+
+    def finish(self, result: dict[str, Any], *, success: bool) -> NoReturn:
+        if self._result is not None:
+            with open(self._result, "w") as stream:
+                stream.write(json.dumps(result, indent=2) + "\n")
+        gc.freeze()  # Collecting the SDK's objects on exit would take longer than following a short run.
+        sys.exit(0 if success else EXIT_FAILED)
+
+
+def _view() -> View:
+    can_redraw = sys.stdout.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
+    if not can_redraw or not sys.stdout.encoding.lower().startswith("utf"):
+        return PlainView()
+    from wingbeat.cli.following.live import LiveView
+
+    return LiveView()

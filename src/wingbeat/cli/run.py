@@ -1,0 +1,201 @@
+"""`wingbeat run`: `flyte run`, followed to its result."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import sys
+import traceback
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NoReturn
+
+import click
+import msgspec
+
+from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError, command, explained
+from wingbeat.cli.following import ending
+from wingbeat.cli.following.connection import SERVER_OPTIONS, Connection, Run, given, run_options
+from wingbeat.cli.following.output import safe, safe_lines
+from wingbeat.cli.following.session import Session, json_option
+from wingbeat.cli.recovery import recovery_labels, recovery_options
+from wingbeat.sdk import launcher
+
+_SUBCOMMANDS = ("hello", "deployed-task", "python-script")
+_NOT_REPEATED = ("name", "follow")
+"""Options that the command to continue leaves out."""
+
+
+class _RunCommand(click.Command):
+    """Parses the options of `flyte run` too. They are not in `params`, so that `--help` needs no SDK."""
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        flyte = {option.name: option for option in ctx.meta.get(__name__, ())}
+        return [*(each for each in super().get_params(ctx) if each.name not in flyte), *flyte.values()]
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if args and args[0] not in ctx.help_option_names:
+            ctx.meta[__name__] = launcher.run_options()
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_RunCommand, params=list(recovery_options()), context_settings={"allow_interspersed_args": False})
+@click.argument("arguments", metavar="FILE TASK [INPUTS]", nargs=-1, required=True)
+@run_options
+@json_option
+def run(
+    arguments: tuple[str, ...],
+    as_json: bool,
+    recover: str | None,
+    reuse: tuple[str, ...],
+    rerun: tuple[str, ...],
+    **values: Any,
+) -> None:
+    """Run a task, show its progress and output, and end with its result or its first failure.
+
+    It takes everything that `flyte run` takes: options such as --name, --env, --image and --local before FILE, and the
+    task's inputs after TASK. `wingbeat run FILE TASK --help` lists those. If no server is configured, it starts one.
+
+    The exit code is 0 only if the run succeeded. Ctrl-C detaches, and the run goes on.
+    """
+    labels = recovery_labels(recover, reuse, rerun)
+    local = values["local"] or values["tracked"]
+    if labels and local:
+        raise click.UsageError("--recover continues a run on a server; remove --local or --tracked")
+    if arguments[0] not in _SUBCOMMANDS and not Path(arguments[0]).exists():
+        raise CliError(f"the file {arguments[0]} does not exist", "wingbeat run --help", EXIT_USAGE)
+    session = Session(as_json=as_json)
+    with session.detachable():
+        only_asks = arguments[-1] == "--help" or (len(arguments) == 1 and arguments[0] != "hello")
+        serverless = (values["local"] and not values["tracked"]) or (only_asks and arguments[0] != "deployed-task")
+        connection = None if serverless else _connect(values)
+        if connection:
+            connection.check()
+        result = _launch(session, connection, labels, values, arguments)
+        if isinstance(result, launcher.Submitted):
+            assert connection
+            started = Run(connection, result.name, result.project, result.domain)
+            own = [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
+            link = result.debug_url if values["debug"] else None
+            session.end(started, session.follow(started, "Run", own=own, link=link), own)
+        if isinstance(result, launcher.Failed) and not result.local:
+            raise CliError(_lines(f"the run was not started: {result.error}"), "")
+        if result:
+            _end_local(session, result)
+        if "--help" not in arguments:
+            raise CliError("name a task to run", command("wingbeat", "run", *arguments, "--help"), EXIT_USAGE)
+
+
+def _connect(values: Mapping[str, Any]) -> Connection:
+    """Starts the data folder's server only if nothing names a server."""
+    from wingbeat.cli.options import as_arguments, folder_of, settings_of
+
+    if not values["endpoint"] and not values["data_dir"]:
+        import flyte.config
+
+        config = flyte.config.auto()
+        if endpoint := config.platform.endpoint:
+            scheme = "" if endpoint.startswith("http") else "http://" if config.platform.insecure else "https://"
+            scope = {name: values[name] or getattr(config.task, name) for name in ("project", "domain")}
+            return Connection({**values, **scope, "endpoint": scheme + endpoint.removeprefix("dns:///")})
+    own = {name: values[name] for name in ("config", "data_dir")}
+    if not values["endpoint"] and (folder := folder_of(own)).server() is None:
+        from wingbeat.cli.running import data_dir_option
+        from wingbeat.cli.up import _start_detached
+
+        with explained(folder.path), contextlib.redirect_stdout(io.StringIO()):
+            _start_detached(settings_of(own), folder, as_arguments(own))
+        stop = command("wingbeat", "stop", *data_dir_option(folder))
+        click.echo(f"Started the local server, because none is configured. Stop it with: {stop}")
+    return Connection(values)
+
+
+def _launch(
+    session: Session,
+    connection: Connection | None,
+    labels: Mapping[str, str],
+    values: Mapping[str, Any],
+    arguments: Sequence[str],
+) -> launcher.Result | None:
+    def follow_build(build: launcher.Submitted) -> None:
+        if connection:
+            session.follow(Run(connection, build.name, build.project, build.domain), "Building an image in run")
+
+    def warn(message: str) -> None:
+        click.echo(f"Warning: {safe(message)}", err=True)
+
+    server = [str(word) for word in connection.server.client] if connection else []
+    scope = {name: getattr(connection, name) if connection else values[name] for name in ("project", "domain")}
+    options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
+    try:
+        return launcher.Launcher(labels, follow_build, warn)(
+            [*server, "run", *options, *_relative(arguments)], unwind=not values["tui"]
+        )
+    except click.ClickException as error:
+        raise _load_error(error, arguments) from None
+
+
+def _flyte_options(values: Mapping[str, Any], but: Sequence[str] = ()) -> Iterator[str]:
+    """The options of `flyte run` that were given, other than those that select the server."""
+    for option in launcher.run_options():
+        if given(option.name) and option.name not in (*SERVER_OPTIONS, *but):
+            flag, value = max(option.opts, key=len), values[option.name]
+            for each in value if option.multiple else [value]:
+                yield from (flag,) if option.is_flag else (flag, str(each))
+
+
+def _relative(arguments: Sequence[str]) -> list[str]:
+    """After `--`, Click passes on a file name that looks like an option."""
+    return [f"./{arguments[0]}" if arguments[0].startswith("-") else arguments[0], *arguments[1:]]
+
+
+def _load_error(error: click.ClickException, arguments: Sequence[str]) -> CliError:
+    """The SDK wraps an error once for each level of its command, and drops the traceback of the user's file."""
+    cause: BaseException = error
+    while isinstance(cause, click.ClickException) and cause.__cause__:
+        cause = cause.__cause__
+    own = _own_traceback(cause)
+    if len(own) > 1 and not isinstance(cause, click.ClickException):
+        return CliError(_lines("\n".join([f"{arguments[0]} cannot be loaded:", *own])), "")
+    if isinstance(cause, KeyError) and cause.args[:1] == tuple(arguments[1:2]):
+        listing = command("wingbeat", "run", arguments[0], "--help")
+        return CliError(f"{arguments[0]} has no task {arguments[1]!r}", listing, EXIT_USAGE)
+    if isinstance(cause, click.UsageError):
+        listing = command("wingbeat", "run", *arguments[:2], "--help")
+        return CliError(_lines(cause.format_message().strip()), listing, EXIT_USAGE)
+    return CliError(_lines(error.format_message().replace("Error invoking command: ", "")), "", EXIT_FAILED)
+
+
+def _own_traceback(error: BaseException) -> list[str]:
+    """From the user's first frame on, without those of the SDK. Only the exception if there is no such frame."""
+    import flyte
+
+    ours = (str(Path(flyte.__file__).parent), str(Path(launcher.__file__).parents[1]), "<frozen ")
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(ours)]
+    while frames and frames[0].filename.startswith((sys.prefix + "/lib", sys.base_prefix + "/lib")):
+        del frames[0]
+    head = ["Traceback (most recent call last):\n", *traceback.format_list(frames)] if frames else []
+    last = traceback.format_exception_only(error)
+    return [
+        each.rstrip("\n") for each in (*head, *(last if head or isinstance(error, SyntaxError) else ["".join(last)]))
+    ]
+
+
+def _lines(text: str) -> str:
+    return "\n".join(safe_lines(text))
+
+
+def _end_local(session: Session, result: launcher.RanLocally | launcher.Failed) -> NoReturn:
+    if isinstance(result, launcher.Failed):
+        message = f"{type(result.error).__name__}: {result.error}"  # The SDK has logged the traceback.
+        click.echo(_lines(f"\nThe local run failed: {message}"))
+        session.finish({"phase": "failed", "outputs": None, "error": message}, success=False)
+    outputs = json.loads(msgspec.json.encode(result.outputs, enc_hook=_plain))
+    click.echo("\n".join(ending.data_lines("Outputs", {"values": outputs, "problem": ""})))
+    session.finish({"phase": "succeeded", "outputs": outputs, "error": None}, success=True)
+
+
+def _plain(value: Any) -> Any:
+    """For what is no dataclass, collection or scalar: Pydantic models, which include files, and anything else."""
+    return value.model_dump() if hasattr(value, "model_dump") else str(value)

@@ -1,0 +1,52 @@
+"""`wingbeat runs`."""
+
+from __future__ import annotations
+
+import datetime as dt
+import json
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from wingbeat.cli.following.connection import Connection, run_options
+from wingbeat.cli.following.tree import words_for
+from wingbeat.cli.options import output_option
+from wingbeat.cli.tables import table
+from wingbeat.server.console.words import PHASE_BY_WORD, short, span_words
+
+MAX_NOTE = 60
+
+
+@click.command()
+@run_options
+@click.option("--phase", type=click.Choice([word for word in PHASE_BY_WORD if word != "unknown"]), help="Only these.")
+@click.option("--search", default="", metavar="TEXT", help="Part of a run's name, task, user or error, or LABEL=VALUE.")
+@click.option("--limit", type=click.IntRange(1, 5000), default=20, metavar="N", help="How many runs to list.")
+@output_option
+def runs(phase: str | None, search: str, limit: int, output: str, **values: Any) -> None:
+    """List runs, newest first."""
+    connection = Connection(values)
+    query = {"project": connection.project, "domain": connection.domain, "phase": phase or "", "search": search}
+    page = connection.server.get(f"/wingbeat/v1/runs?{urlencode({**query, 'limit': limit})}")
+    if output == "json":
+        click.echo(json.dumps(page["runs"], indent=2))
+    elif not page["runs"]:
+        click.echo(f"No {'matching ' if phase or search else ''}runs in {connection.project}/{connection.domain}.")
+    else:
+        click.echo(table(("RUN", "TASK", "PHASE", "STARTED", "DURATION", "NOTE"), list(map(_row, page["runs"]))))
+        if page["more"]:
+            click.echo(f"There are older runs; raise --limit from {limit} to see them.", err=True)
+
+
+def _row(run: dict[str, Any]) -> tuple[str, ...]:
+    created, now = dt.datetime.fromisoformat(run["created"]), dt.datetime.now(dt.UTC)
+    ended = dt.datetime.fromisoformat(run["ended"]) if run["ended"] else now
+    return (
+        run["run"],
+        run["task"],
+        "needs a signal" if run.get("paused") else words_for(run["phase"]),
+        f"{span_words((now - created).total_seconds())} ago",
+        span_words((ended - created).total_seconds()),
+        short(run["note"], MAX_NOTE),
+    )

@@ -1,0 +1,140 @@
+"""Runs `flyte run` in this process up to the point at which its run exists, for `wingbeat run`.
+
+The SDK loads the file, parses the inputs, builds images and submits. Only its reporting is replaced.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
+from typing import Any, NamedTuple
+
+IMAGE_TASK = "build-image"
+
+
+class Submitted(NamedTuple):
+    project: str
+    domain: str
+    name: str
+    url: str
+    debug_url: Callable[[], str | None]
+    """Waits for the editor of `--debug`."""
+
+
+class RanLocally(NamedTuple):
+    outputs: dict[str, Any]
+
+
+class Failed(NamedTuple):
+    """The submission failed, or with `local` the task."""
+
+    error: Exception
+    local: bool
+
+
+Result = Submitted | RanLocally | Failed
+
+
+class _Finished(BaseException):
+    """Not an Exception, so that it passes the SDK's handlers, which print and exit."""
+
+
+def run_options() -> list[Any]:
+    """The options of `flyte run` that come before the file."""
+    from flyte.cli._run import RunArguments
+
+    return list(RunArguments.options())
+
+
+class Launcher:
+    """One invocation of `flyte`. The first run that the command itself starts is its result: not an image build, nor a
+    run that the user's file starts while it is imported, nor one that a local task starts.
+
+    `follow_build` is called in another thread, and returns when the build ends. `warn` gets the SDK's warnings."""
+
+    def __init__(
+        self, labels: Mapping[str, str], follow_build: Callable[[Submitted], None], warn: Callable[[str], None]
+    ) -> None:
+        self._labels, self._follow_build, self._warn = labels, follow_build, warn
+        self._result: Result | None = None
+        self._loading = self._claimed = self._unwind = False
+
+    def __call__(self, arguments: Sequence[str], *, unwind: bool = True) -> Result | None:
+        """None if the command started no run, as for `--help`. Without `unwind`, the SDK goes on to show the result.
+        Raises Click's exceptions."""
+        from flyte.cli import main
+
+        self._unwind = unwind
+        self._patch()
+        try:
+            main.main(list(arguments), prog_name="wingbeat", standalone_mode=False)
+        except _Finished:
+            pass
+        return self._result
+
+    def _patch(self) -> None:
+        from flyte._run import _Runner
+        from flyte._status import status
+        from flyte.cli._common import ObjectsPerFileGroup
+
+        load = ObjectsPerFileGroup.get_command
+
+        def get_command(*args: Any) -> Any:
+            self._loading = True
+            try:
+                return load(*args)
+            finally:
+                self._loading = False
+
+        patches: list[tuple[Any, str, Any]] = [
+            (ObjectsPerFileGroup, "get_command", get_command),
+            (_Runner, "_run_remote", self._watched(_Runner._run_remote, local=False)),
+            (_Runner, "_run_local", self._watched(_Runner._run_local, local=True)),
+            (status, "_emit", lambda level, message: self._warn(message) if level == "warn" else None),
+        ]
+        for patch in patches:
+            setattr(*patch)
+
+    def _watched(self, start: Callable[..., Awaitable[Any]], *, local: bool) -> Callable[..., Awaitable[Any]]:
+        async def watched(runner: Any, task: Any, /, *args: Any, **inputs: Any) -> Any:
+            if self._claimed or self._loading:
+                run = await start(runner, task, *args, **inputs)
+                if getattr(task, "name", "") == IMAGE_TASK:
+                    await _in_thread(self._follow_build, _submitted(run))
+                return run
+            self._claimed = True
+            runner._labels = {**(runner._labels or {}), **self._labels} or None
+            try:
+                run = await start(runner, task, *args, **inputs)
+                self._result = RanLocally((await run.outputs.aio()).named_outputs) if local else _submitted(run)
+            except Exception as error:
+                self._result = Failed(error, local)
+                if not self._unwind:
+                    raise
+            if self._unwind:
+                raise _Finished
+            return run
+
+        return watched
+
+
+def _submitted(run: Any) -> Submitted:
+    id = run.pb2.action.id.run
+    return Submitted(id.project, id.domain, id.name, run.url, run.get_debug_url)
+
+
+async def _in_thread(function: Callable[[Submitted], None], run: Submitted) -> None:
+    """A daemon thread, unlike those of `asyncio.to_thread`, does not keep the process alive after Ctrl-C."""
+    done: Future[None] = Future()
+
+    def call() -> None:
+        try:
+            done.set_result(function(run))
+        except Exception as error:
+            done.set_exception(error)
+
+    done.set_running_or_notify_cancel()
+    threading.Thread(target=call, daemon=True).start()
+    await asyncio.wrap_future(done)

@@ -1,0 +1,125 @@
+"""The views of a run, without a server: what they drop from logs, and how they cope with size and hostile text."""
+
+import io
+import re
+
+import pytest
+from rich.console import Console
+
+from wingbeat.cli.following.live import LiveView, render
+from wingbeat.cli.following.output import LogReader, safe
+from wingbeat.cli.following.plain import PlainView
+from wingbeat.cli.following.tree import Line, Tree
+from wingbeat.plugins.common.traceback import last_traceback
+
+REPORT = """\
+[r][a0] [flyte] ERROR Action abc failed with error (msg): [code: "ValueError"
+message: "no price\\nfor Paris"
+kind: USER
+recoverability: RECOVERABLE
+]
+mine 1
+[r][a0] [flyte] ERROR Server reported failure for action abc, error: code: "ValueError"
+message: "no price\\nfor Paris"
+kind: USER
+
+[r][a0] [flyte] WARNING mine 2
+[r][a0] [flyte] ERROR Task failed with error: no price
+for Paris
+Traceback (most recent call last):
+  File "/data/attempts/r/work/././jobs.py", line 8, in price
+    return PRICES[city]
+KeyError: 'Paris'
+
+The above exception was the direct cause of the following exception:
+
+Traceback (most recent call last):
+  File "/env/site-packages/flyte/_task.py", line 713, in execute
+    v = await run_sync_in_thread(self.func, *args, **kwargs)
+  File "/data/attempts/r/work/././jobs.py", line 25, in clean
+    raise ValueError("no price") from e
+ValueError: no price
+for Paris
+  mine 3
+[flyte] ERROR Task jobs.clean failed with error: Error(err=code: "ValueError"
+worker: "user"
+, recoverable=True). Uploaded error to /data/error.pb
+Traceback (most recent call last):
+  mine 4""".splitlines()
+
+
+def action(id, phase="running", parent="a0", name="", created=0, **more):
+    ended = 2_000_000 if phase in ("succeeded", "failed") else None
+    fields = {"id": id, "parent": "" if id == "a0" else parent, "name": name or id, "group": "", "phase": phase}
+    times = {"created": created, "started": None if phase == "queued" else 1, "ended": ended}
+    return {**fields, **times, "attempts": 1, "cached": False, "note": "", "logs": [], "warnings": [], **more}
+
+
+def fan_out(phase_of, size=10_000):
+    return [action(f"c{n}", phase_of(n), name="shard", created=n, note="Oops" * (n % 7 == 0)) for n in range(size)]
+
+
+def test_only_the_sdks_reports_of_a_failure_are_dropped_also_across_pages():
+    reader = LogReader()
+    shown = [text for line in REPORT for _, text, _ in reader.read([(1, line, False, True)])]
+    assert shown == ["mine 1", "[r][a0] [flyte] WARNING mine 2", "  mine 3", *REPORT[-2:]]
+
+
+def test_the_traceback_keeps_the_cause_that_the_view_drops():
+    assert re.findall(r'File "(.*)", line (\d+)', last_traceback(REPORT[:-2])) == [("jobs.py", "8"), ("jobs.py", "25")]
+
+
+def test_pieces_become_one_line_and_a_progress_bar_keeps_only_its_last_state():
+    reader = LogReader()
+    assert list(reader.read([(1, "attempt 1 started, pid 7", True, True), (2, "one ", False, False)])) == []
+    assert list(reader.read([(3, "line", False, True)])) == [(3, "one line", False)]
+    assert list(reader.read([(4, f"\r{n}%", False, False) for n in range(10_000)])) == []
+    assert reader.unfinished == "\r9999%"
+    assert list(reader.read([(5, "killed", True, True)])) == [(5, "9999%", False), (5, "killed", True)]
+
+
+@pytest.mark.parametrize("text", ["\x1b[2J", "\x1b]52;c;eA==\x07", "\x9b2J", "\x08", "\n", "\x1b", "\u202e", "\udc80"])
+def test_no_text_controls_the_terminal(text):
+    assert safe(f"a{text}").isprintable() and safe("tab\t名前 [red]") == "tab\t名前 [red]"
+
+
+def test_names_errors_and_output_are_not_markup():
+    tree, hostile, output = Tree(), "[/x]:smile:\x1b[2J", io.StringIO()
+    changed = tree.update([action("a0", "failed", name=hostile, note=hostile)])
+    view = LiveView(Console(file=output, force_terminal=True, width=80, height=24))
+    view.show(tree, changed, [Line(1, safe(hostile), safe(hostile))])
+    view.close()
+    assert output.getvalue().count("[/x]:smile:") >= 4 and "\x1b[2J" not in output.getvalue()
+
+
+def test_a_large_fan_out_takes_a_few_rows():
+    tree = Tree()
+    tree.update([action("a0"), *fan_out(lambda n: "queued")])
+    tree.update(fan_out(lambda n: "failed" if n < 500 else "succeeded" if n < 5000 else "running", 5100))
+    rows = [row.plain for row in render(tree, 22, 3_000_000)]
+    assert len(rows) == 8
+    assert rows[1].endswith(f"{'━' * 10}{'─' * 10} 5,000/10,000  500 failed, 100 running, 4,900 queued")
+    assert rows[2].split() == ["├─", "✗", "shard#1", "2.0", "s", "Oops"]
+
+
+@pytest.mark.parametrize("height", [0, 5, 22])
+def test_the_tree_fits_the_screen_and_prefers_what_is_unfinished(height):
+    tree = Tree()
+    steps = [action(f"step{n}", "succeeded", created=n) for n in range(100)]
+    nested = [action(f"n{n}", parent=f"n{n - 1}" if n else "a0", created=100 + n) for n in range(2000)]
+    tree.update([action("a0"), *steps, *nested])
+    rows = [row.plain for row in render(tree, height, 3_000_000)]
+    assert len(rows) == max(height, 2) and rows[-1] == "…"
+    assert not height or "● n0" in rows[3]
+
+
+def test_a_pipe_gets_the_counts_of_a_fan_out_and_its_first_failures(capsys, monkeypatch):
+    monkeypatch.setattr("wingbeat.cli.following.plain.PROGRESS_SECONDS", float("inf"))
+    tree, view = Tree(), PlainView()
+    view.show(tree, tree.update([action("a0"), *fan_out(lambda n: "queued")]), [])
+    ended = fan_out(lambda n: "succeeded" if n % 7 else "failed")
+    for start in range(0, 10_000, 100):
+        view.show(tree, tree.update(ended[start : start + 100]), [])
+    failures = [f"shard#{n}: failed after 2.0 s: Oops" for n in (1, 8, 15, 22, 29)]
+    done = "shard: 10,000 of 10,000 done (1,429 failed, 8,571 succeeded)"
+    assert capsys.readouterr().out.splitlines() == ["a0: running", *failures, done]
