@@ -92,6 +92,15 @@ def test_names_errors_and_output_are_not_markup():
     assert output.getvalue().count("[/x]:smile:") >= 4 and "\x1b[2J" not in output.getvalue()
 
 
+def test_the_tree_is_redrawn_also_in_a_round_with_output():
+    tree, output = Tree(), io.StringIO()
+    view = LiveView(Console(file=output, force_terminal=True, width=80, height=24))
+    view.show(tree, tree.update([action("a0")]), [])
+    view.show(tree, tree.update([action("newcomer")]), [Line(1, "a0", "text")])
+    assert "newcomer" in output.getvalue()
+    view.close()
+
+
 def test_a_large_fan_out_takes_a_few_rows():
     tree = Tree()
     tree.update([action("a0"), *fan_out(lambda n: "queued")])

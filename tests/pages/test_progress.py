@@ -1,9 +1,12 @@
 """The routes that `wingbeat run` follows and ends with, on both databases."""
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
+from wingbeat.logs.files import OMITTED
+from wingbeat.logs.folder import LogFolder
 from wingbeat.resources import ErrorInfo
 from wingbeat.server.console.progress import progress
 from wingbeat.server.console.query import ProgressQuery
@@ -36,6 +39,15 @@ async def test_one_request_continues_several_logs(served):
     rest = await get(served, "output", run=root.run, logs=f"a0:1:{first['next']},child:2:{second['next']}")
     assert [[line[1] for line in each["lines"]] for each in rest] == [["2000"], []]
     assert rest[1]["next"] == second["next"]
+
+
+async def test_lines_that_rotation_removed_are_reported(served, tmp_path):
+    root, folder = await served.make.root(), LogFolder(tmp_path, served.make.records)
+    Path(path := folder.path(root, 1)).parent.mkdir(parents=True)
+    for piece in ("", ".3", ".4"):
+        Path(path + piece).write_text(f"1 U piece{piece}\n")
+    (page,) = await folder.pages([(root, 1, 0)], 10)
+    assert [line.text for _, line in page.entries] == ["piece", OMITTED, "piece.3", "piece.4"]
 
 
 @pytest.mark.parametrize(

@@ -74,11 +74,11 @@ def run(
             connection.check()
         result = _launch(session, connection, labels, values, arguments)
         if isinstance(result, launcher.Submitted):
-            assert connection
+            connection = connection or Connection(values)  # The last input was the text `--help`.
             started = Run(connection, result.name, result.project, result.domain)
             own = [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
             link = result.debug_url if values["debug"] else None
-            session.end(started, session.follow(started, "Run", own=own, link=link), own)
+            session.end(started, session.follow(started, own=own, link=link), own)
         if isinstance(result, launcher.Failed) and not result.local:
             raise CliError(_lines(f"the run was not started: {result.error}"), "")
         if result:
@@ -120,7 +120,7 @@ def _launch(
 ) -> launcher.Result | None:
     def follow_build(build: launcher.Submitted) -> None:
         if connection:
-            session.follow(Run(connection, build.name, build.project, build.domain), "Building an image in run")
+            session.follow(Run(connection, build.name, build.project, build.domain), is_build=True)
 
     def warn(message: str) -> None:
         click.echo(f"Warning: {safe(message)}", err=True)

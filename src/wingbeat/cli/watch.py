@@ -24,4 +24,4 @@ def watch(name: str, as_json: bool, **values: Any) -> None:
         raise run.missing() from None
     session = Session(as_json=as_json)
     with session.detachable():
-        session.end(run, session.follow(run, "Run"))
+        session.end(run, session.follow(run))

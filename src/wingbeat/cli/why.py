@@ -57,8 +57,8 @@ def why(action: str, output: str, **values: Any) -> None:
 
 
 def _outcome(run: Run, action: str) -> Any:
-    """None from a server of an earlier release."""
-    with contextlib.suppress(NotFound):
+    """None from a server of an earlier release. The story is still worth printing."""
+    with contextlib.suppress(CliError):
         return run.get("outcome", action=action)
 
 

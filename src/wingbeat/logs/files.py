@@ -22,6 +22,7 @@ MAX_LINE = 16 * 1024
 BLOCK = 1 << 18
 MAX_JOINED = 4 << 20
 """Bytes. Pieces are joined into one line up to this length."""
+OMITTED = "... the log exceeded its size limit; lines are omitted here ..."
 POLL_SECONDS = 0.1
 FIRST_POLL_SECONDS = 0.02
 
@@ -188,7 +189,7 @@ class _Reader:
             if skipped:
                 return [
                     *self._take(b"u"),
-                    LogLine(self._time, "system", "... the log exceeded its size limit; lines are omitted here ..."),
+                    LogLine(self._time, "system", OMITTED),
                 ]
 
     def _join(self, records: list[bytes]) -> Iterator[LogLine]:

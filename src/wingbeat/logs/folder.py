@@ -11,7 +11,7 @@ from pathlib import Path
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.logs.base import Lines, Log, Page, PageRequest
 from wingbeat.logs.files import append_output, follow_log, tail_log, write_output
-from wingbeat.logs.seek import scan
+from wingbeat.logs.seek import scan, with_gaps
 from wingbeat.logs.sources import AttemptLogs, Place
 from wingbeat.resources import ActionId, RunId
 from wingbeat.sdk.removal import remove_tree
@@ -88,8 +88,12 @@ class LogFolder(AttemptLogs):
 
     async def pages(self, places: Sequence[Place], limit: int) -> list[Page]:
         """A change of threads for each log would cost more than reading it."""
-        requests = [(self.path(id, attempt), PageRequest(limit, start=start)) for id, attempt, start in places]
-        return await asyncio.to_thread(lambda: [_page(*request) for request in requests])
+
+        def page(id: ActionId, attempt: int, start: int) -> Page:
+            entries, more = _page(self.path(id, attempt), PageRequest(limit, start=start))
+            return Page(list(with_gaps(entries, start)), more)
+
+        return await asyncio.to_thread(lambda: [page(*place) for place in places])
 
     def _folder(self, run: RunId) -> Path:
         return self._root / run.org / run.project / run.domain / run.run

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import accumulate
 from typing import BinaryIO
 
 from wingbeat.logs.base import LogLine, searchable
-from wingbeat.logs.files import BLOCK, log_files
+from wingbeat.logs.files import BLOCK, OMITTED, log_files
 
 _OFFSET_BITS = 36
 """A position is the number of the log's piece, followed by this many bits of byte offset."""
@@ -27,6 +27,15 @@ def scan(path: str, search: str, start: int | None, before: int | None) -> Itera
                 for offset, record in _records(file, block, min(block + BLOCK, end), search)[::step]:
                     if search in searchable(record.decode(errors="replace").split(" ", 2)[-1]):
                         yield base + offset, _parse(record)
+
+
+def with_gaps(entries: Iterable[tuple[int, LogLine]], start: int) -> Iterator[tuple[int, LogLine]]:
+    """For entries that were read forward from `start`: a system line stands for pieces that rotation has removed."""
+    for position, line in entries:
+        if (position >> _OFFSET_BITS) - (start >> _OFFSET_BITS) > 1:
+            yield position - 1, LogLine(line.timestamp, "system", OMITTED)
+        start = position
+        yield position, line
 
 
 def _records(file: BinaryIO, start: int, end: int, search: str) -> list[tuple[int, bytes]]:

@@ -79,7 +79,7 @@ class Launcher:
         from flyte._status import status
         from flyte.cli._common import ObjectsPerFileGroup
 
-        load = ObjectsPerFileGroup.get_command
+        load: Callable[..., Any] = ObjectsPerFileGroup.get_command
 
         def get_command(*args: Any) -> Any:
             self._loading = True
@@ -131,7 +131,8 @@ async def _in_thread(function: Callable[[Submitted], None], run: Submitted) -> N
 
     def call() -> None:
         try:
-            done.set_result(function(run))
+            function(run)
+            done.set_result(None)
         except Exception as error:
             done.set_exception(error)
 

@@ -30,11 +30,13 @@ LIVE_LOGS = 64
 """Running tasks whose logs are read in one round. The others wait for their turn."""
 LOGS_PER_REQUEST, MAX_QUERY = 200, 6000
 SORTED_LINES = 20_000
-EXPLAINED, EXPLAIN_SECONDS = 4, 2.0
+EXPLAINED, EXPLAIN_SECONDS, MAX_DEPTH = 4, 2.0, 30
 SHOWN_WARNINGS = 5
 """Of the calls of one task."""
 RETRY_SECONDS = 0.5
 MAX_REFUSALS = 10
+_OWN_CHILDREN = re.compile(r"^waiting for [\d,]+ child(ren)?(; |$)")
+"""The tree shows that."""
 
 Log = tuple[str, int]
 """An action and an attempt."""
@@ -130,7 +132,11 @@ class Follower:
                 self._ending[log] = self._live.pop(log)
 
     def _new_warnings(self, node: Node) -> Iterator[Line]:
-        for at, text in node.action["warnings"]:
+        warnings = list(node.action["warnings"])
+        if node.action["phase"] == "paused":
+            answer = self._run.connection.flyte("signal", "condition", self._run.name, node.id)
+            warnings.append((node.action["created"], f"waiting for a signal; answer with: {answer}"))
+        for at, text in warnings:
             if (node.id, at, text) not in self._warned:
                 self._warned.add((node.id, at, text))
                 self._warnings[node.calls] += 1
@@ -138,7 +144,7 @@ class Follower:
                 if self._warnings[node.calls] <= limit:
                     yield Line(at, safe(node.label), safe(text.partition("\n")[0]), "warning")
                 elif self._warnings[node.calls] == limit + 1:
-                    yield Line(at, safe(node.calls.name), "further warnings of these calls are not shown", "warning")
+                    yield Line(at, safe(node.calls.name), "further messages about these calls are not shown", "warning")
 
     def _read_logs(self, lines: list[Line]) -> bool:
         """Returns whether more lines are known to exist."""
@@ -172,26 +178,20 @@ class Follower:
         """A record says most of why its action waits. A pause, a backoff or a stuck pod is known only to `why`."""
         self._explained_at, changed = time.monotonic(), []
         for node in list(islice(self._suspects([self.tree.root.calls]), EXPLAINED)):
-            if node.action["phase"] == "paused":
-                why = "answer with: " + self._run.connection.flyte("signal", "condition", self._run.name, node.id)
-            else:
-                why = node.why
-                with contextlib.suppress(CliError):
-                    why = re.sub(
-                        r"^waiting for [\d,]+ child(ren)?(; |$)", "", self._run.get("why", action=node.id)["why"]
-                    )
-            if why != node.why:
-                node.why = why
-                changed.append(node)
+            with contextlib.suppress(CliError):
+                why = _OWN_CHILDREN.sub("", self._run.get("why", action=node.id)["why"])
+                if why != node.why and node.action["phase"] != "paused":
+                    node.why = why
+                    changed.append(node)
         return changed
 
-    def _suspects(self, all_calls: Iterable[Calls]) -> Iterator[Node]:
+    def _suspects(self, all_calls: Iterable[Calls], depth: int = MAX_DEPTH) -> Iterator[Node]:
         """The first waiting and the first active call of each task, from the root down."""
-        for calls in all_calls:
+        for calls in all_calls if depth else ():
             waiting = (node for node in calls.unfinished.values() if node.action["phase"] in WAITING)
             yield from islice(waiting, 1)
             for node in islice(calls.active.values(), 1):
-                yield from self._suspects(self.tree.calls_of(node.id))
+                yield from self._suspects(self.tree.calls_of(node.id), depth - 1)
                 yield node
 
 

@@ -65,8 +65,7 @@ class LiveView:
         self._width = max([self._width, *(min(len(line.label), MAX_NAME) for line in lines)])
         if lines:
             self._print([part for line in sorted(lines, key=lambda line: line.at) for part in self._segments(line)])
-        else:
-            self._live.refresh()
+        self._live.refresh()
 
     def _print(self, segments: list[Segment]) -> None:
         """The terminal wraps long lines, so that they can be copied. That is also many times faster."""

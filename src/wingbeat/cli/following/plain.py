@@ -21,7 +21,7 @@ SHOWN_FAILURES = 5
 class _Reported:
     """What has been printed about the calls of one task."""
 
-    at: float = 0.0
+    at: float = field(default_factory=time.monotonic)
     text: str = ""
     finished: int = 0
     ended: int = 0
@@ -65,10 +65,9 @@ class PlainView:
                 yield Line(action["ended"] or action["created"], label, _ending(node), "status")
         elif not node.ended and (node.why or (action["note"] and action["phase"] not in WAITING)):
             reason = re.sub(r"[\d.,]+( (ms|s|min|h)\b)?", "", node.note)  # A countdown is one reason.
-            if reason not in reported.reasons or action["phase"] == "paused":
+            if reason not in reported.reasons:
                 reported.reasons.add(reason)
-                prefix = f"{words_for('paused')}; " if action["phase"] == "paused" else ""
-                yield Line(time.time_ns() // 1000, label, safe(prefix + node.note), "status")
+                yield Line(time.time_ns() // 1000, label, safe(node.note), "status")
 
     def _progress(self, calls: Calls, tree: Tree) -> Iterator[Line]:
         """A loop finishes all its calls after each of them, so that is news only when their number has doubled."""
@@ -94,6 +93,4 @@ def _ending(node: Node) -> str:
 
 
 def _text(line: Line) -> str:
-    if line.kind == "output":
-        return f"{line.label} | {line.text}"
-    return f"{line.label}: {'warning: ' if line.kind == 'warning' else ''}{line.text}"
+    return f"{line.label} | {line.text}" if line.kind == "output" else f"{line.label}: {line.text}"

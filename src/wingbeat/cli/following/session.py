@@ -41,6 +41,7 @@ class Session:
     def __init__(self, *, as_json: bool) -> None:
         self._result: int | None = None
         self._followed: Run | None = None
+        self._is_build = False
         self._view: View | None = None
         self._one_view = threading.Lock()
         self._signal = signal.SIGINT
@@ -49,6 +50,10 @@ class Session:
         if as_json:
             self._result = os.dup(1)
             os.dup2(2, 1)
+
+    @property
+    def _title(self) -> str:
+        return "Image build" if self._is_build else "Run"
 
     @contextmanager
     def detachable(self) -> Iterator[None]:
@@ -60,7 +65,8 @@ class Session:
             if self._view:
                 self._view.close()
             if run := self._followed:
-                click.echo(f"\nDetached. Run {run.name} goes on.", err=True)
+                note = " Your task was not started." if self._is_build else ""
+                click.echo(f"\nDetached. {self._title} {run.name} goes on.{note}", err=True)
                 click.echo(f"Follow it:  {run.connection.wingbeat('watch', run.name)}", err=True)
                 click.echo(f"Abort it:   {run.connection.flyte('abort', 'run', run.name)}", err=True)
             sys.exit(128 + self._signal)
@@ -70,14 +76,14 @@ class Session:
         raise KeyboardInterrupt
 
     def follow(
-        self, run: Run, title: str, *, own: Sequence[str] = (), link: Callable[[], str | None] | None = None
+        self, run: Run, *, is_build: bool = False, own: Sequence[str] = (), link: Callable[[], str | None] | None = None
     ) -> Outcome:
         """Shows the run until it ends. `own` are the arguments that started it. `link` waits for its debugger's URL."""
         with self._one_view:
-            self._followed, self._view = run, (view := _view())
+            self._followed, self._is_build, self._view = run, is_build, (view := _view())
             follower = Follower(run, view)
             try:
-                view.say(safe(f"{title} {run.name}: {run.url}"))
+                view.say(safe(f"{self._title} {run.name}: {run.url}"))
                 follower.step()
                 if own:
                     remember(run, follower.tree.root.action["created"], own)

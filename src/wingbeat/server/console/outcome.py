@@ -140,7 +140,7 @@ async def _failure(storage: Storage, record: ActionRecord) -> FailedTask:
 
 
 def _traceback(error: ErrorInfo, why: str) -> str:
-    if error.traceback:  # It ends with the first line of the message.
+    if error.traceback.count("\n") > 1:  # It has frames, and ends with the first line of the message.
         text = "\n".join([error.traceback, *error.message[:MAX_ERROR].strip().splitlines()[1:]])
     elif LOG_TAIL not in error.message and (found := last_traceback(error.message[-10 * MAX_ERROR :].splitlines())):
         text = found
