@@ -42,6 +42,7 @@ PROGRAMS = (
     "console",
     "images",
     "journey",
+    "terminal",
     "ingress",
     "wake",
     "many_apps",
