@@ -1,13 +1,27 @@
-"""Takes the tutorial's pictures of the console, from a server on which the tutorial has run."""
+"""Takes the tutorial's pictures of the console, from a server on which it has run, and the README's of a terminal."""
 
+import html
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 from playwright.sync_api import Page, expect, sync_playwright
 from tests.console.conftest import FLAGS, PROJECT
 from tests.pages.browser import find
+from tests.support.terminal import Terminal
 
 TIMEOUT = 60_000
+COLORS = {
+    "red": "#f47067",
+    "green": "#57ab5a",
+    "brown": "#daaa3f",
+    "blue": "#6cb6ff",
+    "magenta": "#dcbdfb",
+    "cyan": "#56d4dd",
+}
+STYLE = """<style>body { margin: 0; display: inline-flex; gap: 16px; background: transparent }
+pre { margin: 0; padding: 14px; border-radius: 8px; background: #1c2128; color: #cdd9e5;
+font: 15px/18px "DejaVu Sans Mono", monospace } i { display: inline-block; width: 1ch; font-style: normal }</style>"""
 
 
 def views(page: Page) -> Iterator[str]:
@@ -41,3 +55,38 @@ def take_pictures(url: str, folder: Path) -> list[str]:
             names.append(f"tutorial-{view}.png")
             page.screenshot(path=folder / names[-1], animations="disabled")
     return names
+
+
+def screen_html(terminal: Terminal) -> str:
+    screen = terminal.screen
+    rows = (
+        "".join(
+            f'<i style="color: {COLORS.get(cell.fg, "inherit")}; font-weight: {700 if cell.bold else 400}">'
+            f"{html.escape(cell.data)}</i>"
+            for cell in (screen.buffer[y][x] for x in range(screen.columns))
+        )
+        for y in range(screen.lines)
+    )
+    return "<pre>" + "\n".join(rows) + "</pre>"
+
+
+def take_terminal_picture(env: dict[str, str], cwd: Path, path: Path) -> None:
+    """The screen of a real run: the last one during its fan-out, and the one at its end."""
+    command = ["wingbeat", "run", "--name", "wine", "features.py", "main"]
+    with Terminal(command, env, cwd, rows=26) as terminal:
+        terminal.type(f"$ {' '.join(command)}\n")
+        screens = {"during": screen_html(terminal)}
+
+        def ended(text: str) -> bool:
+            if re.search(r"[0-3]/5 ", text):
+                screens["during"] = screen_html(terminal)
+            return "wingbeat run --recover wine" in text
+
+        terminal.until(ended)
+        assert terminal.wait() == 1 and "Failed first: rank" in terminal.text
+        screens["end"] = screen_html(terminal)
+    with sync_playwright() as playwright:
+        page = playwright.chromium.launch(executable_path=find(), args=FLAGS).new_page()
+        page.set_viewport_size({"width": 1600, "height": 600})
+        page.set_content(STYLE + "".join(screens.values()))
+        page.locator("body").screenshot(path=path, omit_background=True)

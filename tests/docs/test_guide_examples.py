@@ -19,12 +19,14 @@ GUIDES = {
     "tasks/caching.md": "## Cache keys",
     "tasks/containers.md": "## Inputs and outputs",
     "tasks/data.md": "## Pass a data frame",
+    "tasks/debugging.md": "## Debug in the browser",
     "tasks/local-runs.md": "In Python, use",
     "tasks/preloading.md": "## Find out",
     "tasks/resources.md": "## Running out of memory",
     "tasks/restarts.md": "## Fail instead",
     "tasks/retries.md": "## Retry with backoff",
     "tasks/reusable.md": "## Size the pool",
+    "tasks/running.md": "## What you see",
     "tasks/runtime.md": "## Pass the server's",
     "tasks/secrets.md": "## Files",
     "tasks/timeouts.md": "## Choose a timeout",
@@ -119,3 +121,18 @@ def test_the_connector_example_prints_what_its_guide_shows(tmp_path, unused_tcp_
                 check(reader, command, expected)
         finally:
             run_command(["wingbeat", "stop"], env=reader.env, cwd=reader.home)
+
+
+@pytest.mark.client
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_ci_guides_job_and_fixture_start_their_own_servers(tmp_path, unused_tcp_port_factory):
+    reader = Reader(tmp_path, unused_tcp_port_factory(), unused_tcp_port_factory())
+    reader.run("cd examples")
+    *job, tests = save_programs(reader, "tasks/ci.md", "## Reproduce a failure")
+    try:
+        for step in job:
+            check(reader, *step)
+    finally:
+        run_command(["wingbeat", "stop"], env=reader.env, cwd=reader.home)
+    check(reader, *tests)

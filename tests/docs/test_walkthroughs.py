@@ -1,6 +1,6 @@
 """Runs the `sh` blocks of the README and of the tutorial, backup and project settings pages against a real server.
 
-A `text` block must appear in the output of the command before it.
+A `text` block must appear in the output of the command before it. A command that fails says so in a comment.
 """
 
 import json
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.docs.pictures import take_pictures
+from tests.docs.pictures import take_pictures, take_terminal_picture
 from tests.support.commands import run_command
 from tests.support.waiting import until
 
@@ -61,6 +61,8 @@ class Reader:
             case ["kill", *_]:
                 words = ["bash", "-c", command]
                 self.unfinished_at_kill = [each for each in self.statuses("third") if "endTime" not in each]
+            case [*_, ">", _]:
+                words = ["bash", "-c", command]
             case ["cd", folder]:
                 self.cwd /= folder
                 return ""
@@ -68,7 +70,7 @@ class Reader:
                 assert all(distribution(name) for name in (self.cwd / file).read_text().split())
                 return ""
         done = run_command(words, env=self.env, cwd=self.cwd, merge_output=True, timeout=300)
-        assert done.returncode == 0, f"{command}\n{done.stdout}"
+        assert done.returncode == command.endswith("# exits with 1"), f"{command}\n{done.stdout}"
         return done.stdout
 
     def statuses(self, run: str) -> list[dict[str, Any]]:
@@ -93,7 +95,8 @@ def reader(tmp_path: Path, unused_tcp_port_factory: Callable[[], int], starts_pr
 
 def test_the_quick_start_runs_and_survives_backup_and_restore(reader: Reader) -> None:
     reader.follow("README.md")
-    reader.run("flyte run --follow --name kept hello.py main --n 2")
+    for command in ("cd examples", "wingbeat init", "wingbeat run --name kept hello.py main --n 2"):
+        reader.run(command)
     reader.follow("docs/operations/backup.md")
     assert list(reader.home.rglob("secrets.key")) == [reader.home / ".local/share/wingbeat/secrets.key"]
     assert not list(reader.home.glob("*.tar.gz"))
@@ -143,3 +146,13 @@ def test_the_console_shows_what_the_tutorial_pictures(reader: Reader, tmp_path: 
     reader.follow("docs/start/tutorial.md", until="## 6. ")
     taken = take_pictures(f"http://127.0.0.1:{reader.port}", folder)
     assert taken == re.findall(r"\(\.\./images/(.+?)\)", (ROOT / "docs/start/tutorial.md").read_text())
+
+
+@pytest.mark.browser
+@pytest.mark.slow
+def test_the_terminal_shows_what_the_readme_pictures(reader: Reader, tmp_path: Path) -> None:
+    """`make pictures` runs this too."""
+    reader.run("wingbeat up --detach --cpus 2")
+    picture = ROOT / os.environ.get("TUTORIAL_PICTURES", tmp_path) / "terminal.png"
+    take_terminal_picture(reader.env, reader.cwd / "examples" / "wine", picture)
+    assert picture.stat().st_size and f"docs/images/{picture.name}" in (ROOT / "README.md").read_text()
