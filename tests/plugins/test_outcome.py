@@ -11,6 +11,7 @@ from tests.plugins.pod.support import NOW, context, template
 from wingbeat.execution import attempt_paths
 from wingbeat.machine import ProcessState, ProcessStatus
 from wingbeat.plugins.attempt import Exit
+from wingbeat.plugins.attempt.outcome import decide
 from wingbeat.plugins.attempt.results import conclude
 from wingbeat.plugins.operators.pods import with_pods
 from wingbeat.plugins.pod import PodSettings, Verdict, classify
@@ -107,6 +108,19 @@ async def test_a_shared_worker_that_crashes_costs_no_retry_and_after_a_memory_ki
     for exit in (process, of_pod(pod(reason="OOMKilled" if out_of_memory else "Error", code=3))):
         error = (await ending(msgspec.structs.replace(exit, shared=True), *files)).error
         assert (error and error.code) == (None if files and not out_of_memory else "TakenAlong")
+
+
+@pytest.mark.parametrize(
+    ("line", "named"),
+    [
+        ("OSError: [Errno 28] No space left on device: '/scratch/a'", True),
+        ("cp: cannot create regular file '/home/a': Disk quota exceeded", True),
+        ("KeyError: 'space'", False),
+    ],
+)
+def test_the_first_line_of_an_error_names_a_full_file_system(line, named):
+    error = decide(Exit(code=1), outputs=False, reported=None, log=["working", line, ""]).error
+    assert (error.code, line in error.message.splitlines()[0]) == ("ExitCode1", named)
 
 
 def test_the_manual_has_the_table_of_outcomes():

@@ -14,7 +14,7 @@ from wingbeat.server.config.reserve import shared_disk_problem
 from wingbeat.server.console.jobs import Job, job_list
 from wingbeat.server.console.query import JobsQuery
 
-from .conftest import says, serving
+from .conftest import says, serving, started
 
 
 @pytest.mark.parametrize(
@@ -80,3 +80,19 @@ def test_a_user_sees_only_the_jobs_of_their_projects():
         }
         for query, found in (({"app": "web"}, [0]), ({"action": "r/a"}, [1]), ({"project": "theirs"}, [])):
             assert job_list(jobs, JobsQuery(**query))["jobs"] == [jobs[each] for each in found]
+
+
+def test_why_names_a_shared_folder_without_inodes(cluster):
+    with serving(cluster) as server:
+        run = server.start("jobs", "waits", "--gate", f"{server.project}/gate")
+        started(server, "gate")
+        node, storage = cluster.jobs("R")[0]["node"], f"{server.shared}/storage"
+        cluster.shell(f"mount -t tmpfs -o nr_inodes=1 full {storage}", f"root@{node}")
+        try:
+            (server.home / "gate").touch()
+            message = server.finish(run)["root"]["each"][0]["message"]
+        finally:
+            cluster.shell(f"umount -l {storage}", f"root@{node}")
+        headline = message.splitlines()[0]
+        assert "No space left on device" in headline and storage in headline and "df -i" in headline, message
+        assert "df -i" in server.why(run)

@@ -29,6 +29,7 @@ CRASHES = frozenset(
 )
 """Signals that a program brings upon itself."""
 NO_SPACE = "No space left on device"
+NO_QUOTA = "Disk quota exceeded"
 NO_OUTPUTS = frozenset({"OutputMissing", "OutputUploadFailed"})
 """Codes of failures to take the outputs; where the command itself has failed, that says more."""
 _KILLS = (signals.SIGKILL, signals.SIGTERM)
@@ -223,7 +224,13 @@ def _by_status(exit: Exit, tail: Sequence[str]) -> Outcome:
         return Outcome(error=error)
     if any(_LATE_START in line for line in tail):
         return _system("StartTimeout", f"{subject} was too slow to start on a busy machine{shown}")
-    return _user(f"ExitCode{exit.code}", f"{subject} exited with code {exit.code}{shown}")
+    return _user(f"ExitCode{exit.code}", f"{subject} exited with code {exit.code}{_storage_hint(tail)}{shown}")
+
+
+def _storage_hint(tail: Sequence[str]) -> str:
+    """A task that cannot write its outputs cannot write its error file either, so only its log has the cause."""
+    line = next((line.strip() for line in reversed(tail) if NO_SPACE in line or NO_QUOTA in line), "")
+    return line and f" after {line[:300]}. Check that file system's space, inodes and quota (df -h, df -i, quota)"
 
 
 def needs_log(exit: Exit, outcome: Outcome) -> bool:
