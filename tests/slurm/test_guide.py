@@ -1,13 +1,52 @@
-"""The commands of the guide, in one shell of an ordinary user."""
+"""The commands of the guides, in order and in one shell of an ordinary user."""
 
 import re
 import shlex
 
+import pytest
+
 from .cluster import MODELS, PROGRAMS, ROOT, VENV, WHEELS
+
+PAGES = ("start.md", "apps.md", "training.md", "settings.md")
+PREAMBLE = f"""export PIP_NO_INDEX=1 PIP_FIND_LINKS={WHEELS} DO_NOT_TRACK=1 COLUMNS=200 NO_COLOR=1 HF_HUB_OFFLINE=1
+    trap 'wingbeat stop >/dev/null 2>&1 || true' EXIT
+    shows() {{  # shows COMMAND OUTPUT: repeats the command until it prints that, with any job id
+        local found deadline=$((SECONDS + 200))
+        until found=$(eval "$1" | sed -E 's/^[0-9]+ /41 /'); [[ $found == "$2" ]]; do
+            ((SECONDS < deadline)) || {{ echo "$1 printed: $found"; return 1; }}
+            sleep 0.5
+        done
+    }}
+"""
 
 
 def blocks(page):
-    return re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/slurm" / page).read_text(), re.S | re.M)
+    return re.findall(r"^```(sh|console)\n(.*?)^```", (ROOT / "docs/slurm" / page).read_text(), re.S | re.M)
+
+
+def commands(page):
+    script = ""
+    for language, block in blocks(page):
+        if language == "sh":
+            script += block
+        elif block.startswith("laptop$ "):
+            script += on_laptop(block.replace("laptop$ ", "") + (PROGRAMS / "laptop.sh").read_text())
+        else:
+            for step in re.split(r"(?m)^\$ ", block)[1:]:
+                script += f"shows {shlex.join(step.rstrip().split(chr(10), 1))}\n"
+    return script
+
+
+def replaced(script, replacements):
+    for old, new in replacements.items():
+        assert old in script, old
+        script = script.replace(old, new)
+    return script
+
+
+def follow(cluster, script):
+    script = replaced(script, {"/path/to/wingbeat": cluster.wheel})
+    return cluster.shell(PREAMBLE + script, "user2@login", timeout=1150)
 
 
 def on_laptop(commands):
@@ -20,17 +59,10 @@ def on_laptop(commands):
     return f"""printf %s {shlex.quote((PROGRAMS / "ssh.py").read_text())} > ~/ssh.py
         python ~/ssh.py /tmp/$USER.ssh >/dev/null 2>&1 & sshd=$!
         unshare --net --map-root-user bash -ec {shlex.quote(own)} 2>&1
-        kill $sshd"""
+        kill $sshd\n"""
 
 
-def test_the_guide_runs_a_sweep_on_the_nodes_and_then_from_a_laptop(cluster):
-    script = "".join(blocks("start.md")).replace("/path/to/wingbeat", cluster.wheel)
-    laptop = re.findall(r"(?m)^laptop\$ (.*\n)", (ROOT / "docs/slurm/start.md").read_text())
-    script += on_laptop("".join(laptop) + (PROGRAMS / "laptop.sh").read_text())
-    offline = f"export PIP_NO_INDEX=1 PIP_FIND_LINKS={WHEELS} DO_NOT_TRACK=1 COLUMNS=200 NO_COLOR=1\n"
-    said = cluster.shell(
-        f"{offline}trap 'wingbeat stop >/dev/null 2>&1 || true' EXIT\n{script}", "user2@login", timeout=550
-    )
+def check_the_start(cluster, said):
     printed, typed = re.findall(r"ssh -N (-L .*) (?:user2@login|LOGIN_NODE)\n", said)[-2:]
     assert printed == typed
     app = "https://localhost:30081/_app/default/development/page"
@@ -41,17 +73,33 @@ def test_the_guide_runs_a_sweep_on_the_nodes_and_then_from_a_laptop(cluster):
     assert re.search(r"(?m)^work\.train\S+ +\d+_3 ", cluster.shell("sacct -Xn -o JobName%-60,JobID", "user2@login"))
 
 
-def test_the_guide_to_apps_serves_a_language_model_that_scales_to_zero_and_wakes(ml_cluster):
-    """The environment already has the libraries, and the cache has the model."""
-    offline = f"""export PIP_NO_INDEX=1 DO_NOT_TRACK=1 COLUMNS=200 NO_COLOR=1 HF_HUB_OFFLINE=1
-        . {VENV}/bin/activate; mkdir -p ~/.cache/huggingface; ln -sfn {MODELS} ~/.cache/huggingface/hub
-        trap 'wingbeat stop >/dev/null 2>&1 || true' EXIT
+def test_the_guide_runs_a_sweep_on_the_nodes_and_then_from_a_laptop(cluster):
+    check_the_start(cluster, follow(cluster, commands("start.md")))
+
+
+def test_every_page_with_commands_is_followed():
+    assert {page.name for page in (ROOT / "docs/slurm").glob("*.md") if blocks(page.name)} == set(PAGES)
+
+
+@pytest.mark.timeout(1200)
+def test_the_guides_in_order(ml_cluster):
+    start, apps, training, settings = map(commands, PAGES)
+    # The cluster has no internet, so the user gets the libraries and the model that the guides download.
+    downloads = f"""(cd ~/wingbeat-env/lib/*/site-packages && echo {VENV}/lib/*/site-packages > downloads.pth)
+        ln -s {VENV}/bin/hf ~/wingbeat-env/bin; mkdir -p ~/.cache/huggingface; ln -s {MODELS} ~/.cache/huggingface/hub
     """
-    guide = "".join(blocks("apps.md"))
-    (ask,) = re.findall(r"(?m)^curl .*\n.*\n", guide)
-    # Waiting out the guide's ten minutes would prove nothing more.
-    guide = guide.replace("scaledown_after=600", "scaledown_after=5")
-    again = f"while squeue -h | grep -q .; do sleep 1; done; wingbeat apps; {ask}sacct -Xno JobName%-30,Partition"
-    said = ml_cluster.shell(offline + blocks("start.md")[1] + guide + again, "user2@login", timeout=550)
+    (ask,) = re.findall(r"(?m)^curl .*\n.*\n", apps)
+    apps = replaced(apps, {"scaledown_after=600": "scaledown_after=5"})
+    wake = f"while squeue -h --me | grep -q .; do sleep 1; done; wingbeat apps; {ask}wingbeat apps stop chat\n"
+    site = {"/projects/lab": "$HOME", "service1": "node3", "--mem=6G": "--mem=3G -p gpu", "7-00:00:00": "30"}
+    elsewhere = "wingbeat stop; sed -i '/^slurm_folder/s|/wingbeat|/second|' ~/wingbeat.yaml\nsbatch "
+    settings = replaced(settings, site | {"sbatch ": elsewhere})
+    in_job = """job=$(squeue -h --me -n wrap -o %i)
+        shows 'srun --jobid=$job --overlap wingbeat status | grep -o "is ready"' "is ready"
+        wingbeat status || true; scancel $job; sacct -Xno JobName%-30,Partition
+    """
+    said = follow(ml_cluster, start + downloads + apps + wake + training + settings + in_job)
+    check_the_start(ml_cluster, said)
     assert len(re.findall(r'{"answer": ?"[^"]*Paris', said)) == 2 and re.search(r"chat +idle", said), said
     assert len(re.findall(r"(?m)^chat-wb\w+ +gpu ", said)) == 2, said
+    assert "-wingbeat on host node3" in said, said

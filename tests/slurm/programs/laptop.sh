@@ -10,3 +10,4 @@ flyte serve page.py env
 url=$(wingbeat apps show page -o json | python -c 'import json, sys; print(json.load(sys.stdin)["browser_url"])')
 get -o /dev/null -w "app $url %{http_code}\n" -H "Authorization: Bearer $key" "$url"
 get -o /dev/null -w 'login %{redirect_url}\n' -H 'Accept: text/html' "${url%/}/"
+wingbeat apps stop page
