@@ -103,7 +103,7 @@ class Controller:
         for job in (job for job in self.jobs.values() if job.listed):
             number, _, index = job.id.partition("_")
             facts = (job.state, "2027-01-01T12:00:00" if job.preempted else "N/A", job.node, ",".join(job.partitions))
-            limits = (format_minutes(job.minutes), "1")
+            limits = (format_minutes(job.minutes), "1", "N/A")
             lines.append("|".join([number, index or "N/A", *facts, *limits, self._reason(job), job.name, ""]))
         return 0, "\n".join(lines), ""
 

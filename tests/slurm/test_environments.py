@@ -16,6 +16,7 @@ prepend_path("PATH", "{SOFTWARE}/bin")
 prepend_path("LD_LIBRARY_PATH", "{SOFTWARE}/lib")
 prepend_path("PYTHONPATH", "{SOFTWARE}/packages")
 setenv("PYTHONHOME", "{SOFTWARE}")
+setenv("OMP_NUM_THREADS", "7")
 """
 INSTALL = f"""
 mkdir -p {SOFTWARE}/{{bin,packages}} /srv/site/modules/science; cd {SOFTWARE}
@@ -70,6 +71,14 @@ def test_a_function_gets_the_programs_of_its_modules_and_the_packages_of_its_ima
         assert [x for x in variables if re.match("SLURM_(NTASKS|NPROCS|PROCID|LOCALID|NODEID|STEP|ARRAY)", x)] == []
     log = server.logs(done["run"], next(name for name in done["actions"] if name != "a0"))
     assert "ignoring PYTHONHOME" in log and f"packages come before those in {SOFTWARE}/packages" in log
+    assert re.search(r"OMP_NUM_THREADS is \d, not the 7 of the job's modules", log), log
+
+
+def test_a_mistyped_module_is_named_in_the_first_line_of_the_error(cluster):
+    with serving(cluster, slurm_setup="module load cudaa/12.4", max_system_failures=0) as server:
+        done = server.go("jobs", "waits", "--gate", "/")
+        headline = done["root"]["each"][0]["message"].splitlines()[0]
+        assert re.search(r'unknown: "cudaa/12.4"$', headline), done
 
 
 def test_wingbeat_may_be_installed_for_the_user_without_a_virtual_environment(cluster):

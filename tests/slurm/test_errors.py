@@ -114,14 +114,14 @@ async def test_a_cancellation_at_a_rate_limit_is_repeated():
 
 def test_rows_of_squeue_among_a_banner():
     lines = (
-        "a|b|c|d|e|f|g|h|i|j|",
-        "7|N/A|RUNNING|2026-01-01T00:00:00|n1|a|UNLIMITED|1|None|x|",
-        "8|3|PENDING|N/A||a,b|1:30:00|2-4|Nodes are DOWN, or|so|y|",
+        "a|b|c|d|e|f|g|h|i|j|k|",
+        "7|N/A|RUNNING|2026-01-01T00:00:00|n1|a|UNLIMITED|1|INVALID|None|x|",
+        "8|3|PENDING|N/A||a,b|1:30:00|2-4|1:30:00|Nodes are DOWN, or|so|y|",
     )
     waiting = {"reason": "Nodes are DOWN, or|so", "partition": "a,b", "minutes": 90, "node_count": 2}
     assert list(parse_rows("\n".join(lines))) == [
         Row(id="7", name="x", index=0, state="RUNNING", nodes="n1", preempted=True, partition="a"),
-        Row(id="8_3", name="y", index=3, state="PENDING", **waiting),
+        Row(id="8_3", name="y", index=3, state="PENDING", seconds_left=5400, **waiting),
     ]
 
 

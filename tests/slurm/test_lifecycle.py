@@ -55,6 +55,12 @@ async def test_a_node_on_which_a_job_failed_to_start_is_named_and_avoided(jobs):
     assert await submitted(jobs, "a") == "node1,node2"
 
 
+async def test_a_pending_job_says_which_nodes_it_avoids(jobs):
+    await break_node(jobs, "node1")
+    await submitted(jobs, "a")
+    assert "It avoids node1" in (await jobs.machine.observe("a")).reason
+
+
 async def test_a_task_that_fails_does_not_count_against_its_node(jobs):
     await submitted(jobs, "a")
     await jobs.run("a")

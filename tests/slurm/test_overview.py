@@ -11,6 +11,7 @@ from tests.support.waiting import until
 from wingbeat.auth import Principal, Role
 from wingbeat.scheduling.budget import Amount
 from wingbeat.server.config.reserve import shared_disk_problem
+from wingbeat.server.config.slurm import JOB_RECORDS
 from wingbeat.server.console.jobs import Job, job_list
 from wingbeat.server.console.query import JobsQuery
 
@@ -96,3 +97,19 @@ def test_why_names_a_shared_folder_without_inodes(cluster):
         headline = message.splitlines()[0]
         assert "No space left on device" in headline and storage in headline and "df -i" in headline, message
         assert "df -i" in server.why(run)
+
+
+def test_the_time_left_follows_slurm_and_only_submitted_jobs_have_records(cluster):
+    with serving(cluster) as server:
+        server.start("jobs", "waits", "--gate", f"{server.project}/gate")
+        job = started(server, "gate")
+        for minutes in (55, 5):
+            cluster.shell(f"scontrol update job={job} timelimit={minutes}", "root@head")
+            left = rf"\b({minutes - 2}|{minutes - 1}) min( \d+ s)? left"
+            until(lambda left=left: re.search(left, server.wingbeat("status").out), 60, cluster.jobs, interval=1)
+        cluster.shell("scontrol update partition=main state=drain", "root@head")
+        try:
+            says(server, server.start("jobs", "waits", "--gate", "/"), "waiting for Slurm to accept")
+            until(lambda: len(list(server.data.glob(JOB_RECORDS))) == 1, 30, server.log_tail)
+        finally:
+            cluster.shell("scontrol update partition=main state=up", "root@head")

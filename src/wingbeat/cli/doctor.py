@@ -58,6 +58,8 @@ def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> 
     if (served := as_served(settings)[0]).slurm_folder:
         from wingbeat.server.local.slurm_doctor import check_slurm
 
+        if sys.stderr.isatty():
+            click.echo(f"Waiting for Slurm's probe jobs, up to {timeout:g} s each (--timeout) ...", err=True)
         findings += [Finding(x.check, Level(x.level), x.detail, x.todo) for x in check_slurm(served, timeout)]
     return report([*run_checks(settings), *findings], output)
 

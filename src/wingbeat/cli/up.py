@@ -166,7 +166,9 @@ def _choose_isolation(settings: Settings, folder: DataFolder) -> Settings:
 def _trust_boundary(settings: Settings) -> str:
     from wingbeat.server.local.confinement import sandbox_boundary, trust_boundary
 
-    return sandbox_boundary(settings) if settings.isolation == "sandbox" else trust_boundary()
+    here = sandbox_boundary(settings) if settings.isolation == "sandbox" else trust_boundary()
+    in_jobs = " Slurm jobs have all of that user's files, also the keys if their nodes see the data folder."
+    return here + in_jobs if settings.slurm_folder else here
 
 
 def _check_images(settings: Settings) -> None:

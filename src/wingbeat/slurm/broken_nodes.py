@@ -46,18 +46,19 @@ class BrokenNodes:
     def waive(self, kind: BatchJob, now: float) -> None:
         """This kind of job cannot run without the excluded nodes."""
         self._needed_by = {other: until for other, until in self._needed_by.items() if until > now}
-        self._needed_by[kind] = self._in_force(kind, now)[1]
+        self._needed_by[kind] = self.in_force(kind, now)[1]
 
     def avoided_by(self, kind: BatchJob, now: float) -> tuple[BatchJob, float]:
         """The job with the exclusions, and when the last of them expires; 0 if it has none."""
-        nodes, until = self._in_force(kind, now)
+        nodes, until = self.in_force(kind, now)
         own = own_exclusions(kind)
         if not nodes or self._needed_by.get(kind, 0.0) > now or "/" in own:  # That names a file.
             return kind, 0.0
         others = (word for word in kind.options if not word.startswith(_OPTION))
         return replace(kind, options=(*others, _OPTION + ",".join(filter(None, [own, *nodes])))), until
 
-    def _in_force(self, kind: BatchJob, now: float) -> tuple[list[str], float]:
+    def in_force(self, kind: BatchJob, now: float) -> tuple[list[str], float]:
+        """The nodes that this kind of job avoids, and when the last exclusion expires."""
         found = [(nodes, x.until) for (nodes, setup), x in self._nodes.items() if setup in (None, kind.setup)]
         ends = {nodes: until for nodes, until in found if until > now}
         return sorted(ends), max(ends.values(), default=0.0)

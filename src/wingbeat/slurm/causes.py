@@ -22,6 +22,8 @@ _SAYS_NO_CAUSE = ("", "FAILED", "COMPLETED")
 _BANNER = re.compile(r"\*\*\* (?:JOB|STEP) \S+ ON \S+ CANCELLED AT \S+ DUE TO (TIME LIMIT|PREEMPTION|NODE FAILURE)")
 _STATE_OF_BANNER = {"TIME LIMIT": "TIMEOUT", "PREEMPTION": "PREEMPTED", "NODE FAILURE": "NODE_FAIL"}
 _MEMORY_KILL = re.compile(r"(?m)^srun: error: .*: tasks? [0-9,-]+: Out Of Memory|Detected [0-9]+ oom.kill event")
+_MODULE_ERROR = re.compile(r"(?ms)^(?:Lmod has detected the following error:|ERROR: Unable to locate).*?(?=\n\s*\n|\Z)")
+"""Lmod and Environment Modules follow it with general advice."""
 _EARLY_SIGTERM = re.compile(r"--signal=(?:[BR]+:)?(?:(?:SIG)?TERM|15)(?:@([0-9]+))?", re.IGNORECASE)
 
 
@@ -72,11 +74,13 @@ def with_cause(job: JobState, end: End, state: str, *, output: str = "", folder:
     if word == "CANCELLED":
         return replace(end, cause=Cause.CANCELLED, detail=f"{title} was cancelled{state.removeprefix(word)}")
     if word in ("TIMEOUT", "DEADLINE") and record.claim:
-        limit = f" of {format_minutes(record.minutes)}" if record.minutes else ""
+        minutes = (job.row and job.row.minutes) or record.minutes
+        limit = f" of {format_minutes(minutes)}" if minutes else ""
         advice = "" if record.shared or record.is_app else "; raise --time of its queue, or the task's timeout"
         return replace(end, cause=Cause.TIME_LIMIT, detail=f"{title} reached its time limit{limit}{advice}")
     if not record.claim:
         last = [line for line in output.splitlines() if not line.startswith("srun: ")][-1:]
+        last = [" ".join(each.split()) for each in _MODULE_ERROR.findall(output)[-1:]] or last
         hint = f": {last[0]}" if last else "" if output else f". It left no output; can the nodes write to {folder}?"
         return replace(end, error_code="JobFailedToStart", detail=f"{ended} before it started the task{hint}{tail}")
     if end.terminated and word != "NODE_FAIL":

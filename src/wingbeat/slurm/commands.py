@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import re
 import tempfile
@@ -29,7 +30,7 @@ _INHERITED = (
 """Jobs inherit these. Slurm may store them, and other variables of Slurm would act as options."""
 _FIELDS = (
     *("ArrayJobID", "ArrayTaskID", "State", "PreemptTime", "NodeList", "Partition", "TimeLimit", "NumNodes"),
-    *("Reason", "Name"),
+    *("TimeLeft", "Reason", "Name"),
 )
 _JOB_ID = (r"(?m)^Submitted batch job ([0-9]+)\b", r"(?m)^([0-9]+)(?:;\S+)?[ \t\r]*$")
 """A site's wrapper may drop --parsable."""
@@ -50,6 +51,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     minutes: int = 0
     """Its time limit; 0 if it has none."""
     node_count: int = 1
+    seconds_left: float | None = None
+    """Infinite without a time limit, and None if it is unknown or past."""
 
     @property
     def held(self) -> bool:
@@ -220,7 +223,7 @@ def parse_rows(output: str) -> Iterator[Row]:
         parts = [part.strip() for part in line.strip().removesuffix("|").split("|")]
         if len(parts) < len(_FIELDS) or not parts[0].isdecimal():
             continue  # a banner
-        job, index, state, preempted, nodes, partition, time, count, *reason, name = parts
+        job, index, state, preempted, nodes, partition, time, count, left, *reason, name = parts
         yield Row(
             id=f"{job}_{index}" if index.isdecimal() else job,
             name=name,
@@ -232,7 +235,15 @@ def parse_rows(output: str) -> Iterator[Row]:
             partition=partition,
             minutes=_minutes(time),
             node_count=int(least) if (least := count.partition("-")[0]).isdecimal() else 1,
+            seconds_left=_seconds(left),
         )
+
+
+def _seconds(text: str) -> float | None:
+    if found := re.fullmatch(r"(?:(?:([0-9]+)-)?([0-9]+):)?([0-9]+):([0-9]+)", text):
+        days, hours, minutes, seconds = (int(part or 0) for part in found.groups())
+        return ((days * 24 + hours) * 60 + minutes) * 60 + seconds or None
+    return math.inf if text == "UNLIMITED" else None
 
 
 def _minutes(text: str) -> int:

@@ -24,7 +24,7 @@ import msgspec
 from wingbeat.machine import LaunchSpec
 from wingbeat.machine.launch.confinement import CREDENTIAL_VARIABLE
 from wingbeat.machine.launch.spawner import launch_defaults, process_environment
-from wingbeat.machine.launch.variables import DEFAULT_PATH
+from wingbeat.machine.launch.variables import DEFAULT_PATH, THREADS
 from wingbeat.machine.protocol import PROBE_PROTOCOL
 from wingbeat.machine.system import gpus
 from wingbeat.plugins.process.frameworks.ranks import REPORT_VARIABLE
@@ -83,6 +83,12 @@ def launch_request(
         env[SHELL_VARIABLE] = _for_script(spec, of_server | site | own)
     else:
         notes = _add_site_packages(env, spec, site)
+        notes += [
+            f"{name} is {env[name]}, not the {site[name]} of the job's modules or set-up: it follows the task's CPUs "
+            "unless its env_vars set it"
+            for name in THREADS
+            if name in site and name not in own and env[name] != site[name]
+        ]
     return {
         "token": spec.token,
         "folder": str(folder),

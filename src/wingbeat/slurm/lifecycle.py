@@ -14,6 +14,7 @@ ones. Three invariants hold:
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from msgspec.structs import replace
@@ -37,6 +38,8 @@ SILENT_SECONDS = 600.0
 """A supervisor without a heartbeat for this long is gone for good."""
 CANCEL_SECONDS = 120.0
 """How long Slurm may take to end the job of such a supervisor."""
+DRIFT_SECONDS = 15.0
+"""A smaller difference between our deadline and Slurm's may be the delay of a poll."""
 _REQUEUED_STATES = ("PENDING", "REQUEUED", "REQUEUE_HOLD", "REQUEUE_FED", "SPECIAL_EXIT")
 _STOPPED_STATES = ("SUSPENDED", "STOPPED")
 _CANNOT_START = "wingbeat: the task cannot be started"
@@ -226,7 +229,7 @@ def _polled(job: JobState, poll: on.Polled) -> Step:
         return job, []
     if not poll.answered:
         return _await_cause(job, poll) if job.phase is Phase.TERMINATED else (job, [])
-    row, news = poll.row, list[Instruction]()
+    row, news = poll.row and replace(poll.row, seconds_left=None), list[Instruction]()
     if row is not None and row != job.row:
         job, news = _set(replace(job, row=row), id=row.id), [Do.NOTIFY]
     if (row is None and not job.connected) or (row is not None and row.state in ENDED_STATES):
@@ -237,7 +240,21 @@ def _polled(job: JobState, poll: on.Polled) -> Step:
         return _then(news, _still_pending(job, poll))
     if job.record.requeued or (row is not None and row.state in _REQUEUED_STATES):  # despite --no-requeue
         return _then(_cancel(job) if row else [], _conclude(job, poll, "PREEMPTED"))
-    return _then(news, _await_cause(job, poll) if job.phase is Phase.TERMINATED else _still_running(job, poll))
+    if job.phase is Phase.TERMINATED:
+        return _then(news, _await_cause(job, poll))
+    job, moved = _follow_deadline(job, poll)
+    return _then([*news, *moved], _still_running(job, poll))
+
+
+def _follow_deadline(job: JobState, poll: on.Polled) -> Step:
+    """It moves when the time limit is changed, and with each suspension."""
+    row = poll.row
+    if row is None or row.seconds_left is None or row.state != "RUNNING" or row.preempted:
+        return job, []
+    deadline = 0.0 if row.seconds_left == math.inf else poll.now + row.seconds_left
+    if abs(deadline - job.record.deadline) <= DRIFT_SECONDS:
+        return job, []
+    return _set(job, deadline=deadline), [Do.STORE, Do.NOTIFY]
 
 
 def _still_pending(job: JobState, poll: on.Polled) -> Step:

@@ -128,6 +128,9 @@ class SlurmMachine:
             notes = table.paused(job)
         elif self.poller.only_parents and (at_limit or (state.row and lacks_capacity(state.row))):
             notes = _DEADLOCK.format(self.poller.only_parents)
+        elif state.pending and job.record.avoids_until:
+            nodes = table.broken_nodes.in_force(state.kind, time.time())[0] if state.kind else []
+            notes = f"It avoids {','.join(nodes) or 'nodes'} for a while, because jobs have failed there"
         if queued:
             reason = ". ".join(filter(None, (self.budget.reason(token), notes)))
             return ProcessStatus(state=ProcessState.WAITING, reason=reason)

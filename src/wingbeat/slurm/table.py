@@ -243,6 +243,7 @@ class JobTable:
             case Do.REQUEUE:
                 job.admitted_at, self._admission_due = 0.0, True
                 self.budget.put_back(token)
+                self._remove_record(token)
             case Do.ADOPT:
                 job.budgeted, self._admission_due = self._claim(state), True
                 self.budget.adopt(job.budgeted)
