@@ -1,0 +1,1 @@
+"""Which tasks the edits between two code bundles can affect. Pure: it parses the code, and never imports it."""
