@@ -109,8 +109,8 @@ async def test_a_child_whose_file_is_truncated_runs_and_says_why_but_not_in_an_o
     await plane.enqueue("second", "child")
     assert await runs(plane, "second", "child")
     why = f"the outputs of run first are incomplete: {file} has 1 bytes instead of 4"
-    assert f"not recovered: {why}" in await warnings(plane, "second", "child")
-    assert f"recovery runs finished actions again: {why}" in await warnings(plane, "second", "a0")
+    assert f"not reused: {why}" in await warnings(plane, "second", "child")
+    assert f"`child` is not reused: {why}" in await warnings(plane, "second", "a0")
 
 
 async def test_a_trace_is_recovered_only_while_its_file_is_complete(plane):

@@ -7,6 +7,7 @@ import json
 import tarfile
 import uuid
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from flyteidl2.core.types_pb2 import LiteralType, SimpleType
@@ -14,15 +15,20 @@ from flyteidl2.task.common_pb2 import OutputReferences
 from flyteidl2.task.task_definition_pb2 import TaskIdentifier
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TaskAction, TraceAction
-from structlog.testing import capture_logs
 from tests.control.test_recovery import OUTPUTS, recovers, runs
 
 from wingbeat.control.data import bundles
 from wingbeat.control.data.blobs import bundle_uri
+from wingbeat.control.edits.comparison import Verdict, compare
 from wingbeat.resources import ActionPhase
+from wingbeat.resources.reuse import Calls
+from wingbeat.server.console.query import ActionQuery
+from wingbeat.server.console.reuse import recovery_report
 
-FILES = {"flow.py": b"RATE = 2", "data.csv": b"1"}
-EDITED = {**FILES, "flow.py": b"RATE = 3"}
+FLOW = b"import flyte\nenv = flyte.TaskEnvironment('env')\nRATE = 2\n@env.task\ndef main():\n    return RATE\n"
+FILES = {"flow.py": FLOW, "data.csv": b"1"}
+EDITED = {**FILES, "flow.py": FLOW.replace(b"2", b"3")}
+ELSEWHERE = {**FILES, "flow.py": FLOW + b"def unused(): ...\n"}
 ALL = {"child", "ask", "draw"}
 
 
@@ -30,7 +36,9 @@ ALL = {"child", "ask", "draw"}
 def code(plane, make):
     """Uploads a bundle to a new place, and returns a task that runs it."""
 
-    async def build(files=FILES, *, kind="--tgz", version="v1", other="a", rate="1", pod=False, retries=0, **more):
+    async def build(
+        files=FILES, *, kind="--tgz", version="v1", other="a", rate="1", pod=False, retries=0, secret="a", **more
+    ):
         buffer, uri = io.BytesIO(), plane.storage.join("uploads", uuid.uuid4().hex)
         with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
             for name, content in files.items():
@@ -40,11 +48,14 @@ def code(plane, make):
         await plane.storage.put(uri, gzip.compress(files["flow.py"], mtime=0) if kind == "--pkl" else buffer.getvalue())
         cache = json.dumps({"image_lookup": {"other": other}, "build_run_ids": {"other": {"name": uri}}})
         args = ["--version", version, "--image-cache", base64.b64encode(gzip.compress(cache.encode())).decode()]
-        args += [kind, uri] * bool(kind) + ["--resolver", "default", "mod", "flow"] * (kind != "--pkl")
-        spec = make.task_spec(version=version, args=args, **more)
+        args += [kind, uri] * bool(kind) + ["--resolver", "default", "mod", "flow", "instance", "main"] * (
+            kind != "--pkl"
+        )
+        spec = make.task_spec(version=version, args=args, **{"image": "image:1", **more})
         template = spec.task_template
         template.container.env.add(key="RATE", value=rate)
         template.metadata.retries.retries = retries
+        template.security_context.secrets.add(key=secret)
         if pod:
             primary = {"name": "primary", "image": template.container.image, "args": list(template.container.args)}
             template.k8s_pod.pod_spec.update({"containers": [primary]})
@@ -75,34 +86,86 @@ async def play(plane, run, spec, source="", *, child=None, prompt="Ship?"):
     return {each.id.action for each in children if each.phase is ActionPhase.RECOVERED}
 
 
-async def warnings(plane, run, name="a0"):
-    attempts = await plane.control.records.attempts(plane.id(run, name))
-    return [reason.message for attempt in attempts for reason in attempt.reasons if reason.warning]
+async def report(plane, run):
+    return await recovery_report(plane.db, ActionQuery(project="default", domain="development", run=run))
+
+
+async def reasons(plane, run):
+    """Why the tasks ran. All are called `main`."""
+    return next((each.reason for each in (await report(plane, run)).ran if each.name == "main"), "")
 
 
 @pytest.mark.parametrize(
     ("both", "change", "what"),
     [
-        ({}, {"files": EDITED}, "the code bundle"),
-        ({}, {"files": {**FILES, "data.csv": b"2"}}, "the code bundle"),
-        ({}, {"files": {"flow.py": FILES["flow.py"], "other.csv": b"1"}}, "the code bundle"),
-        ({"pod": True}, {"files": EDITED}, "the code bundle"),
-        ({"kind": "--pkl"}, {"files": EDITED}, "the code bundle"),
+        ({}, {"files": EDITED}, "`RATE`"),
+        ({}, {"files": {**FILES, "data.csv": b"2"}}, "the file data.csv"),
+        ({}, {"files": {"flow.py": FLOW, "other.csv": b"1"}}, "the files data.csv and other.csv"),
+        ({"pod": True}, {"files": EDITED}, "`RATE`"),
+        ({"kind": "--pkl"}, {"files": ELSEWHERE}, "the pickled bundle"),
         ({"kind": ""}, {"version": "v2"}, "the version"),
-        ({}, {"image": "another"}, "the image"),
-        ({}, {"other": "b"}, "the image of environment 'other'"),
-        ({}, {"rate": "2"}, "an environment variable"),
+        ({}, {"image": "another:1"}, "the image"),
+        ({}, {"rate": "2"}, "the environment variable RATE"),
+        ({}, {"secret": "b"}, "the list of secrets"),
     ],
 )
 async def test_with_other_code_everything_runs_again_and_says_why(plane, code, both, change, what):
     await play(plane, "first", await code(**both))
-    with capture_logs() as logged:
-        assert await play(plane, "second", await code(**both, **change), "first") == set()
-    reason = f"{what} has changed since run first"
-    for name in ("child", "ask"):
-        assert await warnings(plane, "second", name) == [f"not recovered: {reason}"]
-    assert await warnings(plane, "second") == [f"recovery runs finished actions again: {reason}"]
-    assert [line["reason"] for line in logged if "recovery" in line["event"]] == [reason]
+    assert await play(plane, "second", await code(**both, **change), "first") == set()
+    ran = (await report(plane, "second")).ran
+    assert sorted(ran, key=str) == [Calls(name, 1, f"{what} changed") for name in ("draw", "go", "main")]
+    events = [each.message for each in (await plane.control.records.attempts(plane.id("second", "child")))[0].reasons]
+    assert f"not reused: {what} changed" in events
+
+
+async def test_an_edit_elsewhere_reuses_everything_and_the_bundles_are_compared_once(plane, code, monkeypatch):
+    monkeypatch.setattr("wingbeat.control.data.code.compare", compared := Mock(wraps=compare))
+    await play(plane, "first", await code())
+    assert await play(plane, "second", await code(ELSEWHERE), "first") == ALL
+    assert {(each.name, each.count) for each in (await report(plane, "second")).reused} == {
+        ("draw", 1),
+        ("go", 1),
+        ("main", 1),
+    }
+    assert compared.call_count == 1
+
+
+async def test_another_environments_image_matters_only_to_the_tasks_that_called_it(plane, code):
+    await play(plane, "first", old := await code())
+    await call(plane, "first", "caller", old)
+    await call(plane, "first", "leaf", await code(name="other.leaf"), "caller")
+    new = await code(other="b")
+    assert "child" in await play(plane, "second", new, "first")
+    await call(plane, "second", "caller", new)
+    assert await reasons(plane, "second") == "the image of environment 'other' changed"
+
+
+async def test_a_tag_that_may_move_is_not_trusted_with_new_code_and_is_a_warning_with_the_same(plane, code):
+    await play(plane, "first", old := await code(image="team/tools:latest"))
+    assert await play(plane, "second", await code(ELSEWHERE, image="team/tools:latest"), "first") == set()
+    assert await reasons(plane, "second") == "the tag of the image team/tools:latest may have moved"
+    assert await play(plane, "third", old, "first") == ALL
+    assert "may have moved" in (await report(plane, "third")).warnings[0]
+
+
+async def test_the_variables_of_the_run_count_but_not_those_for_logging(plane, code):
+    await play(plane, "first", spec := await code())
+    for run, name, reason in (("logs", "LOG_LEVEL", ""), ("mode", "MODE", "the environment variable MODE changed")):
+        (run_spec := recovers(plane, "first")).envs.values.add(key=name, value="1")
+        await plane.create(run, task_spec=spec, run_spec=run_spec)
+        await call(plane, run, "child", spec)
+        assert await reasons(plane, run) == reason
+
+
+async def test_a_parent_that_caught_a_failure_runs_again_with_other_resources(plane, code):
+    await play(plane, "first", old := await code())
+    await call(plane, "first", "careful", old)
+    await plane.enqueue("first", "leaf", "careful", task=TaskAction(spec=old))
+    await plane.fails("first", "leaf")
+    new = await code({**FILES, "flow.py": FLOW.replace(b"@env.task", b"@env.task(retries=3)")})
+    assert await play(plane, "second", new, "first") == ALL
+    await call(plane, "second", "careful", new)
+    assert "one of its calls had failed" in await reasons(plane, "second")
 
 
 @pytest.mark.parametrize("both", [{}, {"pod": True}, {"kind": "--pkl"}])
@@ -110,7 +173,7 @@ async def test_the_same_code_is_recognized_in_another_upload_and_version(plane, 
     await play(plane, "first", await code(**both))
     again = await code(dict(reversed(FILES.items())), version="v2", retries=3, **both)
     assert await play(plane, "second", again, "first") == ALL
-    assert await warnings(plane, "second") == []
+    assert (await report(plane, "second")).warnings == ()
 
 
 async def test_a_chain_compares_with_the_code_that_computed_the_result(plane, code):
@@ -123,14 +186,14 @@ async def test_a_chain_compares_with_the_code_that_computed_the_result(plane, co
 
 async def test_what_an_earlier_release_reused_from_other_code_is_not_passed_on(plane, code, monkeypatch):
     async def no_difference(*arguments):
-        return ""
+        return Verdict()
 
     old, new = await code(), await code(EDITED)
     await play(plane, "first", old)
     await plane.enqueue("first", "stage", task=TaskAction(spec=old))
     await call(plane, "first", "leaf", old, "stage")
     with monkeypatch.context() as patch:
-        patch.setattr("wingbeat.control.data.code.CodeComparison.difference", no_difference)
+        patch.setattr("wingbeat.control.data.code.CodeComparison.verdict", no_difference)
         assert await play(plane, "second", new, "first") == ALL
         await call(plane, "second", "stage", new)
         await call(plane, "second", "leaf", new, "stage")
@@ -142,7 +205,8 @@ async def test_what_an_earlier_release_reused_from_other_code_is_not_passed_on(p
 async def test_a_child_with_code_of_its_own_is_judged_by_that(plane, code):
     await play(plane, "first", await code())
     assert await play(plane, "caller", await code(EDITED), "first", child=await code()) == {"child"}
-    assert await play(plane, "callee", await code(), "first", child=await code(EDITED)) == {"ask", "draw"}
+    assert await play(plane, "callee", await code(), "first", child=await code(EDITED)) == {"draw"}
+    assert Calls("go", 1, "`main` ran again before it") in (await report(plane, "callee")).ran
 
 
 async def test_the_traces_of_a_child_follow_its_code(plane, code):
@@ -154,7 +218,6 @@ async def test_the_traces_of_a_child_follow_its_code(plane, code):
         await plane.create(run, run_spec=recovers(plane, "first"))
         await call(plane, run, "child", await code(files))
         assert len(await plane.control.records.children(plane.id(run, "child"))) == kept
-        assert len(await warnings(plane, run, "child")) == 1 - kept
 
 
 @pytest.mark.parametrize("version", ["d1", "d2"])
@@ -174,7 +237,7 @@ async def test_the_callers_of_a_task_that_was_deployed_again_run_again(plane, co
     assert await play(plane, "second", own, "first") == ALL
     await deploy(EDITED, version)
     assert await play(plane, "third", own, "second") == {"ask", "draw"}
-    assert "shared.score" in (await warnings(plane, "third", "child"))[0]
+    assert "shared.score" in await reasons(plane, "third")
 
 
 async def test_an_answer_is_not_reused_for_another_question(plane, code):
@@ -182,16 +245,16 @@ async def test_an_answer_is_not_reused_for_another_question(plane, code):
     assert await play(plane, "second", await code(), "first", prompt="Delete?") == {"child", "draw"}
 
 
-@pytest.mark.parametrize("problem", ["deleted", "damaged", "large"])
+@pytest.mark.parametrize("problem", ["deleted", "damaged", "INSPECT_BYTES", "SOURCE_BYTES"])
 async def test_a_bundle_that_cannot_be_compared_counts_as_changed(plane, code, problem, monkeypatch):
     await play(plane, "first", old := await code())
     uri = bundle_uri(old.task_template)
-    if problem == "large":
-        monkeypatch.setattr(bundles, "INSPECT_BYTES", 4)
+    if problem.isupper():
+        monkeypatch.setattr(bundles, problem, 4)
     else:
         Path(uri).parent.chmod(0o700)
         Path(uri).unlink()
         if problem == "damaged":
             await plane.storage.put(uri, b"\x1f\x8b damaged")
-    assert await play(plane, "second", await code(), "first") == set()
-    assert "cannot be compared" in (await warnings(plane, "second"))[0]
+    assert await play(plane, "second", await code(ELSEWHERE), "first") == set()
+    assert (await reasons(plane, "second")).startswith("nothing was compared, because a code bundle ")

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from tests.control.test_recovery_labels import equal_calls
 
 from wingbeat.control.deployments.scheduler import Scheduler
 from wingbeat.control.workflow.enqueue import Enqueuer
@@ -60,3 +61,10 @@ async def test_a_parent_that_another_replica_created_anew_can_have_children(plan
     await enqueuer.enqueue(plane.child_request("run", "second").action)
     (owner,) = (await plane.store.get(plane.id("run", "second"))).metadata.owner_references
     assert owner.uid == (await plane.store.get(root)).metadata.uid
+
+
+async def test_two_replicas_reuse_each_result_once(plane, other):
+    def replica(db):
+        return Enqueuer(SqlStore(db), db, Records(db), plane.storage, Recovery(Records(db), plane.storage))
+
+    await equal_calls(plane, [replica(plane.db), replica(other)])

@@ -131,7 +131,6 @@ async def test_pods_get_their_devices_without_a_warning(plane, make):
     ("path", "data", "key", "value", "refusal"),
     [
         ("run_spec", NAMESPACE, "k8sMetadata", {"namespace": "team"}, "the Kubernetes namespace"),
-        ("run_spec.recover", wire(4, 1), "fork", True, "forking a run"),
         ("task_spec.task_template", wire(20, GVISOR), "worker_kind", "WORKER_KIND_GVISOR", "env.main: worker kind"),
         (
             "task_spec.task_template.extended_resources.gpu_accelerator",
@@ -141,7 +140,7 @@ async def test_pods_get_their_devices_without_a_warning(plane, make):
             "device class",
         ),
     ],
-    ids=["namespace", "fork", "isolation", "device class"],
+    ids=["namespace", "isolation", "device class"],
 )
 async def test_what_changes_where_or_what_runs_is_refused_in_both_codecs(plane, path, data, key, value, refusal):
     request = message = plane.create_request("r")

@@ -36,9 +36,9 @@ def test_a_recovery_with_edited_code_has_the_result_of_a_fresh_run(client, name)
     source = SOURCE.replace("if broken:", "if False:").replace(old, new)
     done = run(client, name, source, "--recover-from", "first", "edited.py", "main")
     assert done.get("outputs") == [expected], done["root"]
-    reason = "the code bundle has changed since run first"
-    assert reason in client.server.wingbeat("why", name).out
-    assert [line for line in client.server.log().splitlines() if reason in line and name in line]
+    reused = {a["name"] for a in done["actions"].values() if a["phase"] == "RECOVERED"}
+    assert ("edited.stage" in reused) == (name == "report-only")
+    assert ("changed" in client.server.wingbeat("why", name).out) or name == "report-only"
 
 
 def test_unchanged_code_in_a_new_archive_reuses_the_results(client):

@@ -171,6 +171,13 @@ export interface CacheSource {
   run: string;
 }
 
+/** `count` actions of one task, trace or condition. */
+export interface Calls {
+  name: string;
+  count: number;
+  reason: string;
+}
+
 /** `holders` are those of every project that the caller may see. A cluster has neither them nor a `budget`. `quota` is the part of the budget that the project may use, if that is limited. */
 export interface Capacity {
   budget?: BudgetUse;
@@ -476,6 +483,14 @@ export interface Queue {
   run_limit: number;
 }
 
+/** What a run has reused so far, and why its other actions ran. `source` is empty if it is no recovery. */
+export interface RecoveryReport {
+  source: string;
+  reused: Calls[];
+  ran: Calls[];
+  warnings: string[];
+}
+
 /** The responses of /wingbeat/v1/{project}/{domain}/RESOURCE. */
 export interface Resources {
   actions: ActionPage;
@@ -500,6 +515,8 @@ export interface Resources {
   samples: UsageHistory;
   compare: Comparison;
   "cache-miss": CacheMiss;
+  recovery: RecoveryReport;
+  "stale-hits": StaleHits;
 }
 
 /** A replica that ended without being asked to. */
@@ -601,6 +618,12 @@ export interface Session {
   roles: Record<string, string>;
   slurm?: boolean;
   user: string;
+}
+
+/** Cache hits whose outputs were computed by other code. `advice` says how to replace them. */
+export interface StaleHits {
+  hits: Calls[];
+  advice: string;
 }
 
 export interface Stored {

@@ -57,4 +57,17 @@ class ReplayDifference(_Kind, frozen=True, tag="replay-difference"):
     """A relaunch of the action, or of one in its run, has not done what the earlier launch did."""
 
 
-EventData = Retry | SystemFailure | CacheHit | CacheEviction | Usage | Editor | ReplayDifference
+class NotReused(_Kind, frozen=True, tag="not-reused"):
+    """On the root of a recovery: why actions of this name run."""
+
+    name: str
+    reason: str
+
+
+class ReuseWarning(_Kind, frozen=True, tag="reuse-warning"):
+    """On the root of a recovery: results were reused although they may be outdated."""
+
+
+EventData = (
+    Retry | SystemFailure | CacheHit | CacheEviction | Usage | Editor | ReplayDifference | NotReused | ReuseWarning
+)

@@ -22,6 +22,7 @@ from typing import Any
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.data.uploads import first_damaged
+from wingbeat.control.edits.comparison import LINK, Bundle
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.transfer import reading
@@ -29,6 +30,8 @@ from wingbeat.storage.transfer import reading
 INSPECT_SECONDS = 10.0
 INSPECT_BYTES = 2 << 30
 """Of the content of an archive, unpacked. What is behind these limits is not looked at."""
+SOURCE_BYTES = 4 << 20
+"""Of the Python files of a bundle that is compared. Their syntax trees take about 50 times as much memory."""
 KEPT_ANSWERS = 1000
 
 _GZIP = b"\x1f\x8b"
@@ -129,27 +132,40 @@ def _inspect_archive(storage: Storage, uri: str) -> str:
     return ""
 
 
-def content_digest(storage: Storage, uri: str, *, pickled: bool) -> str:
-    """Equal for bundles of the same files, whatever their order, times, owners and compression. Empty for a bundle
-    that is damaged or above INSPECT_BYTES. Raises what `reading` does."""
+class NotComparable(Exception):
+    """Says why, in words that follow "the code bundle"."""
+
+
+def read_bundle(storage: Storage, uri: str, *, pickled: bool) -> Bundle:
+    """The files, without their order, times, owners and compression. A pickle is one data file. Python files are kept
+    up to SOURCE_BYTES, past which all count as data. Raises NotComparable, and what `reading` does."""
+    too_large = NotComparable(f"is larger than {INSPECT_BYTES / 2**30:g} GiB")
     with reading(storage, uri) as (size, pieces):
         if size > INSPECT_BYTES:
-            return ""
+            raise too_large
         if pickled:
-            return _sha256(pieces(0, -1))
-        files = {}
+            return Bundle({}, {"": _sha256(pieces(0, -1))})
+        sources, data, room = {}, {}, SOURCE_BYTES
         try:
             reader: Any = _Reader(pieces(0, -1), float("inf"))
             with tarfile.open(fileobj=reader, mode="r|*") as archive:
                 for member in archive:
                     if member.offset + member.size > INSPECT_BYTES:
-                        return ""
+                        raise too_large
+                    name = posixpath.normpath(member.name)
                     file = archive.extractfile(member) if member.isfile() else None
-                    content = _sha256(iter(partial(file.read, 1 << 20), b"")) if file else member.linkname
-                    files[posixpath.normpath(member.name)] = member.type, member.mode & 0o100, content
+                    if file and name.endswith(".py") and (room := room - member.size) >= 0:
+                        sources[name] = file.read()
+                    elif file:
+                        mode = "" if name.endswith(".py") else f" {member.mode & 0o100}"
+                        data[name] = _sha256(iter(partial(file.read, 1 << 20), b"")) + mode
+                    elif not member.isdir():
+                        data[name] = f"{LINK} {member.linkname}"
         except _BROKEN:
-            return ""
-    return _sha256(ascii(each).encode() for each in sorted(files.items()))
+            raise NotComparable("is damaged") from None
+    if room < 0:
+        return Bundle({}, data | {name: _sha256(iter([source])) for name, source in sources.items()})
+    return Bundle(sources, data)
 
 
 def _sha256(pieces: Iterator[bytes]) -> str:

@@ -1,4 +1,4 @@
-"""Whether two task specifications run the same code."""
+"""Whether two task specifications compute the same results."""
 
 from __future__ import annotations
 
@@ -6,19 +6,31 @@ import asyncio
 import base64
 import json
 import zlib
+from collections import OrderedDict
+from collections.abc import Iterable
 from functools import lru_cache, partial
 from itertools import pairwise
+from typing import Any
 
 import msgspec
+import structlog
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.json_format import MessageToDict
 
-from wingbeat.control.data.bundles import KEPT_ANSWERS, content_digest
+from wingbeat.catalog.operations import Operations
+from wingbeat.control.data import bundles
+from wingbeat.control.edits.comparison import Edits, Verdict, compare
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 
+log = structlog.get_logger("wingbeat.control")
+
+SEARCH_PATH = "_F_SYS_PATH"
 _MAX_IMAGE_CACHE_BYTES = 1 << 20
+_REMEMBERED_PAIRS = 256
+_LOGGING = ("LOG_LEVEL", "LOG_FORMAT", "USER_LOG_LEVEL", "FLYTE_RESET_ROOT_LOGGER")
+_PLATFORM = ("_F_", "_U_", "WINGBEAT_")
 
 
 class Code(msgspec.Struct, frozen=True):
@@ -27,6 +39,13 @@ class Code(msgspec.Struct, frozen=True):
     bundle: str
     pickled: bool
     version: str
+    """Empty for a container task or a query, which has no code besides its parts."""
+    entry: tuple[str, str]
+    """Its module, and its name there."""
+    image: str
+    images: dict[str, object]
+    """Of the environments that it can call."""
+    variables: dict[str, str]
     parts: dict[str, object]
     """By the words that name each in an event."""
 
@@ -45,20 +64,45 @@ def code_of(spec: bytes) -> Code:
         args = []
     # A reusable task has only the size and version of its pool there.
     custom = {} if template.type == "actor" else MessageToDict(template.custom)
+    bundle = options.get("--pkl") or options.get("--tgz") or ""
+    has_code = bool(bundle) or not (template.type == "raw-container" or template.sql.statement)
+    images = read_image_cache(image_cache := options.get("--image-cache", ""))
     return Code(
-        bundle=options.get("--pkl") or options.get("--tgz") or template.metadata.code_bundle_uri,
+        bundle=(bundle or template.metadata.code_bundle_uri) if has_code else "",
         pickled="--pkl" in options,
-        version=template.id.version,
+        version=template.id.version if has_code else "",
+        entry=(args[3], args[5]) if args[2:5:2] == ["mod", "instance"] and len(args) > 5 else ("", ""),
+        image=container.image,
+        images=images or {},
+        variables={each.key: each.value for each in container.env},
         parts={
             "the image": container.image,
-            **_images_of_children(options.get("--image-cache", "")),
+            "the list of images": image_cache if images is None else None,
             "the command": [*container.command, *args],
-            "an environment variable": {each.key: each.value for each in container.env},
+            "the signature": template.interface,
+            "the list of secrets": list(template.security_context.secrets),
             "the query": template.sql.statement,
             "the plugin configuration": (custom, {each.key: each.value for each in container.config}),
-            "a container of the pod": _other_containers(template),
+            "the pod template": (template.metadata.pod_template_name, _pod_contents(template)),
         },
     )
+
+
+def changed_variable(old: dict[str, str], new: dict[str, str]) -> str:
+    """As a reason. Those of the SDK and the server only steer how a task runs."""
+    names = (each for each in sorted({*old, *new}) if each not in _LOGGING and not each.startswith(_PLATFORM))
+    return next((f"the environment variable {name} changed" for name in names if old.get(name) != new.get(name)), "")
+
+
+def changed_image(old: Code, new: Code, environments: Iterable[str]) -> str:
+    changed = (name for name in sorted(environments) if old.images.get(name) != new.images.get(name))
+    return next((f"the image of environment {name!r} changed" for name in changed), "")
+
+
+def may_move(image: str) -> bool:
+    """By the convention that Kubernetes also follows when it decides whether to pull."""
+    name = image.rpartition("/")[2]
+    return bool(name) and "@" not in name and name.partition(":")[2] in ("", "latest")
 
 
 def read_image_cache(image_cache: str) -> dict[str, object] | None:
@@ -70,57 +114,79 @@ def read_image_cache(image_cache: str) -> dict[str, object] | None:
         return None
 
 
-def _images_of_children(image_cache: str) -> dict[str, object]:
-    """The SDK's image cache also names the runs that built the images, which differ between submissions."""
-    if (images := read_image_cache(image_cache)) is None:
-        return {"the list of images": image_cache}
-    return {"the list of images": None} | {f"the image of environment {name!r}": images[name] for name in images}
-
-
-def _other_containers(template: TaskTemplate) -> list[object]:
+def _pod_contents(template: TaskTemplate) -> list[object]:
+    """What the containers run and see. The primary one's image, command and variables are compared by themselves."""
     pod = MessageToDict(template.k8s_pod.pod_spec)
     containers = pod.get("containers") or [{}]
     primary = template.config.get("primary_container_name") or containers[0].get("name")
-    others = [each for each in (*pod.get("initContainers", ()), *containers) if each.get("name") != primary]
-    return [[each.get(field) for field in ("image", "command", "args", "env")] for each in others]
+
+    def contents(container: dict[str, Any]) -> list[object]:
+        referenced = [each for each in container.get("env", ()) if "valueFrom" in each]
+        own = () if container.get("name") == primary else ("image", "command", "args", "env")
+        return [referenced, *(container.get(field) for field in ("envFrom", "volumeMounts", *own))]
+
+    return [pod.get("volumes"), *map(contents, (*pod.get("initContainers", ()), *containers))]
 
 
 class CodeComparison:
     """Compares code by content, since users choose versions freely. What it cannot compare counts as different.
 
-    The SDK stores a bundle under its digest, so one URI always has the same content."""
+    The SDK stores a bundle under its digest, so one URI always has the same content, and a pair is compared once."""
 
     def __init__(self, storage: Storage) -> None:
-        self._digest = lru_cache(maxsize=KEPT_ANSWERS)(partial(content_digest, storage))
-        self._reading = asyncio.Lock()  # The children of a fan-out ask for the same bundles at once.
+        self._storage = storage
+        self._edits: OrderedDict[str, Edits] = OrderedDict()
+        self._comparisons: Operations[Edits] = Operations()
+        self._parsing = asyncio.Lock()  # One pair at a time bounds the memory.
 
-    async def difference(self, old_spec: bytes, new_spec: bytes, run: str) -> str:
-        """How the code differs from `old_spec`, which `run` had; empty if it does not. Raises StorageUnavailable."""
+    async def verdict(self, old_spec: bytes, new_spec: bytes) -> Verdict:
+        """It does not cover the images of the tasks that this one calls. Raises StorageUnavailable."""
         if not old_spec:
-            return f"the code of run {run} is no longer recorded"
+            return Verdict.of_all("the earlier code is no longer recorded", compared=False)
         if old_spec == new_spec:
-            return ""
+            return Verdict()
         old, new = code_of(old_spec), code_of(new_spec)
-        if old.bundle != new.bundle:
-            digests = {await self._bundle_digest(old), await self._bundle_digest(new)}
-            if "" in digests:
-                return (
-                    f"the code bundle cannot be compared with that of run {run}: one is missing, damaged or too large"
-                )
-            if len(digests) > 1:
-                return f"the code bundle has changed since run {run}"
-        for what, value in old.parts.items():
-            if new.parts.get(what, value) != value:
-                return f"{what} has changed since run {run}"
+        verdict = (await self._edits_between(old, new)).of(*new.entry) if old.bundle != new.bundle else Verdict()
+        reason = next((f"{what} changed" for what, value in old.parts.items() if new.parts[what] != value), "")
         if not old.bundle and old.version != new.version:  # The code is in the image, whose tag may have moved.
-            return f"the version has changed since run {run}"
-        return ""
+            reason = reason or "the version changed"
+        if reason := reason or changed_variable(old.variables, new.variables):
+            return Verdict.of_all(verdict.code if reason == "the signature changed" and verdict.code else reason)
+        return verdict
 
-    async def _bundle_digest(self, code: Code) -> str:
-        if not code.bundle:
-            return "none"
+    async def _edits_between(self, old: Code, new: Code) -> Edits:
+        if not old.bundle or not new.bundle:
+            return Edits(Verdict.of_all("the way in which the code is shipped changed"))
+        if (key := f"{old.bundle} {new.bundle}") not in self._edits:
+            try:
+                self._edits[key] = await self._comparisons.run(key, partial(self._compare_in_thread, old, new))
+            except (ObjectMissing, OutsideStorage):
+                return _not_compared("is no longer in the storage")
+            if len(self._edits) > _REMEMBERED_PAIRS:
+                self._edits.popitem(last=False)
+        return self._edits[key]
+
+    async def _compare_in_thread(self, old: Code, new: Code) -> Edits:
+        async with self._parsing:
+            return await asyncio.to_thread(self._compare, old, new)
+
+    def _compare(self, old: Code, new: Code) -> Edits:
         try:
-            async with self._reading:
-                return await asyncio.to_thread(self._digest, code.bundle, pickled=code.pickled)
-        except (ObjectMissing, OutsideStorage):
-            return ""
+            before, after = (bundles.read_bundle(self._storage, e.bundle, pickled=e.pickled) for e in (old, new))
+        except bundles.NotComparable as error:
+            return _not_compared(str(error))
+        if before == after:
+            return Edits(Verdict())
+        if old.pickled or new.pickled:
+            return Edits(Verdict.of_all("the pickled bundle changed"))
+        if any(path.endswith(".py") and not each.sources for each in (before, after) for path in each.data):
+            return _not_compared(f"has more than {bundles.SOURCE_BYTES / 2**20:g} MiB of Python source")
+        try:
+            return compare(before, after)
+        except Exception:  # Such as code that is nested too deeply. The run must go on.
+            log.warning("cannot compare two code bundles", old=old.bundle, new=new.bundle, exc_info=True)
+            return _not_compared("could not be analysed")
+
+
+def _not_compared(why: str) -> Edits:
+    return Edits(Verdict.of_all(f"nothing was compared, because a code bundle {why}", compared=False))

@@ -21,7 +21,7 @@ from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, Gone, InvalidRequest, NotNow
 from wingbeat.control.rpc.names import check_action_name
 from wingbeat.control.workflow.endings import CANCELLED
-from wingbeat.control.workflow.recovery import Recovery
+from wingbeat.control.workflow.recovery import Recovery, is_recovering
 from wingbeat.control.workflow.taskactions import child_action, child_record
 from wingbeat.control.workflow.warnings import ChildWarnings
 from wingbeat.database import (
@@ -126,20 +126,23 @@ class Enqueuer:
         self, parent: TaskAction, id: ActionId, request: Any, task: TaskId | None, spec: bytes, anew: bool
     ) -> None:
         record = child_record(id, request, task, now())
-        taken = await self._recovery.verify(await self._recovery.take(parent, record), record, spec)
-        if taken.event is not None:
-            await self._taken_over(record, spec, taken.event)
-            return
+        if not anew and is_recovering(parent) and await self._known(id):
+            raise AlreadyExists(id)
+        claimed: set[str] = set()
+        while (taken := await self._recovery.take(parent, record, spec, claimed)).event is not None:
+            if await self._taken_over(record, spec, taken.event):
+                return
+            claimed.add(record.recovered_from)
         if self._warnings is not None:
             await self._warnings.admit(parent, request, task)
         action = child_action(id, parent, request, recover_from=taken.source)
         await self._normalize_key(action, request.task.spec.task_template)
-        traces, stale = await self._recovery.verify_traces(await self._recovery.traces(id, taken.source), spec)
+        traces = await self._recovery.prepare(action, record, spec, taken)
         try:
             await self._store.create(action, record=record, spec=spec, others=traces, anew=anew)
         except (Conflict, NotFound):
             raise _gone(id, request.parent_action_name, "is being aborted") from None
-        await self._recovery.report(record, taken.stale or stale)
+        await self._recovery.explain(record, taken)
 
     async def _normalize_key(self, action: TaskAction, template: Any) -> None:
         action.metadata.annotations.pop(ANNOTATION_SDK_KEY, None)  # inherited from the parent
@@ -169,12 +172,16 @@ class Enqueuer:
             return False
         return True
 
-    async def _taken_over(self, record: ActionRecord, spec: bytes, event: ActionEvent) -> None:
-        def job(c: Connection) -> None:
-            if insert_record(c, record, spec):
-                apply_events(c, [event])
+    async def _taken_over(self, record: ActionRecord, spec: bytes, event: ActionEvent) -> bool:
+        """False if another action of the run has that result already."""
 
-        await self._db.write(job)
+        def job(c: Connection) -> bool:
+            if not insert_record(c, record, spec):
+                return get_record(c, record.id) is not None
+            apply_events(c, [event])
+            return True
+
+        return await self._db.write(job)
 
     async def _known(self, id: ActionId) -> bool:
         try:

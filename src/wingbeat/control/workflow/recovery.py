@@ -1,18 +1,20 @@
-"""Recovery: a run that takes over what succeeded in an earlier one (`flyte rerun RUN --recover`).
+"""Recovery: a run that reuses what succeeded in an earlier one, with the same or with edited code.
 
-The SDK names the children of an action by what they are (task, code, inputs, place among its siblings), so the same
-work has the same name in every run. A child whose namesake succeeded is recorded as RECOVERED with the outputs of that
-one, and never runs, unless its code has changed (see `staleness`) or its data is incomplete (see `catalog.inventory`).
-The root action always runs: it is what decides which children there are.
+A child is recorded as RECOVERED, and never runs, if it has a counterpart that succeeded (see `counterparts`), the edits
+cannot have affected it (`staleness`), and its data is complete (`catalog.inventory`). The root action always runs: it
+is what decides which children there are.
 
-Where to look is an annotation of each parent, the name of the run in which its namesake ran itself. That need not be
-the run that is recovered: what this one had taken over has its children in the run before.
+Where to look is an annotation of each parent: its counterparts, newest first, each as `RUN`, or `RUN/ACTION` if the
+name differs. An older one counts only for calls that the newer ones never made, as when a fix failed early. A
+counterpart that was itself reused has its children in the run that computed it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import OrderedDict
+from collections.abc import Collection
 from functools import partial
 from typing import Any
 
@@ -22,6 +24,7 @@ from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 
+from wingbeat.auth import Role, caller
 from wingbeat.catalog.inventory import Checked, DataLost, Inventories, expects_inventory
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.specs import Specs
@@ -29,7 +32,9 @@ from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.control.rpc.names import missing_run
-from wingbeat.control.workflow.staleness import Staleness, origin_of
+from wingbeat.control.workflow.counterparts import Counterparts, Match, result_of
+from wingbeat.control.workflow.recovery_plan import check_names, names_of, plan_of
+from wingbeat.control.workflow.staleness import Staleness, moving_image, origin_of
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.resources import (
     ROOT_ACTION,
@@ -38,11 +43,14 @@ from wingbeat.resources import (
     ActionPhase,
     ActionRecord,
     ActionType,
+    CacheStatus,
     Reason,
     RunId,
     TaskAction,
 )
-from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
+from wingbeat.resources.event_data import NotReused, ReuseWarning
+from wingbeat.resources.reuse import LABEL_RERUN
+from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_RECOVER_FROM
 from wingbeat.storage import OutsideStorage, Storage
 from wingbeat.storage.protocol import EntryUnusable
 
@@ -51,19 +59,32 @@ log = structlog.get_logger("wingbeat.control")
 REMEMBERED_RUNS = 256
 CHECKS_AT_ONCE = 32
 """Looks into the storage at the same time, when the traces of an action are taken over."""
+EARLIER_RUNS = 5
+"""Of a chain of recoveries, in which a call is looked for."""
+ASKED = "you asked for it"
 
 
 class Taken(msgspec.Struct):
-    """What became of a namesake: `event` ends the record of an action that need not run; without one it runs, and
-    `source` is the run where its own children are looked for (empty: nowhere)."""
+    """What became of a counterpart: `event` ends the record of an action that need not run; without one it runs, and
+    `source` is where its own children are looked for (empty: nowhere)."""
 
     event: ActionEvent | None = None
     source: str = ""
     stale: str = ""
-    """Why it runs although its namesake succeeded."""
+    """Why it runs."""
+    lost: bool = False
+    """Whether that is because data is missing."""
+    traces: dict[str, str] = {}
+    """Why its traces run again, by their name."""
+
+
+def is_recovering(parent: TaskAction) -> bool:
+    return ANNOTATION_RECOVER_FROM in parent.metadata.annotations
 
 
 class Recovery:
+    """Decides from stored data alone, so a restart or another replica decides the same."""
+
     def __init__(
         self, records: Records, storage: Storage, db: Database | None = None, inventories: Inventories | None = None
     ) -> None:
@@ -71,14 +92,14 @@ class Recovery:
         self._checks: Operations[Checked | None] = Operations()
         self._db = db
         self._specs = Specs(records)
-        self._reported: OrderedDict[tuple[RunId, str], None] = OrderedDict()
+        self._reported: OrderedDict[tuple[ActionId, Reason], None] = OrderedDict()
+        self._counterparts = Counterparts(records, storage)
         self._staleness = Staleness(db, records, storage)
         self._records = records
-        self._forced_by_run: OrderedDict[RunId, frozenset[str]] = OrderedDict()
 
     async def source(self, run_spec: Any, run: RunId) -> str:
-        """The name of the run that the new `run` recovers; empty when it recovers none. Raises InvalidRequest, and
-        Missing when there is no such run."""
+        """Where the root of the new `run` looks for its children; empty when it recovers nothing. Raises
+        InvalidRequest, Denied, and Missing when there is no such run."""
         if run_spec.relation.relation_type != RelationType.RELATION_TYPE_RECOVER:
             if run_spec.recover.force_rerun_actions:
                 raise InvalidRequest(f"the request lists actions to rerun, but no run to recover; {CLIENT}")
@@ -93,33 +114,80 @@ class Recovery:
                 f"{run.project}/{run.domain}; recover it where it ran: flyte rerun --project {source.project} --domain "
                 f"{source.domain} {source.run} --recover"
             )
-        try:
-            record = await self._records.get(source.action(ROOT_ACTION))
-        except RecordNotFound:
-            raise missing_run(source) from None
-        return _ran_in(record)
+        caller().require(Role.VIEWER, source.project, "recovering a run")
+        if not (chain := await self._chain(source)):
+            raise missing_run(source)
+        plan = plan_of(run_spec.SerializeToString(deterministic=True))
+        await self._records.database.read(lambda c: check_names(c, plan, chain))
+        return ",".join(each.run for each in chain)
 
-    async def take(self, parent: TaskAction, record: ActionRecord) -> Taken:
-        """Whether `record`, of a child that `parent` asks for, can have the end of its namesake."""
-        where = parent.metadata.annotations.get(ANNOTATION_RECOVER_FROM, "")
-        if not where:
+    async def _chain(self, run: RunId) -> list[RunId]:
+        roots: list[ActionRecord] = []
+        with contextlib.suppress(RecordNotFound):
+            while run.run and len(roots) < EARLIER_RUNS:
+                root = await self._records.get(run.action(ROOT_ACTION))
+                if roots and root.created_at > roots[-1].created_at:  # It was pruned, and its name used again.
+                    break
+                roots.append(root)
+                run = msgspec.structs.replace(run, run=plan_of(root.run_spec).earlier)
+        return [each.id.run_id for each in roots]
+
+    async def take(
+        self, parent: TaskAction, record: ActionRecord, spec: bytes = b"", claimed: Collection[str] = ()
+    ) -> Taken:
+        """Whether `record`, of a child that `parent` asks for, can have the end of its counterpart. `spec` is its
+        TaskSpec or ConditionAction, if that may differ. `claimed` are results that other actions of the run have."""
+        record.recovered_from = ""
+        places = _places(
+            record.id.run_id.action(record.parent), parent.metadata.annotations.get(ANNOTATION_RECOVER_FROM)
+        )
+        if not places:
             return Taken()
-        run = record.id.run_id
-        try:
-            old = await self._records.get(_elsewhere(run, where).action(record.id.action))
-        except RecordNotFound:
-            return Taken()
-        again = Taken(source=_ran_in(old))
-        if old.action_type != record.action_type or old.phase not in wire.SUCCESS_PHASES:
-            return again
-        if record.id.action in await self._forced_in(run):
-            return again
-        report = ""
+        root = await self._root(record.id)
+        asker = f"{root.id} {root.created_at} {record.parent}"
+        found: list[ActionRecord] = []
+        taken, was_called = Taken(), False
+        for place in places:
+            match = await self._counterparts.find(record, place, asker, claimed)
+            was_called |= match.was_called
+            if match.earlier is not None:
+                if not found and (taken := await self._judge(root, record, spec, match, match.earlier)).event:
+                    return taken
+                found.append(match.earlier)
+        if not found:
+            return Taken(stale="its inputs are new" if was_called else f"run {places[0].run} did not call it")
+        sources = dict.fromkeys(result_of(each).removesuffix(f"/{record.id.action}") for each in found)
+        return msgspec.structs.replace(taken, source=",".join(sources))
+
+    async def _judge(
+        self, root: ActionRecord, record: ActionRecord, spec: bytes, match: Match, old: ActionRecord
+    ) -> Taken:
+        plan, origin, spec = plan_of(root.run_spec), origin_of(old), spec or await self._specs.of(old)
+        if old.phase not in wire.SUCCESS_PHASES:
+            return Taken(stale=f"it did not succeed in run {old.id.run}")
+        if plan.forced & {record.id.action, old.id.action} or plan.rerun & names_of(record):
+            return Taken(stale=ASKED)
+        doubt = report = ""
+        if record.action_type == ActionType.CONDITION:
+            stale = await self._staleness.of_condition(root, record, origin, spec)
+        else:
+            below = await self._staleness.descendants(root, origin)
+            if named := plan.rerun & below.names:
+                return Taken(stale=f"it calls `{min(named)}`")
+            if plan.overwrites_cache and (below.cached or old.cache_status == CacheStatus.HIT):
+                return Taken(stale="its result came from the cache, which this run overwrites")
+            stale = await self._staleness.of_task(root, origin, spec, below, pickled=match.pickled)
+            if image := moving_image(spec, below):
+                doubt = f"`{record.name}` was reused, although the tag of the image {image} may have moved"
+        if stale and not plan.reuse & names_of(record):
+            return Taken(stale=stale)
         if record.action_type == ActionType.TASK:
             if loss := await self._loss(old):
-                return Taken(source=again.source, stale=loss)
+                return Taken(stale=loss, lost=True)
             report = next((a.report_uri for a in reversed(await self._records.attempts(old.id)) if a.report_uri), "")
-        record.recovered_from = _origin(old)
+        if stale or doubt:
+            await self._warn(root, f"`{record.name}` was reused as you asked, although {stale}" if stale else doubt)
+        record.recovered_from = result_of(old)
         at = now()
         return Taken(
             event=ActionEvent(
@@ -136,78 +204,83 @@ class Recovery:
         )
 
     async def traces(self, id: ActionId, where: str, run_spec: Any = None) -> list[ActionRecord]:
-        """Records for the traces that the action `id` of a recovering run need not make again. They have to be there
-        before it runs: the SDK asks for them once. `run_spec` is needed before the run has a record."""
-        if not where:
+        """Records for the traces that succeeded below the namesakes of the action `id`. Their names derive from its
+        name, so those of other counterparts are of no use. `run_spec` is needed before the run has a record."""
+        if not (places := [each for each in _places(id, where) if each.action == id.action]):
             return []
-        forced = _forced(run_spec) if run_spec is not None else await self._forced_in(id.run_id)
-        old = [
-            record
-            for record in await self._records.children(_elsewhere(id.run_id, where).action(id.action))
-            if record.action_type == ActionType.TRACE
-            and record.phase in wire.SUCCESS_PHASES
-            and record.output_uri
-            and record.id.action not in forced
-        ]
+        stored = (await self._root(id)).run_spec if run_spec is None else run_spec.SerializeToString()
+        old = {each.id.action: each for place in reversed(places) for each in await self._records.children(place)}
         at = now()
         return [
             msgspec.structs.replace(
                 record,
-                id=id.run_id.action(record.id.action),
+                id=id.run_id.action(name),
                 phase=ActionPhase.RECOVERED,
-                recovered_from=_origin(record),
+                recovered_from=result_of(record),
                 created_at=at,
                 started_at=at,
                 ended_at=at,
                 updated_at=at,
             )
-            for record in old
+            for name, record in old.items()
+            if record.action_type == ActionType.TRACE
+            and record.phase in wire.SUCCESS_PHASES
+            and record.output_uri
+            and name not in plan_of(stored).forced
         ]
 
-    async def verify(self, taken: Taken, record: ActionRecord, spec: bytes) -> Taken:
-        """What `take` has matched by name, unless other code than `spec` computed it."""
-        if taken.event is None or not (reason := await self._staleness.of_child(record, spec)):
-            return taken
-        source, record.recovered_from = origin_of(record).run, ""
-        return Taken(source=source, stale=reason)
-
-    async def verify_traces(self, traces: list[ActionRecord], spec: bytes) -> tuple[list[ActionRecord], str]:
-        """Those of one task's `traces` that its code `spec` computed and whose data is complete, and why the others
-        run again."""
-        by_run = {origin_of(trace).run: trace for trace in traces}
-        stale = {run: await self._staleness.of_code(trace, spec) for run, trace in by_run.items()}
+    async def prepare(self, action: TaskAction, record: ActionRecord, spec: bytes, taken: Taken) -> list[ActionRecord]:
+        """For an action that will run: returns the traces that it need not make again, which have to be stored with it
+        because the SDK asks for them once. Adds to `taken` why the others run."""
+        annotations = action.metadata.annotations
+        if not taken.source and LABEL_RERUN not in annotations:
+            return []
+        root = await self._root(record.id) if record.parent else record
+        plan = plan_of(root.run_spec)
+        annotations.pop(ANNOTATION_CACHE_OVERWRITE, None)
+        if plan.overwrites_cache or plan.rerun & names_of(record):  # A cache hit would not be a rerun.
+            annotations[ANNOTATION_CACHE_OVERWRITE] = "true"
+        traces = await self.traces(record.id, taken.source, RunSpec.FromString(root.run_spec))
+        kinds = {(origin_of(each).run, each.name, each.spec_digest): each for each in traces}
+        stale = {kind: await self._staleness.of_trace(root, each, spec) for kind, each in kinds.items()}
         slots = asyncio.Semaphore(CHECKS_AT_ONCE)
 
-        async def why_not(trace: ActionRecord) -> str:
+        async def is_kept(trace: ActionRecord) -> bool:
+            reason = "" if trace.name in plan.reuse else stale[origin_of(trace).run, trace.name, trace.spec_digest]
             async with slots:
-                return stale[origin_of(trace).run] or await self._loss(trace)
+                if reason := ASKED if trace.name in plan.rerun else reason or await self._loss(trace):
+                    taken.traces[trace.name] = reason
+            return not reason
 
-        reasons = await asyncio.gather(*map(why_not, traces))
-        return [trace for trace, reason in zip(traces, reasons, strict=True) if not reason], max(reasons, default="")
+        return [each for each, kept in zip(traces, await asyncio.gather(*map(is_kept, traces)), strict=True) if kept]
 
-    async def report(self, record: ActionRecord, reason: str) -> None:
-        """Record why the stored action, or its traces, run again: on it, and once on its run and in the log."""
-        if not reason:
+    async def explain(self, record: ActionRecord, taken: Taken) -> None:
+        """Record why the stored action, and its traces, run: on it, and once per name on its run and in the log."""
+        reasons = ({record.name: taken.stale} if taken.stale else {}) | taken.traces
+        if not reasons:
             return
-        run = record.id.run_id
-        events = [_warning(record, f"not recovered: {reason}")] if record.parent else []
-        summary = "recovery runs finished actions again"
-        events.append(_warning(await self._records.get(run.action(ROOT_ACTION)), f"{summary}: {reason}"))
-        if (run, reason) not in self._reported:
-            log.warning(summary, run=str(run), reason=reason)
-            self._reported[run, reason] = None
+        root = await self._root(record.id)
+        for name, reason in reasons.items():
+            data = NotReused(name, reason)
+            await self._note(root, Reason(f"`{name}` is not reused: {reason}", root.created_at, taken.lost, data))
+        if taken.stale:
+            await self._records.apply(
+                [_event(record, Reason(f"not reused: {taken.stale}", record.created_at, taken.lost))]
+            )
+
+    async def _warn(self, root: ActionRecord, message: str) -> None:
+        await self._note(root, Reason(message, root.created_at, warning=True, data=ReuseWarning()))
+
+    async def _note(self, root: ActionRecord, reason: Reason) -> None:
+        if (root.id, reason) not in self._reported:
+            await self._records.apply([_event(root, reason)])
+            (log.warning if reason.warning else log.info)("recovery", run=str(root.id.run_id), note=reason.message)
+            self._reported[root.id, reason] = None
             if len(self._reported) > REMEMBERED_RUNS:
                 self._reported.popitem(last=False)
-        await self._records.apply(events)
 
-    async def _forced_in(self, run: RunId) -> frozenset[str]:
-        forced = self._forced_by_run.get(run)
-        if forced is None:
-            root = await self._records.get(run.action(ROOT_ACTION))
-            forced = self._forced_by_run[run] = _forced(RunSpec.FromString(root.run_spec))
-            if len(self._forced_by_run) > REMEMBERED_RUNS:
-                self._forced_by_run.popitem(last=False)
-        return forced
+    async def _root(self, id: ActionId) -> ActionRecord:
+        return await self._records.get(id.run_id.action(ROOT_ACTION))
 
     async def _loss(self, record: ActionRecord) -> str:
         """Why the outputs of a task or trace cannot be reused, or empty. Raises StorageUnavailable in an outage, and
@@ -221,7 +294,7 @@ class Recovery:
         try:
             await self._checks.run(uri, partial(self.inventories.check, uri, interface, expected))
         except (DataLost, OutsideStorage, EntryUnusable) as error:
-            return f"the outputs of run {_ran_in(record)} are incomplete: {error}"
+            return f"the outputs of run {origin_of(record).run} are incomplete: {error}"
         return ""
 
     async def _has_inventory(self, record: ActionRecord) -> bool:
@@ -232,27 +305,14 @@ class Recovery:
         return self._db is not None and await expects_inventory(self._db, made.ended_at or made.created_at)
 
 
-def _warning(record: ActionRecord, message: str) -> ActionEvent:
-    """Records merge events of equal time and text, so the creation time makes it idempotent."""
-    at = record.created_at
-    reasons = (Reason(message, at, warning=True),)
-    return ActionEvent(id=record.id, attempt=1, phase=ActionPhase.QUEUED, occurred_at=at, reasons=reasons)
+def _event(record: ActionRecord, reason: Reason) -> ActionEvent:
+    """Records merge reasons of equal time and text, so one with the creation time is idempotent."""
+    return ActionEvent(
+        id=record.id, attempt=1, phase=ActionPhase.QUEUED, occurred_at=record.created_at, reasons=(reason,)
+    )
 
 
-def _forced(run_spec: Any) -> frozenset[str]:
-    """The actions that have to run whatever became of their namesakes."""
-    return frozenset(run_spec.recover.force_rerun_actions)
-
-
-def _elsewhere(run: RunId, name: str) -> RunId:
-    return RunId(run.org, run.project, run.domain, name)
-
-
-def _origin(old: ActionRecord) -> str:
-    """The action that made the outputs, as `run/action`."""
-    return old.recovered_from or f"{old.id.run}/{old.id.action}"
-
-
-def _ran_in(old: ActionRecord) -> str:
-    """The run that has the children of `old`."""
-    return _origin(old).partition("/")[0]
+def _places(id: ActionId, annotation: str | None) -> list[ActionId]:
+    """The counterparts of the action `id`."""
+    parts = [each.partition("/") for each in annotation.split(",")] if annotation else []
+    return [msgspec.structs.replace(id, run=run, action=action or id.action) for run, _, action in parts]

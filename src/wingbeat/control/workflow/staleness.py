@@ -1,92 +1,185 @@
-"""Whether a result that a recovery has matched by name was computed by other code.
-
-An action's name covers only the body of its own function: not its helpers, constants, children or image.
-"""
+"""Whether the new code could compute another result than the one that a recovery has found."""
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 from collections import OrderedDict
+from dataclasses import dataclass, field
+from functools import partial
 
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction
 from msgspec.structs import replace
 
-from wingbeat.control.data.code import CodeComparison, code_of
+from wingbeat.catalog.operations import Operations
+from wingbeat.control.data.code import (
+    SEARCH_PATH,
+    CodeComparison,
+    changed_image,
+    changed_variable,
+    code_of,
+    may_move,
+)
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
+from wingbeat.control.edits.comparison import Verdict
+from wingbeat.control.rpc import wire
+from wingbeat.control.workflow.recovery_plan import names_of, plan_of
 from wingbeat.database import Database, RecordNotFound, RecordQuery, Records
 from wingbeat.pacing import paced
-from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, RunId, TaskId
+from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
 from wingbeat.storage import Storage
 
-_REMEMBERED = 256
+_REMEMBERED = 64
+
+
+@dataclass
+class Descendants:
+    """What the result of a task depends on through the actions below it."""
+
+    stale: str = ""
+    """Why one of them would have another result even if this task's code were the same."""
+    names: set[str] = field(default_factory=set)
+    environments: set[str] = field(default_factory=set)
+    moving_image: str = ""
+    failed: bool = False
+    cached: bool = False
+
+    def add(self, other: Descendants) -> None:
+        self.stale, self.moving_image = self.stale or other.stale, self.moving_image or other.moving_image
+        self.failed, self.cached = self.failed or other.failed, self.cached or other.cached
+        self.names |= other.names
+        self.environments |= other.environments
 
 
 class Staleness:
     """Gives the reason why a result must not be reused, or an empty text if it may be.
 
     It always compares with the action that computed the result, which `recovered_from` names, however many recoveries
-    lie between. The code of a trace or a condition is that of its task."""
+    lie between. Its answers follow from stored data alone."""
 
     def __init__(self, db: Database | None, records: Records, storage: Storage) -> None:
         self._db = db
         self._records = records
         self._specs = Specs(records)
         self._code = CodeComparison(storage)
-        self._scanning = asyncio.Lock()
-        self._scanned: OrderedDict[tuple[str, RunId], dict[str, str]] = OrderedDict()
+        self._scans: Operations[dict[str, Descendants]] = Operations()
+        self._scanned: OrderedDict[tuple[str, RunId], dict[str, Descendants]] = OrderedDict()
         """By the recovering run and its start, since a pruned run's name can be used again, and by the earlier run."""
 
-    async def of_child(self, record: ActionRecord, spec: bytes) -> str:
-        """`spec` is the new TaskSpec or ConditionAction."""
-        origin = origin_of(record)
-        if record.action_type == ActionType.CONDITION:
-            old, new = (ConditionAction.FromString(each) for each in (await self._spec_of(origin), spec))
-            if (old.prompt, old.type) != (new.prompt, new.type):
-                return f"the question has changed since run {origin.run}"
-            return await self.of_code(record, await self._spec_of(replace(record.id, action=record.parent)))
-        if reason := await self.of_code(record, spec):
+    async def descendants(self, root: ActionRecord, origin: ActionId) -> Descendants:
+        """`root` is that of the recovering run, here and below."""
+        new = f"{root.id} {root.created_at}"
+        if (found := self._scanned.get((new, origin.run_id))) is None:
+            found = await self._scans.run(f"{new} {origin.run}", partial(self._scan, new, origin.run_id))
+        return found.get(origin.action) or Descendants()
+
+    async def of_task(
+        self, root: ActionRecord, origin: ActionId, spec: bytes, below: Descendants, *, pickled: bool
+    ) -> str:
+        old_spec = await self._spec_of(origin)
+        verdict = await self._verdict(root, origin, old_spec, spec)
+        if reason := verdict.code or (verdict.pickles if pickled else ""):
+            return reason if verdict.code else f"{reason}, and an input is a pickle"
+        if below.failed and verdict.settings:
+            return "resources, retries or timeouts changed, and one of its calls had failed"
+        if old_spec != spec and (image := moving_image(spec, below)):
+            return f"the tag of the image {image} may have moved"
+        return changed_image(code_of(old_spec), code_of(spec), below.environments) or below.stale
+
+    async def of_trace(self, root: ActionRecord, trace: ActionRecord, task_spec: bytes) -> str:
+        """`task_spec` is the new one of its task."""
+        old_spec = await self._spec_of_parent(origin := origin_of(trace))
+        verdict = await self._verdict(root, origin, old_spec, task_spec)
+        reason = verdict.traces.get(trace.name, verdict.code)
+        if verdict.pickles and not reason and b"PythonPickle" in await self._specs.of(trace):
+            return f"{verdict.pickles}, and an input or output is a pickle"
+        if reason or old_spec == task_spec:
             return reason
-        root = await self._records.get(replace(record.id, action=ROOT_ACTION))
-        async with self._scanning:
-            return (await self._stale_callers(f"{root.id} {root.created_at}", origin.run_id)).get(origin.action, "")
+        if may_move(image := code_of(task_spec).image):
+            return f"the tag of the image {image} may have moved"
+        old = code_of(old_spec)
+        return "" if trace.name in verdict.traces else changed_image(old, code_of(task_spec), old.images)
 
-    async def of_code(self, record: ActionRecord, task_spec: bytes) -> str:
-        origin = origin_of(record)
-        task = origin if record.action_type == ActionType.TASK else replace(origin, action=record.parent)
-        return await self._code.difference(await self._spec_of(task), task_spec, origin.run)
+    async def of_condition(self, root: ActionRecord, record: ActionRecord, origin: ActionId, spec: bytes) -> str:
+        """An answer is about what came before the question."""
+        old, new = (ConditionAction.FromString(each) for each in (await self._spec_of(origin), spec))
+        if (old.prompt, old.type) != (new.prompt, new.type):
+            return "the question changed"
+        old_spec, new_spec = await self._spec_of_parent(origin), await self._spec_of(_parent_of(record))
+        verdict = await self._verdict(root, origin, old_spec, new_spec)
+        if verdict.own or (old_spec == new_spec and not plan_of(root.run_spec).rerun):
+            return verdict.own
+        siblings = await self._records.children(_parent_of(record))
+        ran = (each for each in siblings if not each.recovered_from and each.action_type != ActionType.CONDITION)
+        return next((f"`{each.name}` ran again before it" for each in ran), "")
 
-    async def _stale_callers(self, new: str, run: RunId, visited: tuple[RunId, ...] = ()) -> dict[str, str]:
-        """The actions of `run` whose result depends on a descendant with other code, each with the reason."""
+    async def _verdict(self, root: ActionRecord, origin: ActionId, old_spec: bytes, spec: bytes) -> Verdict:
+        verdict = await self._code.verdict(old_spec, spec)
+        if not verdict.compared:
+            return verdict
+        earlier = await self._get(replace(origin, action=ROOT_ACTION))
+        old, new = plan_of(earlier.run_spec if earlier else b"").variables, plan_of(root.run_spec).variables
+        paths = {(run | code_of(each).variables).get(SEARCH_PATH) for run, each in ((old, old_spec), (new, spec))}
+        if verdict.ambiguous and len(paths) > 1:
+            return Verdict.of_all("the module search path changed")
+        return Verdict.of_all(reason) if (reason := changed_variable(old, new)) else verdict
+
+    async def _scan(self, new: str, run: RunId, visited: tuple[RunId, ...] = ()) -> dict[str, Descendants]:
+        """For each parent of `run`, except the root, which always runs."""
         if (new, run) in self._scanned or run in visited:
             return self._scanned.get((new, run), {})
         query = RecordQuery(org=run.org, project=run.project, domain=run.domain, run=run.run, order_by=(), limit=0)
         records = {each.id.action: each for each in await self._records.list(query)}
-        stale: dict[str, str] = {}
+        found: dict[str, Descendants] = {}
         judged: dict[tuple[str, ...], str] = {}
         async for record in paced(records.values()):
-            caller = records.get(record.parent)
-            if caller is None or not caller.parent:  # The root always runs.
+            caller, root = records.get(record.parent), records.get(ROOT_ACTION)
+            if caller is None or root is None or not caller.parent:
                 continue
+            own = await self._as_descendant(record)
             source, _, action = record.recovered_from.partition("/")
-            if (key := (record.parent, record.spec_digest, source)) not in judged:
-                judged[key] = await self._of_descendant(record, caller)
-            reason = judged[key]
-            if source and not reason:
-                reason = (await self._stale_callers(new, replace(run, run=source), (*visited, run))).get(action, "")
-            while reason and caller is not None and caller.id.action not in stale:
-                stale[caller.id.action] = reason
-                caller = records.get(caller.parent)
-        self._scanned[new, run] = stale
+            below = Descendants()
+            if source:
+                below = (await self._scan(new, replace(run, run=source), (*visited, run))).get(action, below)
+            key = (record.parent, record.name, record.spec_digest, source, *sorted(below.environments))
+            if key not in judged:
+                judged[key] = await self._of_descendant(
+                    root, record, caller, Descendants(environments=below.environments)
+                )
+            own.stale = judged[key]
+            own.add(below)
+            for _ in records:  # Bounded, because a task chooses its children's parent.
+                found.setdefault(caller.id.action, Descendants()).add(own)
+                if (caller := records.get(caller.parent)) is None or not caller.parent:
+                    break
+        self._scanned[new, run] = found
         if len(self._scanned) > _REMEMBERED:
             self._scanned.popitem(last=False)
-        return stale
+        return found
 
-    async def _of_descendant(self, record: ActionRecord, caller: ActionRecord) -> str:
+    async def _as_descendant(self, record: ActionRecord) -> Descendants:
+        spec = await self._specs.of(record) if record.action_type == ActionType.TASK else b""
+        return Descendants(
+            names=names_of(record),
+            environments={record.environment},
+            moving_image=moving_image(spec, Descendants()),
+            failed=record.phase not in wire.SUCCESS_PHASES,
+            cached=record.cache_status == CacheStatus.HIT,
+        )
+
+    async def _of_descendant(
+        self, root: ActionRecord, record: ActionRecord, caller: ActionRecord, below: Descendants
+    ) -> str:
+        """A result may have been reused despite an edit: by request, or by a release up to 0.3.0."""
         callers_spec = await self._specs.of(caller)
-        spec = await self._specs.of(record) if record.task else callers_spec
-        # Releases up to 0.3.0 reused results without comparing the code.
-        if record.recovered_from and (reason := await self.of_code(record, spec)):
+        if record.action_type == ActionType.TRACE and record.recovered_from:
+            return await self.of_trace(root, record, callers_spec)
+        if record.action_type != ActionType.TASK:
+            return ""
+        spec = await self._specs.of(record)
+        if record.recovered_from and (
+            reason := await self.of_task(root, origin_of(record), spec, below, pickled=False)
+        ):
             return reason
         own, callers = code_of(spec), code_of(callers_spec)
         if record.task and (own.version != callers.version or (own.bundle != callers.bundle and not own.pickled)):
@@ -97,18 +190,33 @@ class Staleness:
         """Only the caller's code knows whether it asks for this version or for the latest."""
         deployed = await self._db.read(lambda c: current_specs(c, task, caller.created_at)) if self._db else []
         for each in deployed:
-            if await self._code.difference(spec, each, caller.id.run):
+            old = code_of(spec)
+            if (await self._code.verdict(spec, each)).code or changed_image(old, code_of(each), old.images):
                 return f"the called task {task.name} has been deployed with other code since run {caller.id.run}"
         return ""
 
+    async def _get(self, id: ActionId) -> ActionRecord | None:
+        with contextlib.suppress(RecordNotFound):
+            return await self._records.get(id)
+        return None
+
     async def _spec_of(self, id: ActionId) -> bytes:
-        try:
-            return await self._specs.of(await self._records.get(id))
-        except RecordNotFound:
-            return b""
+        return await self._specs.of(record) if (record := await self._get(id)) else b""
+
+    async def _spec_of_parent(self, id: ActionId) -> bytes:
+        return await self._spec_of(_parent_of(record)) if (record := await self._get(id)) else b""
+
+
+def moving_image(spec: bytes, below: Descendants) -> str:
+    """An image of the task, or below it, whose name does not tell whether it has changed."""
+    return image if may_move(image := code_of(spec).image) else below.moving_image
 
 
 def origin_of(record: ActionRecord) -> ActionId:
-    """The action that computed the result of a recovered one."""
+    """The action that computed its result."""
     run, _, action = record.recovered_from.partition("/")
-    return replace(record.id, run=run, action=action)
+    return replace(record.id, run=run, action=action) if run else record.id
+
+
+def _parent_of(record: ActionRecord) -> ActionId:
+    return replace(record.id, action=record.parent)

@@ -32,7 +32,8 @@ from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
-from wingbeat.control.workflow.recovery import Recovery
+from wingbeat.control.workflow.recovery import Recovery, Taken
+from wingbeat.control.workflow.recovery_plan import take_labels
 from wingbeat.control.workflow.taskactions import root_action, run_annotations
 from wingbeat.control.workflow.warnings import unknown_queue
 from wingbeat.database import Database, RecordNotFound, Records, pending
@@ -120,7 +121,8 @@ class Submission:
         id = run.action(ROOT_ACTION)
         take_grant(request.run_spec.annotations.values)  # A rerun sends that of the earlier run.
         wanted = await self._resolve(request)
-        recover_from = await self._recovery.source(wanted.run_spec, run)
+        labelled = take_labels(wanted.run_spec, run)
+        recover_from = await self._recovery.source(labelled or wanted.run_spec, run)
         stored = await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project))
         ignored = admit(request, self._settings.mode, *wanted.stored)
         ignored += [each.warning for each in review(stored, self._settings.mode)]
@@ -145,6 +147,8 @@ class Submission:
         await self._check_code(run, wanted)
         offloaded = wanted.offloaded.uri if wanted.offloaded is not None else ""
         await self._grants.for_run(run, wanted.run_spec, wanted.spec, given, offloaded, wanted.trigger_grant)
+        if labelled:  # Only now, because the client has not copied this run's task and inputs from that one.
+            wanted.run_spec.relation.CopyFrom(labelled.relation)
         project_base = self._base(wanted.run_spec.run_base_dir, run.org, run.project, run.domain)
         base = f"{project_base}/{run.run}"
         if wanted.offloaded is not None and not added:
@@ -181,8 +185,7 @@ class Submission:
             raise InvalidRequest(str(error)) from None
         normalize_key(action, template, seen)
         spec = wanted.spec.SerializeToString(deterministic=True)
-        traces = await self._recovery.traces(id, recover_from, wanted.run_spec)
-        traces, stale = await self._recovery.verify_traces(traces, spec)
+        traces = await self._recovery.prepare(action, record, spec, taken := Taken(source=recover_from))
         if rules:
             await self._notifier.plan(run, at, rules)
         try:
@@ -191,7 +194,7 @@ class Submission:
             if rules:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
-        await self._recovery.report(record, stale)
+        await self._recovery.explain(record, taken)
         ignored += unknown_queue(wanted.run_spec.queue, self._settings)
         ignored += self._notifier.missing(rules, self._settings.start_command)
         if reasons := (*events, *(Reason(message, at, warning=True) for message in ignored)):

@@ -95,6 +95,7 @@ def run_annotations(
         ANNOTATION_SHARD_KEY,
         ANNOTATION_AWAITS,
         ANNOTATION_RESOURCE_QUEUE,
+        ANNOTATION_RECOVER_FROM,
     ):
         annotations.pop(name, None)  # set only by the server
     if user:

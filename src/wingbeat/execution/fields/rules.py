@@ -144,13 +144,7 @@ RULES = (
     Rule("core.Identity.oauth2_client", 3, "the OAuth2 client", _NO_IDENTITY),
     Rule("core.SecurityContext.tokens", 3, "the OAuth2 token request", _NO_IDENTITY),
     # What runs
-    Rule(
-        "task.Recover.fork",
-        4,
-        "forking a run",
-        "results of the old code or inputs would be reused; start a new run, or use: flyte rerun RUN --recover",
-        refuse=True,
-    ),
+    Rule("task.Recover.fork", 4),  # Every recovery compares code and inputs.
     Rule(
         "task.TriggerAutomationSpec.type",
         1,

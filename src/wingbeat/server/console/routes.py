@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 from types import NoneType
 from typing import NotRequired, TypedDict
 
@@ -15,6 +16,7 @@ from wingbeat.apps.service import AppServing
 from wingbeat.auth import caller
 from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, admin, filtered, runner, viewer
 from wingbeat.control import LogSource, Retention, RetentionPolicy
+from wingbeat.control.data.code import CodeComparison
 from wingbeat.control.deployments.backfills import Backfill, BackfillRequest, Backfills
 from wingbeat.control.deployments.ticks import Tick
 from wingbeat.control.pruning.retention import Pruned
@@ -34,6 +36,7 @@ from wingbeat.control.workflow.pauses import (
 )
 from wingbeat.database import Database, DatabaseUnavailable, Records
 from wingbeat.resources import ActionRecord, RunId
+from wingbeat.resources.reuse import RecoveryReport, StaleHits
 from wingbeat.scheduling.budget import Budget
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.config.settings import Settings
@@ -51,6 +54,7 @@ from wingbeat.server.console.jobs import Job, JobList, job_list
 from wingbeat.server.console.outcome import Outcome, outcome
 from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.progress import Output, Progress, output, progress
+from wingbeat.server.console.reuse import recovery_report, stale_hits
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
 from wingbeat.server.console.server_status import ServerMonitor
@@ -119,6 +123,10 @@ class Console:
     server: ServerMonitor | None = None
     slurm_jobs: Callable[[], list[Job]] = list
     feed: Feed | None = None
+
+    @cached_property
+    def code(self) -> CodeComparison:
+        return CodeComparison(self.storage)
 
     async def session(self, query: q.NoQuery) -> Session:
         roles = {project: str(role) for project, role in caller().roles.items()}
@@ -210,6 +218,8 @@ V1.json(GET, f"{IN}/failures", viewer(), q.ActionQuery, RunFailures, lambda c, r
 V1.json(GET, f"{IN}/samples", viewer(), q.AttemptQuery, UsageHistory, lambda c, r: usage_history(c.db, r))
 V1.json(GET, f"{IN}/compare", viewer(), q.CompareQuery, Comparison, lambda c, r: compare(c.db, c.storage, r))
 V1.json(GET, f"{IN}/cache-miss", viewer(), q.ActionQuery, CacheMiss, lambda c, r: explain_miss(c.db, c.storage, r))
+V1.json(GET, f"{IN}/recovery", viewer(), q.ActionQuery, RecoveryReport, lambda c, r: recovery_report(c.db, r))
+V1.json(GET, f"{IN}/stale-hits", viewer(), q.ActionQuery, StaleHits, lambda c, r: stale_hits(c.records, c.code, r))
 V1.fallback(GET, IN + "/{resource}", viewer())
 V1.fallback(GET, "/{path}", None)
 

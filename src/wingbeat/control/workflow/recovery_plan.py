@@ -1,0 +1,115 @@
+"""What a run asks of its recovery: the run to continue, and the tasks to reuse or to run anyway."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+from flyteidl2.common.run_pb2 import RelationType
+from flyteidl2.task.run_pb2 import RunSpec
+
+from wingbeat.control.rpc.errors import InvalidRequest
+from wingbeat.database import Connection
+from wingbeat.resources import ActionRecord, RunId
+from wingbeat.resources.reuse import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE
+
+_LISTED = 20
+_NAMES = "SELECT DISTINCT display_name, task_name FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ?"
+_ORIGINS = (
+    "SELECT recovered_from FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
+    "AND recovered_from <> ''"
+)
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """It is read from the stored RunSpec, so every replica has the same."""
+
+    forced: frozenset[str]
+    """Names of actions."""
+    reuse: frozenset[str]
+    rerun: frozenset[str]
+    overwrites_cache: bool
+    variables: dict[str, str]
+    earlier: str
+    """The run that it recovers."""
+
+
+@lru_cache(maxsize=256)
+def plan_of(run_spec: bytes) -> Plan:
+    spec = RunSpec.FromString(run_spec)
+    recovers = spec.relation.relation_type == RelationType.RELATION_TYPE_RECOVER
+    return Plan(
+        forced=frozenset(spec.recover.force_rerun_actions),
+        reuse=_named(spec, LABEL_REUSE),
+        rerun=_named(spec, LABEL_RERUN),
+        overwrites_cache=spec.overwrite_cache or spec.cache_config.overwrite_cache,
+        variables={each.key: each.value for each in spec.envs.values},
+        earlier=spec.relation.related_to.name if recovers else "",
+    )
+
+
+def take_labels(run_spec: Any, run: RunId) -> Any | None:
+    """Remove the labels, so that reruns do not inherit them. The tasks that they name become annotations, in place of
+    inherited ones. If a label names a run, returns a copy of `run_spec` that recovers it. Raises InvalidRequest."""
+    labels, annotations, relation = run_spec.labels.values, run_spec.annotations.values, run_spec.relation
+    recovers = relation.relation_type == RelationType.RELATION_TYPE_RECOVER
+    for label in (LABEL_REUSE, LABEL_RERUN):
+        if label in annotations:
+            del annotations[label]
+        if label in labels:
+            annotations[label] = labels.pop(label)
+            if not recovers and LABEL_RECOVER_FROM not in labels:
+                raise InvalidRequest(f"the label {label} needs a run to recover; add {LABEL_RECOVER_FROM}=RUN")
+            if not _named(run_spec, label):
+                raise InvalidRequest(f"the label {label} is empty; give the names of tasks, separated by commas")
+    if both := sorted(_named(run_spec, LABEL_REUSE) & _named(run_spec, LABEL_RERUN)):
+        raise InvalidRequest(f"the task {both[0][:100]!r} cannot be both reused and run again; name it only once")
+    if LABEL_RECOVER_FROM not in labels:
+        return None
+    if not (name := labels.pop(LABEL_RECOVER_FROM).strip()) or "/" in name:
+        raise InvalidRequest(
+            f"the label {LABEL_RECOVER_FROM} must be the name of a run in {run.project}/{run.domain}, not "
+            f"{name[:100]!r}; list them with: flyte get run"
+        )
+    if recovers and relation.related_to.name != name:
+        raise InvalidRequest(
+            f"a run cannot recover both {relation.related_to.name!r} and {name[:100]!r}; remove {LABEL_RECOVER_FROM}"
+        )
+    copy = RunSpec.FromString(run_spec.SerializeToString())
+    copy.relation.relation_type = RelationType.RELATION_TYPE_RECOVER
+    related = copy.relation.related_to
+    related.org, related.project, related.domain, related.name = run.org, run.project, run.domain, name
+    return copy
+
+
+def names_of(record: ActionRecord) -> set[str]:
+    """What a label may call it."""
+    return _spellings(record.name, record.task.name if record.task else "")
+
+
+def check_names(c: Connection, plan: Plan, runs: list[RunId]) -> None:
+    """Raises InvalidRequest for a name that is in none of these runs, nor in those whose results they reuse."""
+    unknown, shown = set(plan.reuse | plan.rerun), set()
+    pending, seen = list(runs), set(runs)
+    while unknown and pending:
+        key = msgspec.structs.astuple(run := pending.pop())
+        for name, task in c.query(_NAMES, key):
+            unknown -= _spellings(name, task or "")
+            shown.add(name)
+        origins = {msgspec.structs.replace(run, run=row[0].partition("/")[0]) for row in c.query(_ORIGINS, key)}
+        pending += origins - seen
+        seen |= origins
+    if unknown:
+        raise InvalidRequest(
+            f"run {runs[0].run!r} has no task or trace {min(unknown)[:100]!r} to reuse or run again; choose from: "
+            + ", ".join(sorted(shown)[:_LISTED])
+        )
+
+
+def _spellings(name: str, task: str) -> set[str]:
+    return {name, task, task.rpartition(".")[2]} - {""}
+
+
+def _named(run_spec: Any, label: str) -> frozenset[str]:
+    return frozenset(filter(None, map(str.strip, run_spec.annotations.values.get(label, "").split(","))))

@@ -1,0 +1,97 @@
+"""Reused results: what a recovery took from earlier runs, and cache hits that other code computed."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from msgspec.structs import replace
+
+from wingbeat.auth import Role, caller
+from wingbeat.control.data.code import CodeComparison
+from wingbeat.control.data.specs import Specs
+from wingbeat.control.workflow.recovery_plan import plan_of
+from wingbeat.database import Connection, Database, Records, get_record, list_attempts
+from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, CacheStatus
+from wingbeat.resources.event_data import CacheHit, NotReused, ReuseWarning
+from wingbeat.resources.reuse import Calls, RecoveryReport, StaleHits
+from wingbeat.server.console.query import ActionQuery
+
+MAX_REASONS = 3
+"""For one name."""
+MAX_HITS = 1000
+"""Of one task in a run, that are looked at."""
+MAX_VERSIONS = 20
+"""Of earlier code, that one request compares."""
+
+_IN_RUN = "org = ? AND project = ? AND domain = ? AND run = ?"
+_COUNTS = (
+    "SELECT display_name, phase, cache_status, COUNT(*) FROM actions "
+    f"WHERE {_IN_RUN} AND parent <> '' GROUP BY display_name, phase, cache_status ORDER BY MIN(created_at)"
+)
+_HITS = f"SELECT name, display_name FROM actions WHERE {_IN_RUN} AND cache_status = {int(CacheStatus.HIT)}"
+
+
+async def recovery_report(db: Database, query: ActionQuery) -> RecoveryReport:
+    root = await Records(db).get(replace(query.action_id, action=ROOT_ACTION))
+    if not (source := plan_of(root.run_spec).earlier):
+        return RecoveryReport()
+    events = [each for attempt in await Records(db).attempts(root.id) for each in attempt.reasons]
+    reasons: dict[str, list[str]] = {}
+    for data in (each.data for each in events if isinstance(each.data, NotReused)):
+        reasons.setdefault(data.name, []).append(data.reason)
+    reused, ran, hits = Counter[str](), Counter[str](), Counter[str]()
+    for name, phase, cache, count in await db.read(lambda c: c.query(_COUNTS, (*query.scope, query.run))):
+        (reused if phase == ActionPhase.RECOVERED else hits if cache == CacheStatus.HIT else ran)[name] += count
+
+    def why(name: str) -> str:
+        return "; ".join(reasons.get(name, ())[:MAX_REASONS]) or "no earlier call matches"
+
+    # Otherwise the report would claim that an edited task ran.
+    cached = (f"`{name}` was not reused ({why(name)}), but had a cache hit" for name in hits)
+    return RecoveryReport(
+        source=source,
+        reused=tuple(Calls(name, count) for name, count in reused.items()),
+        ran=tuple(Calls(name, count, why(name)) for name, count in ran.items()),
+        warnings=(*(each.message for each in events if isinstance(each.data, ReuseWarning)), *cached),
+    )
+
+
+async def stale_hits(records: Records, code: CodeComparison, query: ActionQuery) -> StaleHits:
+    """For the root, those of its whole run."""
+    record, specs = await records.get(query.action_id), Specs(records)
+    changes: dict[tuple[str, str], str] = {}
+    found: Counter[tuple[str, str]] = Counter()
+    for hit, source in await records.database.read(lambda c: _hits(c, record)):
+        if (key := (source.spec_digest, hit.spec_digest)) not in changes and len(changes) < MAX_VERSIONS:
+            verdict = await code.verdict(await specs.of(source), await specs.of(hit))
+            changes[key] = verdict.code if verdict.compared else ""
+        if change := changes.get(key):
+            shown = change if caller().may(Role.VIEWER, source.id.project) else "its code changed"
+            found[hit.name, f"was cached before {shown}"] += 1
+    if not found:
+        return StaleHits()
+    names = " ".join(f"--rerun {name}" for name in dict.fromkeys(name for name, _ in found))
+    return StaleHits(
+        tuple(Calls(name, count, reason) for (name, reason), count in found.items()),
+        f"To replace the cached outputs, add `--recover {query.run} {names}` to `wingbeat run`, or use "
+        "flyte.with_runcontext(overwrite_cache=True).",
+    )
+
+
+def _hits(c: Connection, record: ActionRecord) -> list[tuple[ActionRecord, ActionRecord]]:
+    """Each with the action that computed its outputs, unless that has been pruned."""
+    id, seen, pairs = record.id, Counter[str](), []
+    rows = [(id.action, record.name)] if record.parent else c.query(_HITS, (id.org, id.project, id.domain, id.run))
+    for action, name in rows:
+        seen[name] += 1
+        if seen[name] > MAX_HITS:
+            continue
+        events = (each.data for attempt in list_attempts(c, replace(id, action=action)) for each in attempt.reasons)
+        parts = next((each.source.split("/") for each in events if isinstance(each, CacheHit)), [])
+        hit, source = (
+            get_record(c, replace(id, action=action)),
+            len(parts) == 4 and get_record(c, ActionId(id.org, *parts)),
+        )
+        if hit and source and source.created_at <= (hit.ended_at or hit.created_at):
+            pairs.append((hit, source))
+    return pairs

@@ -1,0 +1,48 @@
+"""Tests copy and edit this."""
+
+import asyncio
+import random
+
+import flyte
+
+env = flyte.TaskEnvironment("continued")
+RATE = 2
+
+
+def scale(i: int) -> int:
+    return i * RATE
+
+
+def price(x: int) -> int:
+    return x * 5
+
+
+@env.task
+async def leaf(i: int) -> int:
+    return scale(i)
+
+
+@env.task
+async def draw() -> float:
+    return random.random()
+
+
+@env.task
+async def stage() -> tuple[int, list[float]]:
+    return sum(await asyncio.gather(leaf(1), leaf(2))), [await draw(), await draw()]
+
+
+@flyte.trace
+async def ask() -> int:
+    return 1000
+
+
+@env.task(cache="auto")
+async def bill(x: int, salt: str) -> int:
+    return price(x)
+
+
+@env.task
+async def main() -> tuple[int, list[float]]:
+    total, draws = await stage()
+    return total + await ask(), draws

@@ -1,0 +1,108 @@
+"""A run with the label `wingbeat.dev/recover-from` runs edited code, and reuses what the edits cannot have affected."""
+
+import collections
+import random
+import uuid
+
+import pytest
+from tests.edits import running
+from tests.edits.programs import Program
+
+
+class Project:
+    def __init__(self, server, folder):
+        self.server, self.folder = server, folder
+        self.use("continued.py")
+
+    def use(self, file):
+        self.file, self.source = file, (self.server.programs / file).read_text()
+
+    def edit(self, old, new):
+        assert old in self.source
+        self.source = self.source.replace(old, new)
+
+    def submit(self, *arguments, recover=None, **labels):
+        name = f"r{uuid.uuid4().hex[:12]}"
+        labels = labels | ({"recover-from": recover["run"]} if recover else {})
+        options = [word for key, value in labels.items() for word in ("--label", f"wingbeat.dev/{key}={value}")]
+        self.server.flyte("run", "--name", name, *options, *arguments, cwd=self.folder)
+        return name
+
+    def run(self, *arguments, **labels):
+        (self.folder / self.file).write_text(self.source)
+        return self.server.finish(self.submit(self.file, *arguments, **labels))
+
+    def why(self, done):
+        return self.server.wingbeat("why", done["run"]).out
+
+
+@pytest.fixture
+def project(server, tmp_path):
+    return Project(server, tmp_path)
+
+
+def ran(done):
+    actions = (each for name, each in done["actions"].items() if name != "a0" and each["phase"] != "RECOVERED")
+    return dict(collections.Counter(each["name"].rpartition(".")[2] for each in actions))
+
+
+def test_after_a_fix_of_the_last_step_only_it_runs_although_frames_files_and_folders_are_stored_again(project):
+    project.use("continued_frames.py")
+    (project.folder / "rows").mkdir()
+    (project.folder / "rows" / "rows.txt").write_text("10 -1 20")
+    first = project.run("main", "--rows", "rows")
+    assert first["phase"] == "FAILED"
+    project.edit("frame.y", "frame.x")
+    fixed = project.run("main", "--rows", "rows", recover=first)
+    assert (fixed["outputs"], ran(fixed)) == ([30], {"report": 1})
+
+
+def test_the_unaffected_children_of_an_edited_parent_are_reused_each_once(project):
+    first = project.run("main")
+    project.edit("return sum(await", "return 100 + sum(await")  # This renames `stage`, and all of its children.
+    project.edit("RATE = 2", "RATE = 3")
+    edited = project.run("main", recover=first)
+    assert (edited["outputs"], ran(edited)) == ([100 + 9 + 1000, first["outputs"][1]], {"stage": 1, "leaf": 2})
+    told = project.why(edited)
+    assert f"Reused from {first['run']}: ask, draw (2 calls)" in told
+    assert "Ran leaf (2 calls): `RATE` changed" in told and "Ran stage: `stage` and `RATE` changed" in told
+
+
+def test_a_cache_hit_from_before_an_edit_is_pointed_out_and_can_be_replaced(project):
+    call = ("bill", "--x", "2", "--salt", uuid.uuid4().hex)
+    assert project.run(*call)["outputs"] == [10]
+    project.edit("x * 5", "x * 50")
+    hit = project.run(*call)
+    assert hit["outputs"] == [10]
+    told = project.why(hit)
+    assert "bill was cached before `price` changed" in told and f"--recover {hit['run']} --rerun bill" in told
+    assert project.run(*call, recover=hit, rerun="bill")["outputs"] == [100]
+
+
+def check_generated(project, seed, count):
+    """A chain of recoveries, each after an edit that changes the result."""
+    rng, program, done, reused = random.Random(seed), Program(seed), None, 0
+    (scratch := project.folder / f"scratch-{seed}").mkdir()
+    project.folder = project.folder / f"code-{seed}"
+    for _ in range(count + 1):
+        for path, content in program.files.items():
+            (project.folder / path).parent.mkdir(parents=True, exist_ok=True)
+            (project.folder / path).write_bytes(content)
+        name = project.submit("--copy-style", "all", "pipe.py", "main", "--x", "3", recover=done)
+        done, (expected, _) = project.server.finish(name), running.run(program, scratch)
+        assert done.get("outputs") == [expected], (seed, program.changed, done["root"])
+        reused += sum(each["phase"] == "RECOVERED" for each in done["actions"].values())
+        while running.run(edited := program.edited_at_random(rng), scratch)[0] == expected:
+            pass
+        program = edited
+    return reused
+
+
+def test_generated_programs_recover_to_the_result_of_a_fresh_run(project):
+    assert check_generated(project, 1, count=2) > 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(2, 14))
+def test_more_generated_programs_recover_to_the_result_of_a_fresh_run(project, seed):
+    check_generated(project, seed, count=5)
