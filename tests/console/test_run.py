@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from .conftest import PROJECT, button, confirm, heading_says, region, returns, row, tab
+from .conftest import PROGRAMS, PROJECT, button, confirm, heading_says, region, returns, row, tab
 
 pytestmark = pytest.mark.browser
 FORECAST = f"{PROJECT}/runs/weekly-forecast"
@@ -93,6 +93,25 @@ def test_find_the_failure_then_recover_and_rerun(page):
     depth.press("Enter")
     heading_says(page, "Succeeded")
     returns(page, "0.93")
+
+
+def test_recover_with_the_newest_deployed_version(page, shop, tmp_path):
+    source = (PROGRAMS / "mended.py").read_text()
+    (tmp_path / "mended.py").write_text(source)
+    shop.flyte("run", "--name", "unmended", "mended.py", "main", cwd=tmp_path)
+    assert shop.finish("unmended")["phase"] == "FAILED"
+    (tmp_path / "mended.py").write_text(source.replace("PARTS = 0", "PARTS = 4").replace("PRICE = 2", "PRICE = 20"))
+    shop.flyte("deploy", "--version", "fixed", "mended.py", "env", cwd=tmp_path)
+    page.goto(f"{PROJECT}/runs/unmended")
+    button(page, "Recover").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("radio", name="The newest deployed version, fixed")).to_be_checked()
+    button(dialog, "Recover").click()
+    heading_says(page, "Succeeded")
+    expect(region(page, "Recovery")).to_contain_text("Reused from unmended: count")
+    expect(region(page, "Recovery")).to_contain_text("Ran split: it did not succeed in run unmended")
+    expect(page.get_by_text("bill was cached before `PRICE` changed")).to_be_visible()
+    returns(page, "3")
 
 
 def test_signal_conditions(page, shop):

@@ -14,6 +14,7 @@ import { Meter } from "../ui/Meter";
 import { Loaded, Notice } from "../ui/states";
 import { CacheMiss } from "./CacheMiss";
 import { Condition } from "./Condition";
+import { Recovered, StaleHits } from "./Reuse";
 
 const MAX_ERROR = 100_000;
 
@@ -35,6 +36,7 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
       {(why) => (
         <Stack>
           {why.why && <Notice state={phase === "succeeded" ? "waiting" : phase}>{visible(why.why)}</Notice>}
+          {status?.endTime && (id?.name === "a0" || why.cached_from) && <StaleHits action={id?.name} />}
           {action.condition && <Condition action={action} />}
           {error && <Traceback error={error} />}
           <ActionFacts action={action} why={why} />
@@ -48,6 +50,9 @@ export function Overview({ action, attempt }: { action: ActionDetailsJson; attem
             </Group>
           )}
           {why.cache && status?.cacheStatus !== "CACHE_HIT" && <CacheMiss action={id?.name} />}
+          {id?.name === "a0" && action.metadata?.relation?.relationType === "RELATION_TYPE_RECOVER" && (
+            <Recovered ended={status?.endTime} />
+          )}
           <Pod pod={why.pods[attempt.attempt ?? 1]} />
           {!status?.endTime && <ActionJob run={id?.run?.name} action={id?.name} />}
           <Usage why={why} attempt={attempt} />

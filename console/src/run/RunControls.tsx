@@ -1,16 +1,17 @@
-import { Button, Text } from "@mantine/core";
+import { Button } from "@mantine/core";
 import type { RunDetailsJson } from "flyteidl2/workflow/run_definition_pb";
 import { lazy, useMemo } from "react";
 import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
-import { rerunRequest, useCreateRun } from "../launch/requests";
+import { rerunRequest } from "../launch/requests";
 import { pagePath, useGo, useNamed, useUrlState } from "../lib/location";
 import { isFailure, isTerminal } from "../lib/phases";
 import { PauseButton } from "../pauses/PauseButton";
 import { runTarget } from "../pauses/pauses";
 import { Abort } from "../runs/Abort";
-import { Confirm, Dialog } from "../ui/Dialog";
+import { Dialog } from "../ui/Dialog";
 import { firstFailure } from "./analysis";
+import { Recover } from "./Recover";
 import type { Node, Tree } from "./tree";
 import { revealAction } from "./useSelected";
 
@@ -19,7 +20,6 @@ const Launch = lazy(() => import("../launch/Launch"));
 export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) {
   const runId = useNamed();
   const mayRun = useMayRun()(runId.project);
-  const createRun = useCreateRun();
   const go = useGo();
   const [, update] = useUrlState();
   const failure = useMemo(() => firstFailure(tree), [tree]);
@@ -54,13 +54,9 @@ export function RunControls({ run, tree }: { run: RunDetailsJson; tree: Tree }) 
         />
       )}
       {mayRepeat && (isFailure(phase) || phase === "aborted") && (
-        <Confirm
-          label="Recover"
-          title={`Recover ${runId.name}?`}
-          perform={() => rerunRequest(run, "RELATION_TYPE_RECOVER").then(createRun)}
-        >
-          <Text>A new run reuses the outputs of the actions that succeeded, and runs the rest.</Text>
-        </Confirm>
+        <Dialog label="Recover" title={`Recover ${runId.name}?`}>
+          {(close) => <Recover run={run} close={close} />}
+        </Dialog>
       )}
       {mayRepeat && (
         <Dialog primary label="Rerun" title={`Rerun ${runId.name}`}>

@@ -1,0 +1,52 @@
+import { LIVE_MS, ONCE, useResource } from "../api/queries";
+import type { Calls } from "../api/types";
+import { visible } from "../lib/format";
+import { useNamed } from "../lib/location";
+import { Section } from "../ui/layout";
+import { Notice } from "../ui/states";
+
+const named = ({ name, count }: Calls) => visible(count === 1 ? name : `${name} (${count.toLocaleString("en")} calls)`);
+
+/** What a recovery reused, and why its other actions ran. */
+export function Recovered({ ended }: { ended?: string }) {
+  const runId = useNamed();
+  const { data } = useResource(
+    "recovery",
+    { run: runId.name },
+    { queryKey: ["recovery", runId, ended], refetchInterval: !ended && 3 * LIVE_MS },
+  );
+  if (!data?.source) return null;
+  return (
+    <Section order={3} title="Recovery">
+      <div>
+        Reused from {data.source}: {data.reused.map(named).join(", ") || "nothing"}
+      </div>
+      {data.ran.map((calls) => (
+        <div key={calls.name}>
+          Ran {named(calls)}: {visible(calls.reason)}
+        </div>
+      ))}
+      {data.warnings.map((warning) => (
+        <Notice key={warning} state="waiting">
+          {visible(warning)}
+        </Notice>
+      ))}
+    </Section>
+  );
+}
+
+/** Cache hits that other code computed. The root action has those of its whole run. */
+export function StaleHits({ action }: { action?: string }) {
+  const { data } = useResource("stale-hits", { run: useNamed().name, action }, ONCE);
+  if (!data?.hits.length) return null;
+  return (
+    <Notice state="waiting">
+      {data.hits.map((hit) => (
+        <div key={hit.name + hit.reason}>
+          {named(hit)} {visible(hit.reason)}.
+        </div>
+      ))}
+      {visible(data.advice)}
+    </Notice>
+  );
+}
