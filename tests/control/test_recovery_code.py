@@ -157,6 +157,14 @@ async def test_the_variables_of_the_run_count_but_not_those_for_logging(plane, c
         assert await reasons(plane, run) == reason
 
 
+@pytest.mark.parametrize(("top", "kept"), [(b"", set()), (b"@flyte.trace\ndef draw(): ...\n", {"draw"})])
+async def test_with_other_inputs_only_a_trace_that_cannot_see_them_is_reused(plane, code, make, top, kept):
+    spec = await code({"flow.py": FLOW.replace(b"return RATE", b"draw()") + top})
+    await play(plane, "first", spec)
+    await plane.create("second", task_spec=spec, run_spec=recovers(plane, "first"), inputs=make.inputs(n=4))
+    assert {each.name for each in await plane.control.records.children(plane.id("second"))} == kept
+
+
 async def test_a_parent_that_caught_a_failure_runs_again_with_other_resources(plane, code):
     await play(plane, "first", old := await code())
     await call(plane, "first", "careful", old)

@@ -1,6 +1,7 @@
 """The labels that ask for a recovery, and how an action finds its counterpart under another name."""
 
 import asyncio
+import os
 from datetime import UTC, datetime
 
 import pytest
@@ -137,7 +138,7 @@ async def computed(plane, name, value):
     await given(plane, "first", name, value)
     await plane.enqueue("first", name)
     await plane.storage.put(f"{(prefix := plane.storage.join('runs', 'first', name))}/outputs.pb", OUTPUTS)
-    await plane.succeeds("first", name, output_uri=prefix)
+    await plane.succeeds("first", name, output_uri=prefix, occurred_at=datetime.now(UTC))
 
 
 def nested(value):
@@ -172,6 +173,18 @@ async def test_a_file_that_was_stored_again_counts_by_name_and_content(
     await given(plane, "second", "new", {"scalar": {"blob": {"uri": new}}})
     await plane.enqueue("second", "new")
     assert await runs(plane, "second", "new") != reused
+
+
+async def test_a_file_that_was_overwritten_at_its_fixed_path_is_another_input(plane):
+    await plane.storage.put(uri := plane.storage.join("raw", "latest.csv"), b"1,2")
+    await plane.create("first")
+    await computed(plane, "read", value := {"scalar": {"blob": {"uri": uri}}})
+    for run, written, expected in (("same", 0, "first/read"), ("overwritten", 2**32, "")):
+        os.utime(uri, (written, written))
+        await plane.create(run, run_spec=labelled())
+        await given(plane, run, "read", value)
+        await plane.enqueue(run, "read")
+        assert await origin(plane, run, "read") == expected
 
 
 async def equal_calls(plane, enqueuers):

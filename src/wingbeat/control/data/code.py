@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import json
 import zlib
 from collections import OrderedDict
@@ -20,7 +21,7 @@ from google.protobuf.json_format import MessageToDict
 
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data import bundles
-from wingbeat.control.edits.comparison import Edits, Verdict, compare
+from wingbeat.control.edits.comparison import Edits, Verdict, compare, isolated_traces
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 
@@ -136,6 +137,7 @@ class CodeComparison:
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
         self._edits: OrderedDict[str, Edits] = OrderedDict()
+        self._isolated: OrderedDict[tuple[str, tuple[str, str]], frozenset[str]] = OrderedDict()
         self._comparisons: Operations[Edits] = Operations()
         self._parsing = asyncio.Lock()  # One pair at a time bounds the memory.
 
@@ -153,6 +155,22 @@ class CodeComparison:
         if reason := reason or changed_variable(old.variables, new.variables):
             return Verdict.of_all(verdict.code if reason == "the signature changed" and verdict.code else reason)
         return verdict
+
+    async def isolated_traces(self, spec: bytes) -> frozenset[str]:
+        """Those that see nothing of their task but their own inputs. Raises StorageUnavailable."""
+        code = code_of(spec)
+
+        def find() -> frozenset[str]:
+            with contextlib.suppress(bundles.NotComparable, ObjectMissing, OutsideStorage, RecursionError):
+                return isolated_traces(bundles.read_bundle(self._storage, code.bundle, pickled=False), *code.entry)
+            return frozenset()
+
+        async with self._parsing:
+            if (key := (code.bundle, code.entry)) not in self._isolated:
+                self._isolated[key] = await asyncio.to_thread(find) if code.bundle and code.entry[0] else frozenset()
+                if len(self._isolated) > _REMEMBERED_PAIRS:
+                    self._isolated.popitem(last=False)
+            return self._isolated[key]
 
     async def _edits_between(self, old: Code, new: Code) -> Edits:
         if not old.bundle or not new.bundle:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime as dt
 import hashlib
 import re
 from collections import OrderedDict
@@ -18,7 +19,7 @@ from wingbeat.catalog.locations import in_literals
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.blobs import read_inputs
 from wingbeat.control.rpc.errors import ControlError
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, layout
 from wingbeat.storage.protocol import EntryUnusable
 from wingbeat.storage.transfer import reading
 
@@ -26,13 +27,16 @@ CONTENT_BYTES = 2 << 30
 """A larger file, folder or frame counts by its URI."""
 _REMEMBERED = 20_000
 _READS_AT_ONCE = 4
+_DATED_FILES = 64
+"""Of a folder at a fixed path, whose times are looked at."""
 _RANDOM_NAME = re.compile(r"[0-9a-f]{32}")
 
 
 class InputDigests:
     """Equal digests mean that a task cannot tell the inputs apart, except by the folders in their URIs.
 
-    Stored data never changes, so the digest of a URI is remembered. All methods raise StorageUnavailable."""
+    Data at a path that the SDK chose never changes, so its digest is remembered.
+    All methods raise StorageUnavailable."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -54,17 +58,33 @@ class InputDigests:
         found = await self._files(inputs)
         return _digest(inputs, {uri: await self._content(uri, files) for uri, files in found.items()})
 
+    async def rewritten(self, inputs: Any, since: dt.datetime) -> str:
+        """A file at a path of the user's choice that has been written after `since`, or empty."""
+        for uri, files in (await self._sizes([each for each in _uris(inputs) if self._is_fixed(each)])).items():
+            for name in sorted(files)[:_DATED_FILES]:
+                with contextlib.suppress(ObjectMissing, EntryUnusable):
+                    if (await self._storage.head(file := _file(uri, name))).modified_at > since:
+                        return file
+        return ""
+
+    def _is_fixed(self, uri: str) -> bool:
+        parts = (self._storage.relative(uri) or "").split("/")
+        return parts[0] not in ("", *layout.UPLOADED) and not any(map(_RANDOM_NAME.fullmatch, parts))
+
+    async def _sizes(self, uris: list[str]) -> dict[str, dict[str, int]]:
+        return dict(zip(uris, await self._storage.sizes(*uris), strict=True)) if uris else {}
+
     async def _files(self, inputs: Any) -> dict[str, dict[str, int]]:
-        uris = sorted({each.uri for each in in_literals(named.value for named in inputs.literals) if each.uri})
-        found = zip(uris, await self._storage.sizes(*uris) if uris else (), strict=True)
-        return {uri: files for uri, files in found if files and sum(files.values()) <= CONTENT_BYTES}
+        found = await self._sizes(_uris(inputs))
+        return {uri: files for uri, files in found.items() if files and sum(files.values()) <= CONTENT_BYTES}
 
     async def _content(self, uri: str, files: dict[str, int]) -> str:
-        if uri not in self._contents:
-            self._contents[uri] = await self._hashing.run(uri, partial(self._hash_in_thread, uri, files))
+        digest = self._contents.get(uri) or await self._hashing.run(uri, partial(self._hash_in_thread, uri, files))
+        if not self._is_fixed(uri):
+            self._contents[uri] = digest
             if len(self._contents) > _REMEMBERED:
                 self._contents.popitem(last=False)
-        return self._contents[uri]
+        return digest
 
     async def _hash_in_thread(self, uri: str, names: Iterable[str]) -> str:
         async with self._slots:
@@ -74,7 +94,7 @@ class InputDigests:
         digest = hashlib.sha256()
         try:
             for name in sorted(names):
-                with reading(self._storage, f"{uri.rstrip('/')}/{name}" if name else uri) as (size, pieces):
+                with reading(self._storage, _file(uri, name)) as (size, pieces):
                     digest.update(ascii((name, size)).encode())
                     for piece in pieces(0, -1) if size else ():
                         digest.update(piece)
@@ -89,6 +109,14 @@ def exact(inputs: Any) -> bytes:
 
 def has_pickle(inputs: Any) -> bool:
     return any(each.pickled for each in in_literals(named.value for named in inputs.literals))
+
+
+def _uris(inputs: Any) -> list[str]:
+    return sorted({each.uri for each in in_literals(named.value for named in inputs.literals) if each.uri})
+
+
+def _file(uri: str, name: str) -> str:
+    return f"{uri.rstrip('/')}/{name}" if name else uri
 
 
 def _digest(inputs: Any, contents: dict[str, str]) -> bytes:

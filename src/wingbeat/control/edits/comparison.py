@@ -84,6 +84,12 @@ def compare(old: Bundle, new: Bundle) -> Edits:
     return Edits(unknown, {root: verdict for root in sorted(roots) if (verdict := pair.verdict(*root))})
 
 
+def isolated_traces(bundle: Bundle, module: str, name: str) -> frozenset[str]:
+    """The traces of a task that see only their own inputs, and none of its variables."""
+    verdict = _Pair(bundle.program, bundle.program, []).verdict(module, name)
+    return frozenset(verdict.traces if verdict else ())
+
+
 class _Pair:
     def __init__(self, old: Program, new: Program, files: list[str]) -> None:
         self.old, self.new, self._files = old, new, files
@@ -110,7 +116,7 @@ class _Pair:
         code = self._difference(*whole)
         own = code and self._difference(*closures(traces=False, tasks=False))
         # A trace shares its process with the task, which may have stored what another task or trace returned.
-        is_isolated = code and not own and self.old.traces and not any(each.writes for each in closures(tasks=False))
+        is_isolated = not own and self.old.traces and not any(each.writes for each in closures(tasks=False))
         return Verdict(
             code=code,
             settings=code or self._difference(*closures(settings=True), settings=True),

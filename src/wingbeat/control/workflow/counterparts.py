@@ -29,6 +29,8 @@ class Match(msgspec.Struct, frozen=True):
     earlier: ActionRecord | None = None
     pickled: bool = False
     """Whether an input is a pickle."""
+    rewritten: str = ""
+    """An input file that is no longer the one that `earlier` read."""
     was_called: bool = True
     """Whether the earlier parent called this task at all."""
 
@@ -63,14 +65,18 @@ class Counterparts:
         if (namesake := await self._namesake(record, below)) and result_of(namesake) not in claimed:
             theirs = None if inputs is None else await self._inputs(namesake)
             if theirs is None or exact(theirs) == exact(inputs):  # If they are gone, the name has to do.
-                return Match(namesake, pickled)
+                return Match(namesake, pickled, await self._rewritten(namesake, theirs))
         calls = await self._calls_like(record, below, key := f"{asker} {below} {_kind(record)}")
         earlier = calls.offered.get(record.id.action)
         if earlier is None or result_of(earlier) in claimed:
             earlier = await self._next(calls, key, record, inputs, claimed)
-        if earlier is not None:
-            calls.offered[record.id.action] = earlier
-        return Match(earlier, pickled, was_called=bool(calls.by_exact))
+        if earlier is None:
+            return Match(was_called=bool(calls.by_exact))
+        calls.offered[record.id.action] = earlier
+        return Match(earlier, pickled, await self._rewritten(earlier, await self._inputs(earlier)))
+
+    async def _rewritten(self, earlier: ActionRecord, inputs: Any | None) -> str:
+        return "" if inputs is None else await self._digests.rewritten(inputs, earlier.ended_at or earlier.created_at)
 
     async def _namesake(self, record: ActionRecord, below: ActionId) -> ActionRecord | None:
         try:

@@ -174,6 +174,8 @@ class Recovery:
             below = await self._staleness.descendants(root, origin)
             if named := plan.rerun & below.names:
                 return Taken(stale=f"it calls `{min(named)}`")
+            if match.rewritten:
+                return Taken(stale=f"its input {match.rewritten} has been written again")
             if plan.overwrites_cache and (below.cached or old.cache_status == CacheStatus.HIT):
                 return Taken(stale="its result came from the cache, which this run overwrites")
             stale = await self._staleness.of_task(root, origin, spec, below, pickled=match.pickled)

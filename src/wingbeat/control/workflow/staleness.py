@@ -19,6 +19,7 @@ from wingbeat.control.data.code import (
     code_of,
     may_move,
 )
+from wingbeat.control.data.input_digests import InputDigests, exact
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
 from wingbeat.control.edits.comparison import Verdict
@@ -62,6 +63,7 @@ class Staleness:
         self._records = records
         self._specs = Specs(records)
         self._code = CodeComparison(storage)
+        self._digests = InputDigests(storage)
         self._scans: Operations[dict[str, Descendants]] = Operations()
         self._scanned: OrderedDict[tuple[str, RunId], dict[str, Descendants]] = OrderedDict()
         """By the recovering run and its start, since a pruned run's name can be used again, and by the earlier run."""
@@ -93,6 +95,10 @@ class Staleness:
         reason = verdict.traces.get(trace.name, verdict.code)
         if verdict.pickles and not reason and b"PythonPickle" in await self._specs.of(trace):
             return f"{verdict.pickles}, and an input or output is a pickle"
+        if not reason and (other := await self._other_values(root, origin, trace.parent)):
+            reason = (
+                "" if trace.name in await self._code.isolated_traces(task_spec) else f"{other}, and it may see that"
+            )
         if reason or old_spec == task_spec:
             return reason
         if may_move(image := code_of(task_spec).image):
@@ -107,11 +113,24 @@ class Staleness:
             return "the question changed"
         old_spec, new_spec = await self._spec_of_parent(origin), await self._spec_of(_parent_of(record))
         verdict = await self._verdict(root, origin, old_spec, new_spec)
-        if verdict.own or (old_spec == new_spec and not plan_of(root.run_spec).rerun):
+        if verdict.own or (old_spec == new_spec and not await self._other_values(root, origin, record.parent)):
             return verdict.own
         siblings = await self._records.children(_parent_of(record))
         ran = (each for each in siblings if not each.recovered_from and each.action_type != ActionType.CONDITION)
         return next((f"`{each.name}` ran again before it" for each in ran), "")
+
+    async def _other_values(self, root: ActionRecord, origin: ActionId, task: str) -> str:
+        """Why the variables of the action `task` may differ from those in the earlier run, even with the same code."""
+        if rerun := plan_of(root.run_spec).rerun:
+            return f"`{min(rerun)}` runs again"
+        earlier = await self._get(replace(origin, action=ROOT_ACTION)) if task == ROOT_ACTION else None
+        if earlier is None or earlier.input_uri == root.input_uri:
+            return ""
+        old, new = await self._digests.read(earlier.input_uri), await self._digests.read(root.input_uri)
+        if old is None or new is None or exact(old) == exact(new):
+            return ""
+        is_same = await self._digests.content(old) == await self._digests.content(new)
+        return "" if is_same else "an input of the run changed"
 
     async def _verdict(self, root: ActionRecord, origin: ActionId, old_spec: bytes, spec: bytes) -> Verdict:
         verdict = await self._code.verdict(old_spec, spec)
