@@ -136,6 +136,9 @@ def test_the_tutorial_trains_caches_and_serves(reader: Reader) -> None:
     assert reader.unfinished_at_kill
     third = [(status["phase"], status["attempts"]) for status in reader.statuses("third")]
     assert third == [("ACTION_PHASE_SUCCEEDED", 1)] * 23
+    (continued,) = json.loads(reader.run("wingbeat runs --limit 1 -o json"))
+    phases = Counter(status["phase"] for status in reader.statuses(continued["run"]))
+    assert phases == {"ACTION_PHASE_RECOVERED": 5, "ACTION_PHASE_SUCCEEDED": 2}
 
 
 @pytest.mark.browser
