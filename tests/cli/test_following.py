@@ -2,6 +2,7 @@
 
 import io
 import re
+from traceback import format_exception
 
 import pytest
 from rich.console import Console
@@ -67,6 +68,22 @@ def test_only_the_sdks_reports_of_a_failure_are_dropped_also_across_pages():
 
 def test_the_traceback_keeps_the_cause_that_the_view_drops():
     assert re.findall(r'File "(.*)", line (\d+)', last_traceback(REPORT[:-2])) == [("jobs.py", "8"), ("jobs.py", "25")]
+
+
+def test_the_traceback_of_an_exception_group_has_its_members():
+    def run(file, source, **names):
+        exec(compile(source, file, "exec"), names)
+
+    with pytest.raises(ExceptionGroup) as caught:
+        try:
+            run("/env/site-packages/flyte/_task.py", "call()", call=lambda: run("/data/work/./jobs.py", "1 / 0"))
+        except ZeroDivisionError as error:
+            raise ExceptionGroup("in a TaskGroup", [error]) from None
+    lines = ["[flyte] ERROR Task failed with error: group", *"".join(format_exception(caught.value)).splitlines()]
+    found = last_traceback([*lines, "later output"])
+    assert '|   File "jobs.py", line 1' in found and "| ZeroDivisionError: division by zero" in found
+    assert 'File "/env/site-packages/flyte' not in found and "later" not in found
+    assert list(LogReader().read([(1, line, False, True) for line in lines])) == []
 
 
 def test_pieces_become_one_line_and_a_progress_bar_keeps_only_its_last_state():

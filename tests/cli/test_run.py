@@ -98,7 +98,19 @@ def test_a_failure_ends_with_its_task_inputs_traceback_and_the_command_to_contin
     assert [each["run"] for each in failed] == ["broken"]
 
 
-def test_ctrl_c_detaches_and_watch_follows_through_a_crash_without_losing_or_repeating_lines(project, tmp_path):
+def test_the_printed_command_continues_the_run_with_the_fix(project, tmp_path):
+    source = PROGRAM.read_text().replace("[await clean(city) for city in cities]", "[await clean(cities[0]) / 0]")
+    (tmp_path / "fixed.py").write_text(source)
+    failed = project.shell("""wingbeat run --json --name bug fixed.py total --cities '["Rome"]'""", cwd=tmp_path)
+    (tmp_path / "fixed.py").write_text(source.replace(" / 0]", "]"))
+    done = project.shell(json.loads(failed.out)["continue"], cwd=tmp_path)
+    assert done.code == 0 and "\nclean: reused\n" in done.out and "clean |" not in done.out, done.text
+    assert "\nReused from bug: clean\n" in done.out
+    name = re.search(r"^Run (\w+):", done.out, re.M)[1]
+    assert "\nReused from bug: clean\n" in project.shell(f"wingbeat why {name}").out
+
+
+def test_a_signal_detaches_and_watch_follows_through_a_crash_without_losing_or_repeating_lines(project, tmp_path):
     log = tmp_path / "log"
     with project.background(f"wingbeat run --name counted followed.py counters --folder {tmp_path}", log) as process:
         shows(log, "a 1.9")

@@ -179,7 +179,8 @@ class Follower:
         self._explained_at, changed = time.monotonic(), []
         for node in list(islice(self._suspects([self.tree.root.calls]), EXPLAINED)):
             with contextlib.suppress(CliError):
-                why = _OWN_CHILDREN.sub("", self._run.get("why", action=node.id)["why"])
+                response = self._run.get("why", action=node.id)
+                why = "" if response["ended"] else _OWN_CHILDREN.sub("", response["why"])
                 if why != node.why and node.action["phase"] != "paused":
                     node.why = why
                     changed.append(node)

@@ -11,6 +11,8 @@ MAX_LINES = 80
 _SDK_FRAME = re.compile(r'\s+File "[^"]*(?:/site-packages/flyte/|wingbeat[/.]sdk[/.]replay[/.])[^"]*", line ')
 _FRAME = re.compile(r'\s+File "')
 _WORK = re.compile(r'(\s+File ")[^"]*/work/(?:\./)*')
+_GROUP_HEADER = f"  + Exception Group {HEADER}"
+_GROUP_MARGIN = re.compile(r" +[|+]")
 _CHAINS = ("The above exception was the direct cause of", "During handling of the above exception")
 
 
@@ -18,6 +20,9 @@ def last_traceback(lines: Sequence[str]) -> str:
     """The last traceback in `lines`, after its causes in the user's code, without the frames of the SDK and with paths
     relative to the task's folder; empty where there is none. Bounded by MAX_LINES (the innermost frames are kept)."""
     starts = [i for i, line in enumerate(lines) if line.rstrip() == HEADER]
+    groups = [i for i, line in enumerate(lines) if line.rstrip() == _GROUP_HEADER]
+    if groups and groups[-1] > max(starts, default=-1):
+        return "\n".join(_group(lines[groups[-1] :]))
     found = _one(lines, start := starts.pop()) if starts else []
     while found and starts and start >= 2 and lines[start - 2].startswith(_CHAINS):
         link, cause = lines[start - 2].rstrip(), _one(lines, start := starts.pop())
@@ -38,3 +43,17 @@ def _one(lines: Sequence[str], start: int) -> list[str]:
         if not skipping:
             frames.append(_WORK.sub(r"\1", line.rstrip()))
     return []
+
+
+def _group(lines: Sequence[str]) -> list[str]:
+    """An ExceptionGroup has a margin, in which the tracebacks of its members follow its own."""
+    kept, skipping = [], False
+    for line in lines:
+        if not (margin := _GROUP_MARGIN.match(line)):
+            break
+        text = line[margin.end() :]
+        if _FRAME.match(text) or not text.startswith("  "):
+            skipping = bool(_SDK_FRAME.match(text))
+        if not skipping:
+            kept.append(margin[0] + _WORK.sub(r"\1", text.rstrip()))
+    return kept[:MAX_LINES]
