@@ -166,6 +166,18 @@ def test_a_terminal_of_80_columns_shows_one_tree_below_the_output_until_ctrl_c(p
         assert terminal.text.endswith("Outputs:\n  o0 = 6") and "●" not in terminal.text
 
 
+def test_a_deployed_task_is_followed_in_the_domain_that_it_runs_in(project, tmp_path):
+    project.flyte("deploy", "followed.py", "env")
+    line = f"wingbeat run --name staged --run-domain staging deployed-task followed.count --folder {tmp_path} --name a"
+    with project.background(line, log := tmp_path / "log") as process:
+        shows(log, "a 1.9")
+        process.send_signal(signal.SIGTERM)
+        process.wait(60)
+    watch, abort = re.findall(r"^\w+ it: +(.*)", log.read_text(), re.M)
+    assert project.shell(abort).code == 0
+    assert "Run staged aborted" in project.shell(watch).out
+
+
 def test_an_aborted_run_is_a_failure(project, tmp_path):
     log = tmp_path / "log"
     with project.background(

@@ -75,8 +75,11 @@ def run(
         result = _launch(session, connection, labels, values, arguments)
         if isinstance(result, launcher.Submitted):
             connection = connection or Connection(values)  # The last input was the text `--help`.
-            started = Run(connection, result.name, result.project, result.domain)
             own = [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
+            if (result.project, result.domain) != (connection.project, connection.domain):  # --run-project
+                connection = Connection({**values, "project": result.project, "domain": result.domain})
+                connection.options += ["--project", result.project, "--domain", result.domain]
+            started = Run(connection, result.name)
             link = result.debug_url if values["debug"] else None
             session.end(started, session.follow(started, own=own, link=link), own)
         if isinstance(result, launcher.Failed) and not result.local:
@@ -127,6 +130,8 @@ def _launch(
 
     server = [str(word) for word in connection.server.client] if connection else []
     scope = {name: getattr(connection, name) if connection else values[name] for name in ("project", "domain")}
+    if arguments[0] == "deployed-task":  # The SDK would ask for these, unless its configuration has them.
+        scope |= {f"run-{name}": value for name, value in scope.items()}
     options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
     try:
         return launcher.Launcher(labels, follow_build, warn)(
