@@ -128,6 +128,19 @@ async def test_a_fix_that_failed_early_does_not_lose_the_results_before_it(plane
     assert await origin(plane, "third", "child") == "first/child"
 
 
+async def test_a_parent_that_ends_while_its_run_is_being_recovered_is_judged_with_its_children(plane, code):  # noqa: F811
+    stage, leaf = await code(name="env.stage"), await code(name="env.leaf")
+    await plane.create("first")
+    await call(plane, "first", "early", await code())
+    await call(plane, "first", "named", leaf)
+    await plane.create("second", run_spec=labelled(rerun="leaf"))
+    await call(plane, "second", "early", await code())
+    await call(plane, "first", "stage", stage)
+    await call(plane, "first", "leaf", leaf, "stage")
+    await call(plane, "second", "stage", stage)
+    assert [await origin(plane, "second", name) for name in ("early", "stage")] == ["first/early", ""]
+
+
 async def given(plane, run, name, value):
     request = plane.child_request(run, name).action
     await plane.storage.put(request.input_uri, Inputs(literals=[{"name": "x", "value": value}]).SerializeToString())

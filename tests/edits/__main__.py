@@ -16,10 +16,12 @@ def main() -> int:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         if arguments.mutants:
-            found = {mutant: first_failure(mutant, arguments.seeds, Path(name)) for mutant in MUTANTS}
-            for mutant, seed in found.items():
-                print(f"{mutant}: {'NOT FOUND' if seed is None else f'seed {seed}'}")
-            return int(None in found.values())
+            missed = 0
+            for mutant in MUTANTS:
+                seed = first_failure(mutant, arguments.seeds, Path(name))
+                print(f"{mutant}: {'NOT FOUND' if seed is None else f'seed {seed}'}", flush=True)
+                missed += seed is None
+            return int(missed > 0)
         edits, reused = map(sum, zip(*(check(seed, Path(name)) for seed in arguments.seeds), strict=True))
         print(f"{edits} edits changed a result; their recoveries reused {reused} results, and equal fresh runs")
     return 0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 from collections.abc import Iterable
 from pathlib import Path
 from unittest import mock
@@ -11,13 +10,18 @@ from tests.edits.running import check
 
 from wingbeat.control.edits import comparison, modules, program, uses
 
-_differing, _imports_of = comparison._differing, modules.imports_of
+_differing, _through = comparison._differing, modules.Modules._through
 _function = uses.Scanner._function
 
 
 def _without_defaults(self, node, scope):
     with mock.patch.object(node.args, "defaults", []):
         _function(self, node, scope)
+
+
+def _without_stars(self, each, *arguments):
+    if each.name != "*":
+        _through(self, each, *arguments)
 
 
 MUTANTS = {
@@ -31,13 +35,9 @@ MUTANTS = {
     "defaults": (uses.Scanner, "_function", _without_defaults),
     "global statements": (uses, "_declared_global", lambda body: set()),
     "docstrings": (comparison, "_digests", lambda of, closure, _: {s: of.digest(s) for s in closure.statements}),
-    "star imports": (modules, "imports_of", lambda n, m: [e for e in _imports_of(n, m) if e.name != "*"] or _none(n)),
+    "star imports": (modules.Modules, "_through", _without_stars),
     "decorators": (uses.Scanner, "_decorate", lambda self, decorators, scope: None),
 }
-
-
-def _none(node: ast.AST) -> list[modules.Import]:
-    return [modules.Import("*", ("os",), ("os",))] if isinstance(node, ast.ImportFrom) else []
 
 
 def first_failure(mutant: str, seeds: Iterable[int], folder: Path) -> int | None:

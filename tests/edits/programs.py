@@ -38,10 +38,6 @@ ORDINARY = {
     "partial": "def {f}_of(k, x):\n    x += k\n" + BODY + "{f} = functools.partial({f}_of, {n})\n",
     "conditional": "{f}_FAST = {n} % 2\nif {f}_FAST:\n    {f} = lambda x: x + {m}\nelse:\n    def {f}(x):\n"
     "        return x * 3\n",
-    "table": "def {f}(x):\n    x += sum(k * v for k, v in enumerate(TABLE, 1))\n" + BODY,
-    "registry": "def {f}(x):\n    x += sum(each(x) for each in HOOKS)\n" + BODY,
-    "subclasses": "def {f}(x):\n    x += sum(each.k for each in Plugin.known)\n" + BODY,
-    "iterator": "def {f}(x):\n    x += next(NUMBERS)\n" + BODY,
     "docstring": 'def {f}_tool():\n    """{n}"""\ndef {f}(x):\n    x += int({f}_tool.__doc__)\n' + BODY,
     "redefined": "def {f}(x):\n" + BODY + "{maybe}def {f}(x): return x + {n}\n",
 }
@@ -64,8 +60,7 @@ EFFECTS = (
     "TAKEN = list(zip(range({n} % 4), base.NUMBERS))",
     "UNUSED = base.bump({n})",
     "base.base_0 = lambda x: x + {n}",
-    "import patch_a\nimport patch_b",
-    "import patch_b\nimport patch_a",
+    "import patch_{a}\nimport patch_{b}",
     "if {n} % 2:\n    import patch_b",
 )
 BASE = """
@@ -78,12 +73,15 @@ def hook(function):
     return function
 def bump(k):
     TABLE[1] += k
+def state(x):
+    table = sum(k * v for k, v in enumerate(TABLE, 1))
+    return table + sum(each(x) for each in HOOKS) + sum(each.k for each in Plugin.known) + next(NUMBERS)
 class Plugin:
     known = []
     def __init_subclass__(cls):
         Plugin.known.append(cls)
 """
-SHARED = "from base import HOOKS, NUMBERS, TABLE, Plugin, base_file"
+SHARED = "from base import base_file"
 ENCODINGS = (
     lambda text: text.encode(),
     lambda text: text.encode("utf-8-sig"),
@@ -115,7 +113,9 @@ class Program:
         return Program(self.seed, self.changed | {key: self.changed.get(key, 0) + 1 for key in keys})
 
     def edited_at_random(self, rng: random.Random) -> Program:
-        return self.edited(rng.sample(self.choices, rng.choice([1, 1, 2, 3])))
+        """Half of the edits change a number in a definition or an effect, which is the hardest to notice."""
+        numbers = [key for key in self.choices if key.endswith((".n", ".maybe"))]
+        return self.edited(rng.sample(rng.choice([self.choices, numbers]), rng.choice([1, 1, 2, 3])))
 
     def pick(self, key: str, options: Sequence):
         self.choices.append(key)
@@ -143,6 +143,7 @@ class Program:
         calls = {"stage": "leaf(x) + leaf(x + 1)", "second": "steps.stage(x)", "main": "last(second(first(x)))"}
         for name in TASKS[module]:
             inside, value = ("pass", "steps.other(x)") if name == "main" else self._expression(module, name, LIBRARIES)
+            value += self.pick(f"{name}.state", ["", " + base.state(x)"])
             settings = self.pick(f"settings.{name}", ["", "(retries=1)", "(timeout=600)"])
             body = BODY.format(i=inside, e=f"{value} + {calls.get(name, 0)}")
             parts.append(f"@env.task{settings}\ndef {name}(x: int) -> int:\n{body}")
@@ -150,18 +151,17 @@ class Program:
         arguments = f'resources=flyte.Resources(memory="{300 + memory}Mi")' + ", depends_on=[steps.env]" * (
             module == "pipe"
         )
-        head = ["import flyte", "import steps" * (module == "pipe"), *self._imports]
+        head = ["import flyte, base", "import steps" * (module == "pipe"), *self._imports]
         script = f'if __name__ == "__main__":\n    print({self.number(f"settings.{module}.script")})\n'
         return "\n".join(
             [*head, f'env = flyte.TaskEnvironment("{module}", {arguments})', self._effect(module), *parts, script]
         )
 
     def _effect(self, module: str) -> str:
-        if module == "base" or self.pick(f"{module}.has_effect", [True, True, False]):
+        if module == "base" or self.pick(f"{module}.has_effect", [True, False]):
             return ""
-        return (
-            "import base\n" + self.pick(f"{module}.effect", EFFECTS).format(n=self.number(f"{module}.effect.n")) + "\n"
-        )
+        n = self.number(f"{module}.effect.n")
+        return "import base\n" + self.pick(f"{module}.effect", EFFECTS).format(n=n, a="ab"[n % 2], b="ba"[n % 2]) + "\n"
 
     def _expression(self, module: str, key: str, libraries: Sequence[str]) -> tuple[str, str]:
         own = f"x * {self.number(f'{key}.factor')}"

@@ -12,14 +12,13 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from pathlib import Path
 
-from tests.edits.programs import TASKS, Program
+from tests.edits.programs import LIBRARIES, TASKS, Program
 
 from wingbeat.control.edits.comparison import Bundle, Edits, compare
 
 Results = dict[tuple[str, str, int], int]
 """By module, task and input."""
-_OURS = ("base", "lib", "tools", "steps", "pipe", "optional", "patch_a", "patch_b", "flyte")
-_MODULES = (*_OURS, "lib.core", "lib.extra")
+_MODULES = (*LIBRARIES, *TASKS, "lib", "optional", "patch_a", "patch_b", "flyte")
 
 
 class _Importer:

@@ -187,6 +187,7 @@ def small(body, top="", **more):
         ("return open('helpers.py').read()", "", "uses `helpers.py`"),
         ("return subprocess.run('tool')", "import subprocess", "uses `subprocess.run`"),
         ("return joblib.load('model')", "import joblib", "uses `joblib.load`"),
+        ("return np.load('a', allow_pickle=True)", "import numpy as np", "uses `numpy.load`"),
         ("return getattr(helpers, 'x')", "", "`RATE` changed"),
         ("return resolve('helpers:scale')", "from library import resolve", "`RATE` changed"),
         ("return frame.query('x > @RATE')", "from helpers import RATE", "`RATE` changed"),

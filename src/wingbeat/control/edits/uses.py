@@ -265,6 +265,8 @@ class Scanner:
                 self._act(scope)
         if word.startswith("with_") and word not in ("with_name", "with_suffix") and scope.eager:  # An image's layers
             scope = replace(scope, declares=True)
+        if "numpy.load" in found.external and (node.args[2:] or {k.arg for k in node.keywords} - {"file", "mmap_mode"}):
+            scope.into.reaches.setdefault(Reach.DEFINITIONS, "numpy.load")  # Only with `allow_pickle`
         if use is Use.HELD and any(map(known.ITERATORS.match, found.external)):
             scope.into.acts_later = True
         if known.WRITERS.match(word) and self._is_global(node.func, scope):

@@ -78,7 +78,7 @@ REACHES = {
         pexpect plumbum sh subprocess sys.executable
     """),
     Reach.DEFINITIONS: _names("""
-        cloudpickle dill joblib.load jsonpickle marshal mlflow.*.load_model numpy.load pandas.read_pickle
+        cloudpickle dill joblib.load jsonpickle marshal mlflow.*.load_model pandas.read_pickle
         pickle.load* pickle.Unpickler shelve torch.load
     """),
 }

@@ -52,6 +52,9 @@ class Descendants:
         self.environments |= other.environments
 
 
+_NONE = Descendants()
+
+
 class Staleness:
     """Gives the reason why a result must not be reused, or an empty text if it may be.
 
@@ -71,9 +74,10 @@ class Staleness:
     async def descendants(self, root: ActionRecord, origin: ActionId) -> Descendants:
         """`root` is that of the recovering run, here and below."""
         new = f"{root.id} {root.created_at}"
-        if (found := self._scanned.get((new, origin.run_id))) is None:
+        if origin.action not in (found := self._scanned.get((new, origin.run_id), {})):
+            self._scanned.pop((new, origin.run_id), None)  # That run may have gone on since.
             found = await self._scans.run(f"{new} {origin.run}", partial(self._scan, new, origin.run_id))
-        return found.get(origin.action) or Descendants()
+        return found.get(origin.action, _NONE)
 
     async def of_task(
         self, root: ActionRecord, origin: ActionId, spec: bytes, below: Descendants, *, pickled: bool
@@ -144,7 +148,7 @@ class Staleness:
         return Verdict.of_all(reason) if (reason := changed_variable(old, new)) else verdict
 
     async def _scan(self, new: str, run: RunId, visited: tuple[RunId, ...] = ()) -> dict[str, Descendants]:
-        """For each parent of `run`, except the root, which always runs."""
+        """For each action of `run` that has ended. The root has none, because it always runs."""
         if (new, run) in self._scanned or run in visited:
             return self._scanned.get((new, run), {})
         query = RecordQuery(org=run.org, project=run.project, domain=run.domain, run=run.run, order_by=(), limit=0)
@@ -171,6 +175,7 @@ class Staleness:
                 found.setdefault(caller.id.action, Descendants()).add(own)
                 if (caller := records.get(caller.parent)) is None or not caller.parent:
                     break
+        found = {name: found.get(name, _NONE) for name, each in records.items() if each.phase.terminal}
         self._scanned[new, run] = found
         if len(self._scanned) > _REMEMBERED:
             self._scanned.popitem(last=False)
