@@ -14,6 +14,12 @@ def _session(*fields: str) -> tuple[str, ...]:
     )
 
 
+LOGIN = (
+    "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator(insecure_skip_verify,auth_type)",
+    "def flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
+    *_session("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
+)
+
 FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
     "client data frame type": (
         ("def flyte.types:TypeEngine.register", "def flyte.types:TypeTransformer"),
@@ -49,7 +55,11 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
             "async flyte.remote:App.watch.fn",
             "syncify flyte.remote:App.get(name,project,domain)",
         ),
-        "`flyte serve` does not print why a deployment failed",
+        "`flyte serve` does not print a deployment's status, its URL or why it failed",
+    ),
+    "client server hints": (
+        ("def flyte.cli._run:RunTaskCommand.invoke(ctx)",),
+        "`flyte run` and `flyte serve` do not say how to start a server",
     ),
     "client prefetch cache": (
         tuple(
@@ -58,13 +68,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         "`flyte prefetch hf-model` downloads a model again each time",
     ),
     "client app proxy": (
-        (
-            "def flyte.cli._proxy:_build_authenticator(cfg)!",
-            "def flyte.remote._client.auth._authenticators.factory:get_async_authenticator"
-            "(insecure_skip_verify,auth_type)",
-            "def flyte.remote._client.auth._client_config:RemoteClientConfigStore(http_client)",
-            *_session("endpoint", "insecure", "insecure_skip_verify", "http_client", "auth_kwargs"),
-        ),
+        ("def flyte.cli._proxy:_build_authenticator(cfg)!", *LOGIN),
         "`flyte proxy app` works only with single sign-on",
     ),
     "client directory uploads": (

@@ -26,6 +26,8 @@ def register() -> None:
     _patch("client app failures", _installer(".app_failures"))
     if sys.modules.keys() & {"flyte.cli._prefetch", "flyte.prefetch"}:
         _patch("client prefetch cache", _installer(".prefetch"))
+    if sys.modules.keys() & {"flyte.cli._run", "flyte.cli._serve"}:
+        _patch("client server hints", _installer(".server_hints"))
     if "flyte.cli._proxy" in sys.modules:
         _patch("client app proxy", _installer(".app_proxy"))
 
