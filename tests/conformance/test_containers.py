@@ -16,6 +16,7 @@ def test_a_command_finds_its_inputs_as_files_and_its_files_are_the_outputs(outco
     name = next(name for name, action in outcome.actions.items() if action["name"].endswith("count"))
     log = outcome.logs(name)
     assert "counting owl" in log and '"word": "owl"' in log and "/var/inputs" in log
+    assert "directly on this machine" not in log
 
 
 @pytest.mark.submits("contained", "failing")

@@ -172,3 +172,5 @@ def test_a_task_within_its_bound_is_left_alone(outcome):
 @pytest.mark.submits("timeouts", "catches", "--folder", "{folder}")
 def test_a_parent_catches_the_timeout_of_its_child_r21_42(outcome):
     assert outcome.outputs == ["MaxRuntimeExceededError"]
+    child = next(name for name, action in outcome.actions.items() if action["name"].endswith("endless"))
+    assert "terminating: abort" not in outcome.logs(child)

@@ -320,6 +320,7 @@ class Controller:
             self._read_clock(r)
             if overdue(r.action, r.state, r.facts, transition.phase, r.now):
                 # A result that it has written by now counts, although its process has not exited.
+                workload.context.timed_out = True
                 await self._workloads.abort(workload)
                 if (last := await self._workloads.handle(workload)).phase is PluginPhase.SUCCESS:
                     transition = late_success(last, r.now)

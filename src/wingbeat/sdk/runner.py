@@ -412,9 +412,8 @@ async def run(request: dict[str, Any]) -> int:
         if request["data"]:
             await lay_out_inputs(request, inputs)
         if request["engine"] not in ENGINES and not request.get("image_used"):
-            print(
-                f"wingbeat: running directly on this machine; the image {request['image']} is not used", file=sys.stderr
-            )
+            where = "in a sandbox" if request["engine"] == "sandbox" else "directly on this machine"
+            print(f"wingbeat: running {where}; the image {request['image']} is not used", file=sys.stderr)
         code = execute(request, inputs, outputs)
         check_memory(request)
         if code == TERMINATED:

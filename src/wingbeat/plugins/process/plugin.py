@@ -174,7 +174,7 @@ class ProcessPlugin:
     async def abort(self, context: TaskExecutionContext) -> None:
         token = _token_of(context.state)
         if token:
-            await self._machine.kill(token, why="abort", grace=self._settings.grace)
+            await self._machine.kill(token, why="timeout" if context.timed_out else "abort", grace=self._settings.grace)
 
     async def finalize(self, context: TaskExecutionContext) -> None:
         token = _token_of(context.state)
