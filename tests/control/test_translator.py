@@ -84,7 +84,7 @@ async def test_a_wrong_value_is_refused_by_name(translator, make):
         (str, None, "it has no value"),
         (Color, "blue", "one of red"),
         (int, None, "it has no value"),
-        (dt.timedelta, "soon", "such as PT1H30M, not 'soon'"),
+        (dt.timedelta, "soon", "such as 10m, 1h30m or PT1H30M, not 'soon'"),
         (dt.datetime, "soon", "such as 2030-01-31T09:00:00Z"),
         (File, {"uri": ""}, "the URI is empty"),
         (Point, {"x": 1}, "'weight' is required"),
@@ -137,3 +137,12 @@ async def test_only_the_actions_own_literals_are_read(translator, plane, make):
     request.literals_uri = plane.storage.join("other", "inputs.pb")
     with pytest.raises(ConnectError, match="neither the inputs nor the outputs"):
         await translator.literals_to_launch_form_json(request)
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("10m", 600), ("1h30m", 5400), ("2 days", 172800), ("PT10M", 600)])
+async def test_a_duration_is_written_as_in_the_settings_or_in_iso_8601(translator, make, text, seconds):
+    variables = make.variables(v=TypeEngine.to_literal_type(dt.timedelta))
+    answer = await translator.json_values_to_literals(
+        pb.JsonValuesToLiteralsRequest(variables=variables, values={"v": text})
+    )
+    assert answer.literals[0].value.scalar.primitive.duration.seconds == seconds

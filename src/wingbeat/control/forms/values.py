@@ -6,7 +6,6 @@ import base64
 import contextlib
 import datetime as dt
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -18,6 +17,7 @@ from wingbeat.control.data.inputs import describe_type
 from wingbeat.control.forms import numbers
 from wingbeat.control.forms.schemas import schema_of
 from wingbeat.control.forms.structs import typed
+from wingbeat.plugins.common.quantities import parse_seconds
 
 
 class _Stored(msgspec.Struct):
@@ -124,13 +124,19 @@ def _simple(value: Any, type: Any) -> dict[str, Any]:
             at = _parsed(dt.datetime.fromisoformat, value, "a time such as 2030-01-31T09:00:00Z")
             return {"primitive": {"datetime": at}}
         case SimpleType.DURATION, str():
-            duration = partial(msgspec.convert, type=dt.timedelta)
-            return {"primitive": {"duration": _parsed(duration, value, "an ISO 8601 duration such as PT1H30M")}}
+            return {"primitive": {"duration": _parsed(_duration, value, "a duration such as 10m, 1h30m or PT1H30M")}}
         case SimpleType.BINARY, str():
             return {"binary": {"value": base64.b64decode(value, validate=True)}}
         case SimpleType.STRUCT, dict():
             return {"binary": {"value": msgspec.msgpack.encode(typed(value, schema_of(type))), "tag": "msgpack"}}
     raise _mismatch(value, type)
+
+
+def _duration(text: str) -> dt.timedelta:
+    """As in the settings, or in ISO 8601."""
+    with contextlib.suppress(ValueError, OverflowError):
+        return dt.timedelta(seconds=parse_seconds(text))
+    return msgspec.convert(text, dt.timedelta)
 
 
 def _parsed(parse: Callable[[str], Any], text: str, expected: str) -> Any:
