@@ -350,3 +350,14 @@ def test_up_replaces_a_server_that_is_still_dying(cli: Cli, unused_tcp_port: int
             dying.kill()
     assert result.code == 0 and "is ready" in result.out, result.err
     assert dying.returncode == 7
+
+
+def test_reset_all_leaves_nothing_of_a_data_folder(cli: Cli) -> None:
+    cli.folder.prepare()
+    sealed, sockets = cli.data / "storage" / "sealed", cli.folder.runtime_dir
+    for folder in (sealed, sockets):
+        folder.mkdir(parents=True)
+        (folder / "file").touch()
+    sealed.chmod(0o500)
+    assert cli("reset", "--all", "--yes").code == 0
+    assert not cli.data.exists() and not sockets.exists()

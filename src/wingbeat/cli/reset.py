@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 import click
@@ -16,12 +17,17 @@ from wingbeat.server.local.folder import DataFolder
 
 KEPT = frozenset({CONFIG_NAME, "lock", "id", "layout", "port", "flyte.yaml", "isolation", "preloading"})
 """Settings, and what clients know the server by."""
+_MARKS = ("id", "layout", "lock")
+"""Removed last, so that the command can be repeated after a failure."""
 
 
 @click.command()
 @setting_options("data_dir", "database", "storage")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-def reset(yes: bool, **values: Any) -> None:
+@click.option(
+    "--all", "everything", is_flag=True, help="Remove the folder itself too, with its settings, to uninstall."
+)
+def reset(yes: bool, everything: bool = False, **values: Any) -> None:
     """Remove all runs, data and logs from the data folder. The settings and the port are kept."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
@@ -39,7 +45,7 @@ def reset(yes: bool, **values: Any) -> None:
         )
     with held:
         refuse_storage_of_others(folder)
-        doomed = sorted(path for path in folder.path.iterdir() if path.name not in KEPT)
+        doomed = sorted(path for path in folder.path.iterdir() if everything or path.name not in KEPT)
         if not doomed:
             click.echo(f"The data folder {folder.path} is already empty.")
             return
@@ -47,7 +53,15 @@ def reset(yes: bool, **values: Any) -> None:
             names = ", ".join(path.name for path in doomed)
             click.confirm(f"Remove all runs and data in {folder.path} ({names})?", abort=True)
         end_leftovers(folder)
-        if left := [str(path) for path in doomed if not remove_tree(path)]:
+        sockets = folder.runtime_dir
+        marks = [path for path in doomed if path.name in _MARKS]
+        left = [str(path) for path in doomed if path not in marks and not remove_tree(path)]
+        if everything and not left:
+            remove_tree(sockets)
+            left = [str(path) for path in marks if not remove_tree(path)]
+            with contextlib.suppress(OSError):  # Such as a mount point, or a folder in one of root's.
+                folder.path.rmdir()
+        if left:
             raise CliError(f"could not remove {', '.join(left)}; delete the remaining files as their owner", "")
     click.echo(f"Removed {len(doomed)} entries from {folder.path}.")
     for name, place in (("database", settings.database), ("storage", settings.storage)):
