@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
+from typing import Any
 
 import click
 
@@ -62,3 +63,51 @@ class GroupedOptions(click.Command):
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
+
+
+class CommonOptionsFirst(GroupedOptions):
+    """Its `--help` has only the options that most users need. `--help-all` has every one."""
+
+    COMMON = (
+        "detach",
+        "config",
+        "data_dir",
+        "host",
+        "port",
+        "auth",
+        "cpus",
+        "memory",
+        "gpus",
+        "python",
+        "slurm_folder",
+    )
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params.append(_HELP_ALL)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if ctx.meta.get(__name__):
+            super().format_options(ctx, formatter)
+            return
+        by_name = {parameter.name: parameter for parameter in self.params}
+        shown = [*(by_name[name] for name in self.COMMON), self.get_help_option(ctx), _HELP_ALL]
+        with formatter.section(_GENERAL):
+            formatter.write_dl([record for each in shown if each and (record := each.get_help_record(ctx))])
+
+
+def _show_all(ctx: click.Context, parameter: click.Parameter, given: bool) -> None:
+    if given and not ctx.resilient_parsing:
+        ctx.meta[__name__] = True
+        click.echo(ctx.get_help(), color=ctx.color)
+        ctx.exit()
+
+
+_HELP_ALL = click.Option(
+    ["--help-all"],
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_show_all,
+    help="Show every option, by subject: storage, access, Slurm, images, apps, retention and more.",
+)

@@ -8,11 +8,26 @@ from urllib.parse import urlsplit
 import click
 
 from wingbeat.cli.cluster import checking, cluster_settings
+from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.options import setting_options
 from wingbeat.cli.start_errors import ClusterCommand
 
 
-@click.command(cls=ClusterCommand)
+class _ServeCommand(ClusterCommand):
+    """`wingbeat serve app.py env` means the SDK's command, whatever options come with it."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words = list(args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.UsageError:
+            if not any(word.endswith(".py") for word in words):
+                raise
+        message = "`wingbeat serve` runs the server of a Kubernetes cluster; apps are served by `flyte serve`"
+        raise CliError(message, command("flyte", "serve", *words), EXIT_USAGE)
+
+
+@click.command(cls=_ServeCommand)
 @setting_options(command="serve")
 def serve(**values: Any) -> None:
     """Serve the flyte CLI and SDK, and run tasks as pods of a Kubernetes cluster."""
