@@ -99,9 +99,14 @@ def test_times_are_selected_and_backfilled_until_they_have_succeeded(page, flows
         re.compile("failed.*succeeded")
     )
     region(page, "Backfills").get_by_role("link").first.click()
-    expect(page.locator("tbody tr")).to_have_text([re.compile("Mar 13, 2021")])
+    expect(page.locator("tbody tr")).to_have_text([re.compile("Mar 13, 2021, 06:00:00 Europe/Berlin")])
     page.locator("tbody").get_by_role("link").first.click()
-    expect(page.locator(".facts").first).to_contain_text("Scheduled forMar 13, 2021")
+    expect(page.locator(".facts").first).to_contain_text("Scheduled forMar 13, 2021, 06:00:00 Europe/Berlin")
+
+    due = "2021-03-13 06:00:00+01:00"
+    assert due in flows.wingbeat("runs", "--search", "flows.load").out
+    assert due in flows.wingbeat("backfill").out
+    assert f"{due}  run" in flows.wingbeat("backfill", "daily", "--from", due, "--to", due, "--dry-run").out
 
 
 def test_a_condition_is_approved_on_a_phone(page, flows):
@@ -113,12 +118,13 @@ def test_a_condition_is_approved_on_a_phone(page, flows):
     picture(page, "phone-menu")
     page.get_by_role("link", name="Runs", exact=True).click()
     run = table_row(page, name)
-    expect(run).to_contain_text("waiting for a signal")
+    expect(run).to_contain_text(re.compile("waiting for a signal.*Needs a signal"))
     assert page.locator(".sidebar").bounding_box()["height"] < PHONE["height"] / 10
     for part in (run.get_by_text("flows.release"), run.locator("time")):
         expect(part).to_be_in_viewport(ratio=0.99)
     picture(page, "phone-runs")
     run.get_by_role("link", name=name, exact=True).click()
+    expect(page).to_have_title(re.compile("needs a signal"))
     for _ in range(2):  # The second time, its action is selected already.
         button(page, "Needs a signal").click()
         expect(button(page, "Yes")).to_be_in_viewport(ratio=0.99)

@@ -10,14 +10,16 @@ from flyteidl2.task.task_definition_pb2 import TaskIdentifier, TaskTrigger
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.workflow.run_service_pb2 import CreateRunRequest
 
+from wingbeat.cli.tables import zoned_time
 from wingbeat.control.deployments import time_results, triggers
 from wingbeat.control.deployments.backfills import BackfillRequest
 from wingbeat.control.rpc.errors import ControlError
 from wingbeat.control.rpc.identity import process_user
 from wingbeat.database.times import to_micros
-from wingbeat.server.console.query import RunsQuery, ScheduleQuery
+from wingbeat.server.console.query import RunsQuery, ScheduleQuery, TriggersQuery
 from wingbeat.server.console.runs import runs
 from wingbeat.server.console.schedule_grid import schedule_grid
+from wingbeat.server.console.triggers import triggers as list_triggers
 
 from .test_ticks import Rig
 from .test_ticks import database_at as database_at
@@ -35,10 +37,11 @@ def march(*days):
 
 
 class Calendar(Rig):
-    async def schedule(self, at, expression="0 6 * * *", *, active=True, overlap="allow"):
+    async def schedule(self, at, expression="0 6 * * *", *, active=True, overlap="allow", zone=""):
         self.time = utc(at)
         trigger = TaskTrigger(name="minutely")
         trigger.spec.active, trigger.automation_spec.schedule.cron.expression = active, expression
+        trigger.automation_spec.schedule.cron.timezone = zone
         trigger.spec.run_spec.annotations.values["wingbeat.dev/overlap"] = overlap
         trigger.spec.inputs.CopyFrom(self.make.inputs(n=8))
         request = DeployTaskRequest(task_id=TASK, spec=self.make.task_spec(), triggers=[trigger])
@@ -88,6 +91,19 @@ async def test_each_time_has_the_result_of_its_run_or_tick(rig):
         *("inactive", "succeeded", "failed", "missed", "missed", "queued", "skipped", "upcoming", "upcoming")
     ]
     assert times[2].runs[0].run == failed and "3:00:00 after" in times[5].detail and "skip" in times[6].detail
+
+
+async def test_backfills_triggers_and_runs_name_the_zone_in_which_times_are_typed(rig):
+    await rig.schedule("2025-03-09T12:00", "30 2 * * *", zone="Asia/Tokyo")
+    planned = await rig.backfill("2025-03-02", "2025-03-02", dry_run=True)
+    shown = zoned_time(planned.first.isoformat(), planned.zone)
+    assert shown == "2025-03-02 02:30:00+09:00"
+    started = await rig.backfill(shown, shown)
+    assert (started.first, started.zone) == (planned.first, "Asia/Tokyo")
+    await rig.settle(started)
+    (run,) = (await runs(rig.plane.db, RunsQuery(**SCOPE)))["runs"]
+    (trigger,) = await list_triggers(rig.plane.db, TriggersQuery(**SCOPE))
+    assert (run["scheduled"], run["zone"], trigger["zone"]) == (planned.first, "Asia/Tokyo", "Asia/Tokyo")
 
 
 async def test_a_selection_with_gaps_starts_the_runs_that_its_plan_counted(rig):

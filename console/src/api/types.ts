@@ -144,6 +144,7 @@ export interface Backfill {
   created_by: string;
   counts: Record<string, number>;
   times: BackfillTime[];
+  zone: string;
 }
 
 export interface BackfillTime {
@@ -644,7 +645,7 @@ export interface Story {
   job: string;
 }
 
-/** `paused`, in the list of runs, says that one of its conditions waits for a signal. */
+/** In the list of runs, `paused` says that one of its conditions waits for a signal, and `zone` is the trigger's, in which to show `scheduled`. */
 export interface Summary {
   action: string;
   created: string;
@@ -659,6 +660,7 @@ export interface Summary {
   task: string;
   trigger: string;
   user: string;
+  zone?: string;
 }
 
 /** `mean_ms` covers the calls that have ended. */
@@ -715,6 +717,7 @@ export interface Trigger {
   scheduled: boolean;
   task: string;
   when: string;
+  zone: string;
 }
 
 /** `active` is the state afterwards, and `switched` whether that differs from the state before. */

@@ -1,9 +1,10 @@
 import "@mantine/dates/styles.css";
-import { ActionIcon, TextInput, type TextInputProps } from "@mantine/core";
+import { ActionIcon, Text, TextInput, type TextInputProps } from "@mantine/core";
 import { DatePicker } from "@mantine/dates";
 import { useDisclosure } from "@mantine/hooks";
 import { Calendar } from "lucide-react";
 import { useRef } from "react";
+import { dateTime } from "../lib/format";
 
 const LABELS = {
   previousMonth: "Previous month",
@@ -25,6 +26,8 @@ export function DateField({ value, withTime, onChange, ...input }: Props) {
   const [opened, { toggle, close }] = useDisclosure();
   const field = useRef<HTMLInputElement>(null);
   const [, day, time] = /^(\d{4}-(?:0[1-9]|1[0-2])-[0-3]\d)(.*)$/.exec(value) ?? [];
+  const withoutOffset = withTime && day && /^([T ][\d:.]+)?$/.test(time ?? "");
+  const utc = withoutOffset ? Date.parse(`${day}T${time?.slice(1) || "00:00"}Z`) : NaN;
   function pick(picked: string | null) {
     if (picked) onChange(withTime ? picked + (time || "T00:00:00Z") : picked);
     close();
@@ -43,6 +46,11 @@ export function DateField({ value, withTime, onChange, ...input }: Props) {
           </ActionIcon>
         }
       />
+      {!Number.isNaN(utc) && (
+        <Text size="xs" c="dimmed" mt={4}>
+          Read as UTC, which is {dateTime(utc)} here. For another zone, add an offset such as +02:00.
+        </Text>
+      )}
       {opened && (
         <DatePicker
           mt="xs"

@@ -24,7 +24,7 @@ const EXAMPLES: Partial<Record<string, string>> = {
   datetime: "2030-01-31T09:00:00Z",
   "date-time": "2030-01-31T09:00:00Z",
   date: "2030-01-31",
-  duration: "ISO 8601, such as PT1H30M",
+  duration: "10m, 1h30m or PT1H30M",
   binary: "Base64",
 };
 

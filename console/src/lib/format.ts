@@ -23,6 +23,9 @@ export const clock = (at: string | number) => CLOCK.format(new Date(at));
 export const dateTime = (at?: string | number | null) => (at ? DATE_TIME.format(new Date(at)) : "");
 export const dateTimeIn = (timeZone: string, at: string) =>
   new Date(at).toLocaleString(undefined, { ...DATE_AND_TIME, timeZone });
+/** A trigger's time, in the zone in which its schedule is written. */
+export const scheduledTime = (zone: string | undefined, at: string) =>
+  `${dateTimeIn(zone ?? "UTC", at)} ${zone ?? "UTC"}`;
 
 const UNITS = [
   ["d", 86_400_000],

@@ -25,4 +25,4 @@ export function phaseOf(name = ""): Phase {
   return PHASES.find((phase) => word.startsWith(phase)) ?? "unknown";
 }
 
-export const phaseLabel = (phase: string) => phase.charAt(0).toUpperCase() + phase.slice(1).replace("-", " ");
+export const phaseLabel = (phase: string) => phase.charAt(0).toUpperCase() + phase.slice(1).replaceAll("-", " ");

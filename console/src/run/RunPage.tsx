@@ -4,13 +4,14 @@ import { useMemo } from "react";
 import { ActionPanel } from "../action/ActionPanel";
 import { flyte } from "../api/flyte";
 import { useNamed, useUrlState } from "../lib/location";
+import { isTerminal } from "../lib/phases";
 import { RunPause } from "../pauses/PauseNotices";
 import { Page } from "../ui/layout";
 import { Loaded } from "../ui/states";
 import { Explorer } from "./Explorer";
 import { RunControls } from "./RunControls";
 import { RunFacts } from "./RunFacts";
-import { buildTree } from "./tree";
+import { buildTree, type Tree } from "./tree";
 import { useActions } from "./useActions";
 import { useSelected } from "./useSelected";
 
@@ -28,7 +29,11 @@ export function RunPage() {
   const tree = useMemo(() => byId && buildTree(byId.values()), [byId]);
   const run = data?.details;
   return (
-    <Page title={runId.name} state={tree?.root.phase} actions={run && tree && <RunControls run={run} tree={tree} />}>
+    <Page
+      title={runId.name}
+      state={tree && stateOf(tree)}
+      actions={run && tree && <RunControls run={run} tree={tree} />}
+    >
       <Loaded query={actions}>
         {({ more }) =>
           tree && (
@@ -45,4 +50,10 @@ export function RunPage() {
       </Loaded>
     </Page>
   );
+}
+
+/** As in the list of runs. */
+function stateOf({ root, nodes }: Tree) {
+  const waits = !isTerminal(root.phase) && [...nodes.values()].some(({ action }) => action?.phase === "paused");
+  return waits ? "needs-a-signal" : root.phase;
 }

@@ -4,7 +4,10 @@ import { useUrlState } from "../lib/location";
 import { PHASES, phaseLabel } from "../lib/phases";
 import { SearchBox } from "../ui/SearchBox";
 
-const STATUSES = [{ value: "", label: "Any status" }, ...PHASES.map((value) => ({ value, label: phaseLabel(value) }))];
+const STATUSES = [
+  { value: "", label: "Any status" },
+  ...PHASES.map((value) => ({ value, label: phaseLabel(value === "paused" ? "needs-a-signal" : value) })),
+];
 export const PERIODS = [
   { value: "", label: "Any time" },
   { value: "1", label: "Last hour" },

@@ -4,7 +4,7 @@ import type { ReactNode } from "react";
 import type { Params } from "../api/http";
 import { useMayRun } from "../api/session";
 import type { Summary } from "../api/types";
-import { dateTime, plural, visible } from "../lib/format";
+import { plural, scheduledTime, visible } from "../lib/format";
 import { pagePath, useScope, useUrlState } from "../lib/location";
 import { isTerminal } from "../lib/phases";
 import { DataTable, type Column } from "../ui/DataTable";
@@ -20,9 +20,14 @@ import { useRuns } from "./useRuns";
 
 const runPath = (run: Summary) => pagePath(run, "runs", run.run);
 
-const status = (run: Summary) => <Status state={run.paused ? "paused" : run.phase} />;
+const status = (run: Summary) => <Status state={run.paused ? "needs-a-signal" : run.phase} />;
 const task = (run: Summary) => run.task && <Link href={pagePath(run, "tasks", run.task)}>{run.task}</Link>;
-const scheduled = ({ scheduled }: Summary) => scheduled && <time dateTime={scheduled}>{dateTime(scheduled)}</time>;
+const scheduled = ({ scheduled, zone }: Summary) =>
+  scheduled && (
+    <time dateTime={scheduled} style={{ whiteSpace: "normal" }}>
+      {scheduledTime(zone, scheduled)}
+    </time>
+  );
 
 const name = (run: Summary) => (
   <>
@@ -37,7 +42,7 @@ const name = (run: Summary) => (
 
 function wideColumns(runs: Summary[], allProjects: boolean): (Column<Summary> | false)[] {
   return [
-    ["Status", status, 120],
+    ["Status", status, 140],
     ["Run", name],
     ["Task", task],
     runs.some((run) => run.scheduled) && ["Scheduled for", scheduled],
@@ -48,7 +53,7 @@ function wideColumns(runs: Summary[], allProjects: boolean): (Column<Summary> | 
   ];
 }
 
-function phoneColumns(_: Summary[], allProjects: boolean): Column<Summary>[] {
+function phoneColumns(runs: Summary[], allProjects: boolean): Column<Summary>[] {
   const run = (run: Summary) => (
     <div style={{ overflowWrap: "anywhere" }}>
       {name(run)}
@@ -66,7 +71,7 @@ function phoneColumns(_: Summary[], allProjects: boolean): Column<Summary>[] {
   );
   return [
     ["Run", run],
-    ["Status", state, 100],
+    ["Status", state, runs.some(({ paused }) => paused) ? 135 : 100],
   ];
 }
 

@@ -2,7 +2,7 @@ import { Text } from "@mantine/core";
 import { queryString } from "../api/http";
 import { useMayRun } from "../api/session";
 import type { Backfill, Trigger } from "../api/types";
-import { dateTime } from "../lib/format";
+import { dateTimeIn } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Confirm } from "../ui/Dialog";
@@ -12,6 +12,7 @@ import { Failure } from "../ui/states";
 import { callBackfills, useBackfills } from "./backfills";
 
 export function BackfillTable(trigger: Trigger) {
+  const { zone } = trigger;
   const scope = useScope();
   const mayRun = useMayRun()(scope.project);
   const { data: backfills = [], error } = useBackfills(trigger);
@@ -26,7 +27,7 @@ export function BackfillTable(trigger: Trigger) {
         maxHeight={300}
         columns={[
           ["Backfill", ({ id }) => <Link href={runsOf(id)}>{id}</Link>, 120],
-          ["Times (local time)", ({ first, last }) => `${dateTime(first)} to ${dateTime(last)}`],
+          [`Times (${zone})`, ({ first, last }) => `${dateTimeIn(zone, first)} to ${dateTimeIn(zone, last)}`],
           ["State", ({ state, error }) => (error ? `${state}: ${error}` : state)],
           ["Runs", ({ counts }) => progress(counts)],
           ["Started by", ({ created_by }) => created_by],

@@ -1,12 +1,12 @@
 import { useResource } from "../api/queries";
-import { dateTime } from "../lib/format";
+import { dateTimeIn } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Section } from "../ui/layout";
 import { Link } from "../ui/links";
 
 /** The ticks of a trigger that did not start their run on time. Nothing if there are none. */
-export function IrregularTicks({ trigger }: { trigger: string }) {
+export function IrregularTicks({ trigger, zone }: { trigger: string; zone: string }) {
   const scope = useScope();
   const { data: ticks } = useResource("ticks", { trigger });
   if (!ticks?.length) return null;
@@ -17,7 +17,10 @@ export function IrregularTicks({ trigger }: { trigger: string }) {
         rowKey={({ due }) => due}
         maxHeight={300}
         columns={[
-          ["Due (local time)", ({ first, due }) => (first === due ? "" : `${dateTime(first)} to `) + dateTime(due)],
+          [
+            `Due (${zone})`,
+            ({ first, due }) => (first === due ? "" : `${dateTimeIn(zone, first)} to `) + dateTimeIn(zone, due),
+          ],
           ["Outcome", ({ outcome }) => outcome, 90],
           ["Run", ({ run }) => run && <Link href={pagePath(scope, "runs", run)}>{run}</Link>],
           ["Detail", ({ detail }) => detail],

@@ -4,7 +4,7 @@ import { flyte } from "../api/flyte";
 import { useMayRun } from "../api/session";
 import type { Trigger } from "../api/types";
 import { useCreateRun } from "../launch/requests";
-import { dateTime } from "../lib/format";
+import { scheduledTime } from "../lib/format";
 import { pagePath, useScope } from "../lib/location";
 import { DataTable } from "../ui/DataTable";
 import { Confirm } from "../ui/Dialog";
@@ -50,11 +50,11 @@ export function TriggerTable({ triggers }: { triggers: Trigger[] }) {
           ["Fires", ({ when }) => when, 140],
           ["Overlap", ({ overlap }) => overlap, 80],
           [
-            "Next (local time)",
-            ({ next }) =>
+            "Next",
+            ({ next, zone }) =>
               next.map((at, index) => (
                 <div key={at} className={index ? "dim" : undefined}>
-                  <time dateTime={at}>{dateTime(at)}</time>
+                  <time dateTime={at}>{scheduledTime(zone, at)}</time>
                 </div>
               )),
           ],

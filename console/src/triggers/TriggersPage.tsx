@@ -23,7 +23,7 @@ export default function TriggersPage() {
       {shown?.scheduled && <Schedule {...shown} />}
       {shown && <BackfillTable {...shown} />}
       {shown && <Overlap {...shown} />}
-      {name && <IrregularTicks trigger={`${task}/${name}`} />}
+      {name && <IrregularTicks trigger={`${task}/${name}`} zone={shown?.zone ?? "UTC"} />}
       {shown && <History trigger={`${task}/${name}`} />}
       {name && (
         <Section title="Runs">

@@ -15,7 +15,7 @@ import {
 import type { AppView } from "../api/types";
 import { phaseLabel, type Phase } from "../lib/phases";
 
-export type State = Phase | AppView["state"] | "degraded";
+export type State = Phase | AppView["state"] | "degraded" | "needs-a-signal";
 
 /** An app that serves, but has restarted or failed requests lately, must not look healthy. */
 export const appState = ({ state, warning }: AppView): State => (warning && state !== "failed" ? "degraded" : state);
@@ -28,6 +28,7 @@ const ICONS = {
   waking: LoaderCircle,
   running: CirclePlay,
   paused: CirclePause,
+  "needs-a-signal": CirclePause,
   succeeded: CircleCheck,
   recovered: RotateCcw,
   failed: CircleX,

@@ -11,7 +11,7 @@ interface Titled {
 }
 
 export function Page({ title, state, actions, children }: Titled & { state?: State }) {
-  useDocumentTitle([visible(title), state, "Wingbeat"].filter(Boolean).join(" · "));
+  useDocumentTitle([visible(title), state?.replaceAll("-", " "), "Wingbeat"].filter(Boolean).join(" · "));
   return (
     <div className="page">
       <Group gap="sm" mih={32} data-testid="heading">

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Sequence
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import click
 
@@ -23,3 +24,13 @@ def table(head: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
 def utc_time(text: str | None) -> str:
     """An ISO 8601 time of the API."""
     return f"{dt.datetime.fromisoformat(text).astimezone(dt.UTC):%Y-%m-%d %H:%M:%S}Z" if text else "-"
+
+
+def zoned_time(text: str | None, zone: str | None) -> str:
+    """A scheduled time in its trigger's zone, as `backfill --from` accepts it. Earlier servers name no zone."""
+    if not text or zone in (None, "UTC"):
+        return utc_time(text)
+    try:
+        return dt.datetime.fromisoformat(text).astimezone(ZoneInfo(str(zone))).isoformat(" ", "seconds")
+    except ZoneInfoNotFoundError:
+        return utc_time(text)

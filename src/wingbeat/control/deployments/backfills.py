@@ -16,6 +16,7 @@ from wingbeat.control.deployments.backfill_plan import (
     succeeded_times,
     times_in_range,
 )
+from wingbeat.control.deployments.schedule_history import zone_name
 from wingbeat.control.deployments.ticks import run_name
 from wingbeat.control.deployments.triggers import KEY, Key
 from wingbeat.control.rpc.clock import now
@@ -79,6 +80,8 @@ class Backfill(msgspec.Struct, frozen=True):
     counts: dict[TimeState, int]
     times: list[BackfillTime]
     """All times of a dry run. Otherwise the first that failed."""
+    zone: str = "UTC"
+    """The trigger's, in which to show these times."""
 
 
 class Backfills:
@@ -95,7 +98,8 @@ class Backfills:
             return await self._db.write(lambda c: _insert(c, key, times, request, user))
         counts = {state: sum(each.state == state for each in times) for state in {each.state for each in times}}
         span = times[0].due, times[-1].due
-        return Backfill("", key[3], key[4], *span, request.concurrency, "planned", "", "", counts, times)
+        zone = await self._db.read(lambda c: zone_name(c, key))
+        return Backfill("", key[3], key[4], *span, request.concurrency, "planned", "", "", counts, times, zone)
 
     async def get(self, request: BackfillRequest) -> Backfill:
         return await self._db.read(lambda c: _get(c, request.scope, request.id))
@@ -172,4 +176,5 @@ def _get(c: Connection, scope: tuple[str, str, str], id: str) -> Backfill:
     )
     times = [BackfillTime(from_micros(due), "failed", run) for due, run in failed]
     span = from_micros(first), from_micros(last)
-    return Backfill(id, task, trigger, *span, concurrency, state, error, user or process_user(), dict(counts), times)
+    user, zone = user or process_user(), zone_name(c, (*scope, task, trigger))
+    return Backfill(id, task, trigger, *span, concurrency, state, error, user, dict(counts), times, zone)

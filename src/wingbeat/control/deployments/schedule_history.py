@@ -39,6 +39,14 @@ def zone_of(schedule: Schedule) -> dt.tzinfo:
     return schedule.zone if isinstance(schedule, Cron) else dt.UTC
 
 
+def zone_name(c: Connection, key: Key) -> str:
+    """The zone in which a trigger's times are typed and shown. UTC for one without a schedule."""
+    try:
+        return str(zone_of(current_schedule(c, key)))
+    except (InvalidRequest, IndexError):  # The latter for a trigger that no longer exists.
+        return "UTC"
+
+
 def backfill_times(schedule: Schedule, first: dt.datetime, last: dt.datetime) -> Iterator[dt.datetime]:
     """From `first` to `last` inclusive. A rate also has times before its start."""
     if isinstance(schedule, Every) and first < schedule.start:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import datetime as dt
 import re
+from functools import cache, partial
 from typing import NotRequired, TypedDict
 
 from wingbeat.auth import caller
+from wingbeat.control.deployments.schedule_history import zone_name
 from wingbeat.control.deployments.time_results import scheduled_time
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import InvalidRequest
@@ -33,7 +35,8 @@ _SEARCHED = " || ' ' || ".join(
 
 
 class Summary(TypedDict):
-    """`paused`, in the list of runs, says that one of its conditions waits for a signal."""
+    """In the list of runs, `paused` says that one of its conditions waits for a signal, and `zone` is the trigger's, in
+    which to show `scheduled`."""
 
     project: str
     domain: str
@@ -48,6 +51,7 @@ class Summary(TypedDict):
     trigger: str
     note: str
     paused: NotRequired[bool]
+    zone: NotRequired[str]
 
 
 class RunPage(TypedDict):
@@ -81,6 +85,10 @@ async def runs(db: Database, query: RunsQuery) -> RunPage:
         found, token = page.read(c, rows.COLUMNS, "actions", condition, params)
         records = map(rows.to_record, found)
         listed: list[Summary] = [{**summary(record), "paused": _needs_signal(c, record)} for record in records]
+        zone = cache(partial(zone_name, c))
+        for run in listed:
+            if run["scheduled"]:
+                run["zone"] = zone((DEFAULT_ORG, run["project"], run["domain"], run["task"], run["trigger"]))
         return {"runs": listed, "more": bool(token), "token": token}
 
     return await db.read(read)

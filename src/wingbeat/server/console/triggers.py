@@ -13,6 +13,7 @@ from flyteidl2.trigger.trigger_definition_pb2 import TriggerSpec
 from wingbeat.auth import caller_name
 from wingbeat.control.deployments.backfill_plan import resolve_trigger
 from wingbeat.control.deployments.overlap import overlap_policy
+from wingbeat.control.deployments.schedule_history import zone_of
 from wingbeat.control.deployments.schedules import BadSchedule, Cron, Every, Schedule, stored_schedule
 from wingbeat.control.deployments.ticks import Tick, irregular_ticks
 from wingbeat.control.deployments.trigger_history import TriggerChange, trigger_changes
@@ -43,6 +44,7 @@ class Trigger(TypedDict):
     when: str
     on_artifact: bool
     scheduled: bool
+    zone: str
     next: list[dt.datetime]
     last: dt.datetime | None
     error: str
@@ -107,6 +109,7 @@ def _trigger(row: tuple[Any, ...], overlap_by_queue: Mapping[str, str]) -> Trigg
         "when": _describe(automation, schedule),
         "on_artifact": automation.HasField("artifact"),
         "scheduled": schedule is not None,
+        "zone": str(zone_of(schedule)) if schedule else "UTC",
         "next": _upcoming(schedule) if schedule and active else [],
         "last": optional_time(fired),
         "error": error,
