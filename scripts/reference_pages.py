@@ -29,8 +29,9 @@ HOST_DEFAULTS = {"data_dir": "`~/.local/share/wingbeat`", "python": "Wingbeat's 
 CLI = """\
 # CLI reference
 
-Every command accepts `--help`. Exit codes are 0 for success, 1 for failure, 2 for a usage error, 3 if no server is
-running here, and 4 if [another installation owns the data](../operations/ownership.md).
+Every command accepts `--help`, and `wingbeat up --help-all` lists every setting. See also
+[which server a command uses](server-selection.md). Exit codes are 0 for success, 1 for failure, 2 for a usage error,
+3 if no server is running, and 4 if [another installation owns the data](../operations/ownership.md).
 Options that a subcommand shares with its group are listed under the group.
 For the SDK's commands, see `flyte --help`."""
 

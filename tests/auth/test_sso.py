@@ -48,9 +48,9 @@ def sso(tmp_path_factory):
             team.stop()
 
 
-def flyte(team, home, *arguments, **variables):
+def flyte(team, home, *arguments, program="flyte", **variables):
     """The CLI with the configuration that an admin hands out."""
-    command = shlex.join(["env", *map("=".join, variables.items()), "timeout", "60", "flyte", *arguments])
+    command = shlex.join(["env", *map("=".join, variables.items()), "timeout", "60", program, *arguments])
     script = f"source {team.home}/wingbeat-sso/activate && exec {command}"
     env = {**team.env, "HOME": str(home), "PYTHONUNBUFFERED": "1", "BROWSER": "true"}
     env["PYTHON_KEYRING_BACKEND"] = "flyte._keyring.file.SimplePlainTextKeyring"
@@ -152,3 +152,12 @@ async def test_logging_in_and_out_in_a_browser(sso, tmp_path):
         await use("#key", f"value = '{key}'")
         await use(".login button", "click()")
         assert name in await use(".account", "innerText")
+
+
+def test_wingbeat_commands_log_in_and_share_the_cached_token(sso, tmp_path):
+    def runs(**variables):
+        return printed(flyte(sso, tmp_path, "runs", "--search", "nothing", program="wingbeat", **variables))
+
+    assert "No matching runs" in runs(**as_user("user9.staff"))
+    assert "sso:user9@example.com" in printed(flyte(sso, tmp_path, "whoami"))
+    assert runs() == "No matching runs in default/development."

@@ -5,6 +5,7 @@ from pathlib import Path
 import flyte.config
 import pytest
 from click.testing import CliRunner
+from tests.support.commands import run_command
 
 from wingbeat.cli.checks import Level, run_checks
 from wingbeat.cli.errors import CliError
@@ -100,3 +101,16 @@ def test_a_config_yaml_that_the_sdk_would_prefer_is_reported():
     Path("config.yaml").write_text("learning_rate: 0.1\n")
     assert "flyte --config .flyte/config.yaml run" in init()
     assert flyte.config.auto().source.resolve() == Path("config.yaml").resolve()
+
+
+def test_flyte_run_names_the_wingbeat_command_before_init_and_without_a_server(cli, tmp_path, unused_port):
+    (tmp_path / "job.py").write_text("import flyte\nenv = flyte.TaskEnvironment('e')\n@env.task\ndef main(): pass\n")
+
+    def run(*words):
+        return run_command(words, env=cli.environment(), cwd=tmp_path, timeout=120)
+
+    before = run("flyte", "run", "job.py", "main")
+    assert before.returncode == 1 and "wingbeat up --detach && wingbeat init" in before.stderr, before
+    assert run("wingbeat", "init", "--port", str(unused_port)).returncode == 0
+    down = run("flyte", "run", "job.py", "main")
+    assert down.returncode == 1 and f"start it: wingbeat up --detach --data-dir {cli.data}" in down.stderr, down

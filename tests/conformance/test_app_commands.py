@@ -23,6 +23,7 @@ def test_a_served_app_is_reached_by_python_and_served_again_it_is_the_same(serve
         result = server.flyte("serve", "greeting.py", "greeter")
         assert "App 'greeter' is now being served" in result.flat
     app = shown(server, "greeter")
+    assert f"greeter: ready at {app['url']}" in result.err
     assert app["url"] in "".join(server.flyte("get", "app", "greeter").text.split())
     assert httpx.get(app["url"], headers=owner_headers(server.data), timeout=60).json() == {"hello": "world"}
     assert app["revision"] == 1

@@ -8,6 +8,7 @@ import re
 import click
 
 from wingbeat.cli.errors import EXIT_USAGE, CliError
+from wingbeat.cli.server import Server
 from wingbeat.plugins.common.quantities import parse_seconds
 
 
@@ -29,8 +30,7 @@ def parse_since(text: str) -> dt.datetime:
 
 
 def print_logs(
-    endpoint: str,
-    headers: dict[str, str],
+    server: Server,
     app: dict[str, str],
     replica: str,
     *,
@@ -39,6 +39,7 @@ def print_logs(
     since: dt.datetime | None,
     tail: int | None,
 ) -> None:
+    import pyqwest
     from connectrpc.errors import ConnectError
     from flyteidl2.app.app_definition_pb2 import Identifier
     from flyteidl2.app.app_logs_payload_pb2 import TailLogsRequest
@@ -54,11 +55,13 @@ def print_logs(
         request.replica_id.CopyFrom(ReplicaIdentifier(app_id=id, name=replica))
     else:
         request.app_id.CopyFrom(id)
-    headers = headers | ({SINCE_HEADER: since.isoformat()} if since else {})
+    headers = server.headers | ({SINCE_HEADER: since.isoformat()} if since else {})
     headers |= {} if tail is None else {TAIL_HEADER: str(tail)}
     names: set[str] = set()
+    authority = server.authority()
+    http = pyqwest.SyncClient(pyqwest.SyncHTTPTransport(tls_ca_cert=authority)) if authority else None
     try:
-        for response in AppLogsServiceClientSync(endpoint).tail_logs(request, headers=headers):
+        for response in AppLogsServiceClientSync(server.endpoint, http_client=http).tail_logs(request, headers=headers):
             names |= {each.name for each in response.replicas.replicas}
             for batch in response.batches.logs:
                 before = f"{batch.replica_id.name} | " if len(names) > 1 else ""

@@ -10,10 +10,10 @@ from typing import Any
 
 import click
 
-from wingbeat.cli.apps import Json, Server, Unreachable, chosen_server, domain_option, server_options
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option
-from wingbeat.cli.tables import printable, table, utc_time
+from wingbeat.cli.server import Json, Server, Unreachable, chosen_server, domain_option, server_options
+from wingbeat.cli.tables import printable, table, zoned_time
 
 POLL_SECONDS = 1.0
 RECONNECT_SECONDS = 300.0
@@ -49,7 +49,6 @@ def backfill(
     detach: bool,
     watch: str | None,
     cancel: str | None,
-    domain: str,
     output: str,
     **values: Any,
 ) -> None:
@@ -65,7 +64,9 @@ def backfill(
     if (trigger is not None or start or end or skip_succeeded or dry_run) and not (trigger and start):
         raise CliError("a backfill needs a trigger and --from", _EXAMPLE, EXIT_USAGE)
     server = chosen_server(values)
-    scope = {"project": server.project, "domain": domain or server.domain}
+    scope = {"project": server.project, "domain": server.domain}
+    if (trigger and not dry_run) or cancel:
+        server.announce()
 
     def ask(verb: str, **fields: Any) -> Json:
         return server.post(f"/wingbeat/backfills/{verb}", scope | fields)
@@ -80,7 +81,7 @@ def backfill(
         click.echo(json.dumps(everything, indent=2) if output == "json" else _listing(everything))
         return
     say: Callable[[str], None] = click.echo if output == "text" else lambda text: None
-    say(_plan(found) if dry_run else _heading(found))
+    say(_plan(found) if dry_run else _heading(found, server))
     if not dry_run and not detach:
         found = _follow(found, lambda: ask("show", id=found["id"]), say)
         say(_result(found, server))
@@ -115,24 +116,29 @@ def _progress(found: Json) -> str:
     return ", ".join(f"{found['counts'][state]} {state}" for state in _STATES if found["counts"].get(state))
 
 
-def _heading(found: Json) -> str:
+def _time(backfill: Json, at: str) -> str:
+    return zoned_time(at, backfill.get("zone"))
+
+
+def _heading(found: Json, server: Server) -> str:
     count = sum(found["counts"].values())
     return printable(
-        f"Backfill {found['id']} of {found['task']}/{found['trigger']}: {count} time{'s' * (count > 1)} from "
-        f"{utc_time(found['first'])} to {utc_time(found['last'])}, {found['concurrency']} at a time."
+        f"Backfill {found['id']} of {found['task']}/{found['trigger']} in {server.project}/{server.domain}: "
+        f"{count} time{'s' * (count > 1)} from {_time(found, found['first'])} to {_time(found, found['last'])}, "
+        f"{found['concurrency']} at a time."
     )
 
 
 def _plan(found: Json) -> str:
     words = {"pending": "run", "skipped": "skip: already succeeded"}
-    rows = [(utc_time(each["due"]), words[each["state"]]) for each in found["times"]]
+    rows = [(_time(found, each["due"]), words[each["state"]]) for each in found["times"]]
     count = found["counts"].get("pending", 0)
     return f"{table(('TIME', 'ACTION'), rows)}\nWould start {count} run{'s' * (count != 1)}. Nothing was started."
 
 
 def _result(found: Json, server: Server) -> str:
     lines = [f"{found['state'].capitalize()}: {_progress(found)}.", printable(found["error"])]
-    lines += [f"  {utc_time(each['due'])} failed in run {each['run']}" for each in found["times"]]
+    lines += [f"  {_time(found, each['due'])} failed in run {each['run']}" for each in found["times"]]
     if found["times"] or found["error"]:
         lines.append("To retry the times that have not succeeded, repeat the backfill with --skip-succeeded.")
     return "\n".join(filter(None, lines))
@@ -142,7 +148,7 @@ def _listing(backfills: list[Json]) -> str:
     if not backfills:
         return f"No backfills yet. Plan one:\n  {_EXAMPLE}"
     rows = [
-        (x["id"], f"{x['task']}/{x['trigger']}", utc_time(x["first"]), utc_time(x["last"]), x["state"], _progress(x))
+        (x["id"], f"{x['task']}/{x['trigger']}", _time(x, x["first"]), _time(x, x["last"]), x["state"], _progress(x))
         for x in backfills
     ]
     return table(("ID", "TRIGGER", "FROM", "TO", "STATE", "TIMES"), rows)

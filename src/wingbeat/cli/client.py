@@ -7,6 +7,7 @@ import html
 import http.client
 import json
 import re
+import ssl
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
@@ -23,11 +24,15 @@ def request(
     headers: Mapping[str, str] | None = None,
     timeout: float | None,
     limit: int | None = None,
+    tls: ssl.SSLContext | None = None,
 ) -> tuple[int, bytes]:
     """POST a JSON `body`, or GET. Returns the status and at most `limit` bytes. Raises one of FAILURES."""
     url = urlsplit(endpoint)
-    kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
-    connection = kind(url.netloc, timeout=timeout)
+    connection = (
+        http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
+        if url.scheme == "https"
+        else http.client.HTTPConnection(url.netloc, timeout=timeout)
+    )
     try:
         connection.request("POST" if body else "GET", path, body, {**_JSON, **(headers or {})})
         response = connection.getresponse()

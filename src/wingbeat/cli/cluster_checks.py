@@ -21,9 +21,9 @@ from flyteidl2.common.identifier_pb2 import ActionIdentifier, RunIdentifier
 from flyteidl2.workflow.run_service_connect import RunServiceClientSync
 from flyteidl2.workflow.run_service_pb2 import AbortRunRequest, GetActionDetailsRequest
 
-from wingbeat.cli.apps import Server
 from wingbeat.cli.checks import Finding, Level
 from wingbeat.cli.errors import CliError, command
+from wingbeat.cli.server import Server
 
 APP = "wingbeat-doctor"
 _PROGRAM = "wingbeat_doctor.py"

@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
-from wingbeat.cli.apps import Server
 from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.errors import EXIT_FAILED, CliError
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.served_settings import as_served
+from wingbeat.cli.server import Server
 
 _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 

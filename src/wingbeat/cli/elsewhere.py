@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import shlex
 import socket
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -28,7 +30,35 @@ def server_elsewhere(folder: DataFolder, values: dict[str, Any]) -> Elsewhere | 
     settings = None
     with contextlib.suppress(CliError):
         settings = settings_of(values)
-    return find_elsewhere(folder, settings)
+    return find_elsewhere(folder, settings) or _slurm_server(folder, values)
+
+
+def remember_slurm_settings(settings: Settings) -> None:
+    """For shells that lack WINGBEAT_CONFIG."""
+    if settings.slurm_folder and settings.config_file:
+        with contextlib.suppress(OSError, RuntimeError):
+            _slurm_note().parent.mkdir(parents=True, exist_ok=True)
+            _slurm_note().write_bytes(os.fsencode(settings.config_file.resolve()))
+
+
+def _slurm_note() -> Path:
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "wingbeat", "slurm-settings")
+
+
+def _slurm_server(folder: DataFolder, values: dict[str, Any]) -> Elsewhere | None:
+    """The server of the Slurm settings that this user last started, if nothing selects a data folder."""
+    if any(values.get(name) or os.environ.get(f"WINGBEAT_{name.upper()}") for name in ("config", "data_dir")):
+        return None
+    with contextlib.suppress(OSError, RuntimeError, CliError):
+        file = Path(os.fsdecode(_slurm_note().read_bytes()))
+        settings = settings_of({"config": file})
+        theirs = DataFolder(settings.data_dir)
+        other = find_elsewhere(theirs, settings) if theirs.server() is None else None
+        if theirs.path != folder.path and (other or theirs.server()):
+            here = Owner(home=_identity(theirs), host=socket.gethostname(), folder=str(theirs.path))
+            export = f"export WINGBEAT_CONFIG={shlex.quote(str(file))}"
+            return Elsewhere(other.owner if other else here, f"your Slurm server needs `{export}` in this shell")
+    return None
 
 
 def find_elsewhere(folder: DataFolder, settings: Settings | None) -> Elsewhere | None:

@@ -22,7 +22,7 @@ EXIT_FAILED = 1
 EXIT_USAGE = 2
 """A flag or a setting is wrong (also what click uses)."""
 EXIT_NOT_RUNNING = 3
-"""`status` and `stop` without a server."""
+"""No server is running, or nothing listens at its endpoint."""
 EXIT_NOT_OWNER = 4
 """Another installation owns the database or the storage."""
 

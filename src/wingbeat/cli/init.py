@@ -12,8 +12,9 @@ import yaml  # type: ignore[import-untyped]
 from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, owner_login, read_config
 from wingbeat.cli.errors import CliError, command, existing, explained
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
-from wingbeat.cli.running import endpoint_url
+from wingbeat.cli.running import data_dir_option, endpoint_url
 from wingbeat.resources import DEFAULT_ORG
+from wingbeat.sdk.client.server_hints import DATA_DIR_KEY
 from wingbeat.server.config.fields import DEFAULT_PORT
 from wingbeat.server.config.settings import Settings
 from wingbeat.server.local.folder import DataFolder, client_settings, listen_near
@@ -23,7 +24,7 @@ from wingbeat.server.local.folder import DataFolder, client_settings, listen_nea
 @setting_options("data_dir", "port", "project")
 @click.option("--force", is_flag=True, help="Replace an existing .flyte/config.yaml.")
 def init(force: bool, **values: Any) -> None:
-    """Write .flyte/config.yaml in the current folder, so that `flyte run` needs no --config."""
+    """Write .flyte/config.yaml in the current folder, so that `flyte` and `wingbeat` find the server."""
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
     running = folder.server() is not None
@@ -35,7 +36,10 @@ def init(force: bool, **values: Any) -> None:
     if values["port"] and settings.port and wanted["admin"].get("insecure"):
         wanted["admin"]["endpoint"] = endpoint_url(settings.host, settings.port)
     target, endpoint = PROJECT_CONFIG.absolute(), wanted["admin"]["endpoint"]
-    if read_config(target) == wanted and not force:
+    existing_settings = read_config(target)
+    recorded = existing_settings.pop(DATA_DIR_KEY, None)
+    own = {DATA_DIR_KEY: str(folder.path)} if data_dir_option(folder) else {}
+    if existing_settings == wanted and not force and recorded in (None, own.get(DATA_DIR_KEY)):
         click.echo(f"{target} already points to {endpoint}.")
     elif os.path.lexists(target) and not force:
         raise CliError(
@@ -43,7 +47,7 @@ def init(force: bool, **values: Any) -> None:
             command("wingbeat", "init", "--force", *as_arguments(values)),
         )
     else:
-        _write(target, "# Written by `wingbeat init`.\n" + yaml.safe_dump(wanted))
+        _write(target, "# Written by `wingbeat init`.\n" + yaml.safe_dump(wanted | own))
         click.echo(f"Wrote {target} for {endpoint}, project {wanted['task']['project']}.")
     if not running:
         click.echo(f"\nStart the server:\n  {command('wingbeat', 'up', '--detach', *as_arguments(values))}")

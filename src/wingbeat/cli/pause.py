@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from wingbeat.cli.apps import chosen_server
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.pausing import as_json, change, list_pauses, target_options
+from wingbeat.cli.server import chosen_server
 from wingbeat.cli.tables import table, utc_time
 from wingbeat.text import encodable
 

@@ -11,10 +11,10 @@ from typing import Any
 import click
 import msgspec
 
-from wingbeat.cli.apps import NotFound, Server, chosen_server, domain_option, server_options
 from wingbeat.cli.errors import EXIT_USAGE, CliError, pasted
-from wingbeat.cli.options import folder_of, output_option
-from wingbeat.cli.running import PAUSES_PATH, data_dir_option
+from wingbeat.cli.options import output_option
+from wingbeat.cli.running import PAUSES_PATH
+from wingbeat.cli.server import NotFound, Server, chosen_server, domain_option, server_options
 from wingbeat.cli.tables import printable
 from wingbeat.resources import DEFAULT_ORG, RunId
 from wingbeat.scheduling.pauses import Pause
@@ -50,9 +50,10 @@ def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
     if queue:
         scope, fields = "queue", {"queue": queue}
     elif run:
-        project, domain, name = [server.project, values["domain"] or server.domain, *run.split("/")][-3:]
+        project, domain, name = [server.project, server.domain, *run.split("/")][-3:]
         scope, fields = "run", {"project": project, "domain": domain, "run": name}
         target = msgspec.structs.replace(target, run=RunId(DEFAULT_ORG, project, domain, name))
+    server.announce()
     try:
         response = server.post(f"/wingbeat/{verb}/{scope}", fields | ({"reason": reason} if reason else {}))
         result = msgspec.convert(response, _Result)
@@ -70,7 +71,7 @@ def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
     also = "Also paused:" if verb == "pause" else "Still held by the pause of"
     lines += [f"{also} {each.description}" for each in result.holding if each is not own]
     if following := own or next(iter(result.holding), None):
-        lines.append(f"To resume: {pasted(following.resume_command)} {shlex.join(_where(server, values))}".rstrip())
+        lines.append(f"To resume: {pasted(following.resume_command)} {shlex.join(server.options)}".rstrip())
     click.echo("\n".join(map(printable, lines)))
 
 
@@ -86,11 +87,6 @@ def _check_target(verb: str, run: str | None, queue: str | None, whole_server: b
     else:
         return
     raise CliError(message, f"wingbeat {verb} --help", EXIT_USAGE)
-
-
-def _where(server: Server, values: dict[str, Any]) -> tuple[str, ...]:
-    """The options that select the same server in a suggested command."""
-    return ("--endpoint", server.endpoint) if server.client[0] == "--endpoint" else data_dir_option(folder_of(values))
 
 
 def list_pauses(server: Server) -> list[Pause]:

@@ -8,9 +8,10 @@ from typing import Any
 
 import click
 
-from wingbeat.cli.apps import Server
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option, setting_options
+from wingbeat.cli.server import Server
+from wingbeat.cli.target import configured_elsewhere
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.quantities import format_size, parse_seconds
 
@@ -70,6 +71,8 @@ def prune(
         raise CliError(str(error), "wingbeat prune --older-than 30d --dry-run", EXIT_USAGE) from None
     if not (values["endpoint"] or values["data_dir"]) and (remote := os.environ.get("WINGBEAT_ENDPOINT")):
         click.echo(f"Warning: prune ignores WINGBEAT_ENDPOINT. To prune that server, add --endpoint {remote}", err=True)
+    elif not (values["endpoint"] or values["data_dir"]) and (other := configured_elsewhere(values)):
+        click.echo(f"Warning: prune ignores flyte's configuration. To prune that server, add {other}", err=True)
     server = Server(values)
     policy: dict[str, Any] = dict.fromkeys(only or (("runs",) if runs else ("runs", "uploads")), age)
     place = {"org": DEFAULT_ORG, "project": server.project, "domain": domain or server.domain}

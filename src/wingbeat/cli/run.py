@@ -14,12 +14,16 @@ from typing import Any, NoReturn
 import click
 import msgspec
 
+from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError, command, explained
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import SERVER_OPTIONS, Connection, Run, given, run_options
 from wingbeat.cli.following.output import safe, safe_lines
 from wingbeat.cli.following.session import Session, json_option
+from wingbeat.cli.options import as_arguments, settings_of
 from wingbeat.cli.recovery import recovery_labels, recovery_options
+from wingbeat.cli.server import chosen_values
+from wingbeat.cli.target import find_target
 from wingbeat.sdk import launcher
 
 _SUBCOMMANDS = ("hello", "deployed-task", "python-script")
@@ -92,18 +96,10 @@ def run(
 
 def _connect(values: Mapping[str, Any]) -> Connection:
     """Starts the data folder's server only if nothing names a server."""
-    from wingbeat.cli.options import as_arguments, folder_of, settings_of
-
-    if not values["endpoint"] and not values["data_dir"]:
-        import flyte.config
-
-        config = flyte.config.auto()
-        if endpoint := config.platform.endpoint:
-            scheme = "" if endpoint.startswith("http") else "http://" if config.platform.insecure else "https://"
-            scope = {name: values[name] or getattr(config.task, name) for name in ("project", "domain")}
-            return Connection({**values, **scope, "endpoint": scheme + endpoint.removeprefix("dns:///")})
-    own = {name: values[name] for name in ("config", "data_dir")}
-    if not values["endpoint"] and (folder := folder_of(own)).server() is None:
+    target = find_target(chosen_values(dict(values)), follow_flyte=True)
+    folder, own = target.folder, {name: values[name] for name in ("config", "data_dir")}
+    if not target.endpoint and folder.server() is None:
+        refuse_if_elsewhere(folder, own)
         from wingbeat.cli.running import data_dir_option
         from wingbeat.cli.up import _start_detached
 

@@ -12,7 +12,7 @@ import click
 from wingbeat.cli.following.connection import Connection, run_options
 from wingbeat.cli.following.tree import words_for
 from wingbeat.cli.options import output_option
-from wingbeat.cli.tables import table
+from wingbeat.cli.tables import table, zoned_time
 from wingbeat.server.console.words import PHASE_BY_WORD, short, span_words
 
 MAX_NOTE = 60
@@ -34,7 +34,12 @@ def runs(phase: str | None, search: str, limit: int, output: str, **values: Any)
     elif not page["runs"]:
         click.echo(f"No {'matching ' if phase or search else ''}runs in {connection.project}/{connection.domain}.")
     else:
-        click.echo(table(("RUN", "TASK", "PHASE", "STARTED", "DURATION", "NOTE"), list(map(_row, page["runs"]))))
+        head, rows = ["RUN", "TASK", "PHASE", "STARTED", "DURATION", "NOTE"], [[*_row(run)] for run in page["runs"]]
+        if any(run.get("scheduled") for run in page["runs"]):
+            head.insert(3, "SCHEDULED FOR")
+            for row, run in zip(rows, page["runs"], strict=True):
+                row.insert(3, zoned_time(run["scheduled"], run.get("zone")))
+        click.echo(table(head, rows))
         if page["more"]:
             click.echo(f"There are older runs; raise --limit from {limit} to see them.", err=True)
 

@@ -21,6 +21,7 @@ from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
 from wingbeat.cli.slurm_status import fetch_jobs, job_lines, tunnel_command
 from wingbeat.cli.tables import printable
+from wingbeat.cli.target import configured_elsewhere
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.local.folder import DataFolder
 
@@ -50,6 +51,8 @@ def status(output: str, **values: Any) -> None:
         )
         if remote := os.environ.get("WINGBEAT_ENDPOINT"):
             text = f"This command shows only a local server, not {remote}. To check that: flyte get project\n{text}"
+        elif (option := configured_elsewhere(values)).startswith("--data-dir"):
+            text += f"\nThis project uses another data folder: {command('wingbeat', 'status')} {option}"
         code = EXIT_FAILED if starting else EXIT_NOT_RUNNING
     else:
         facts = {

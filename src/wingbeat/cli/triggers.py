@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 import click
 
-from wingbeat.cli.apps import Json, chosen_server, domain_option, server_options
 from wingbeat.cli.options import output_option
-from wingbeat.cli.tables import table, utc_time
+from wingbeat.cli.server import Json, chosen_server, domain_option, server_options
+from wingbeat.cli.tables import table, zoned_time
 
 
 @click.command()
@@ -19,15 +19,25 @@ from wingbeat.cli.tables import table, utc_time
 @server_options
 @domain_option
 @output_option
-def triggers(trigger: str | None, limit: int, domain: str, output: str, **values: Any) -> None:
+def triggers(trigger: str | None, limit: int, output: str, **values: Any) -> None:
     """List triggers, or the ticks of one that were late, skipped, missed or failed."""
     server = chosen_server(values)
-    base = f"/wingbeat/v1/{quote(server.project, safe='')}/{quote(domain or server.domain, safe='')}"
+    base = f"/wingbeat/v1/{quote(server.project, safe='')}/{quote(server.domain, safe='')}"
     if trigger:
         found = server.get(f"{base}/ticks?trigger={quote(trigger, safe='')}&limit={limit}")
     else:
         found = server.get(f"{base}/triggers")
-    click.echo(json.dumps(found, indent=2) if output == "json" else _ticks(found) if trigger else _triggers(found))
+    if output == "json":
+        click.echo(json.dumps(found, indent=2))
+    elif trigger:
+        named = (each for each in server.get(f"{base}/triggers") if trigger in (each["name"], _full_name(each)))
+        click.echo(_ticks(found, next((each.get("zone") for each in named), None)))
+    else:
+        click.echo(_triggers(found))
+
+
+def _full_name(trigger: Json) -> str:
+    return f"{trigger['task']}/{trigger['name']}"
 
 
 def _triggers(found: list[Json]) -> str:
@@ -35,10 +45,10 @@ def _triggers(found: list[Json]) -> str:
         return "No triggers found. Add triggers= to a task and deploy it:\n  flyte deploy FILE.py ENV"
     rows = [
         (
-            f"{each['task']}/{each['name']}",
+            _full_name(each),
             each["when"],
             each["overlap"],
-            utc_time(next(iter(each["next"]), None)) if each["active"] else "inactive",
+            zoned_time(next(iter(each["next"]), None), each.get("zone")) if each["active"] else "inactive",
             ", ".join(f"{count} {outcome}" for outcome, count in sorted(each["irregular"].items())) or "-",
         )
         for each in found
@@ -46,12 +56,12 @@ def _triggers(found: list[Json]) -> str:
     return table(("TRIGGER", "FIRES", "OVERLAP", "NEXT", "IRREGULAR TICKS"), rows)
 
 
-def _ticks(found: list[Json]) -> str:
+def _ticks(found: list[Json], zone: str | None) -> str:
     if not found:
         return "No tick of this trigger was late, skipped, missed or failed."
     rows = [
         (
-            utc_time(each["first"]) + (f" to {utc_time(each['due'])}" if each["count"] > 1 else ""),
+            zoned_time(each["first"], zone) + (f" to {zoned_time(each['due'], zone)}" if each["count"] > 1 else ""),
             each["outcome"],
             each["run"] or "-",
             each["detail"],

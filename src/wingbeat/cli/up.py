@@ -21,12 +21,12 @@ from wingbeat import __version__
 from wingbeat.backup.locations import record_locations
 from wingbeat.cli.client_config import owner_login
 from wingbeat.cli.disk import check_disk
-from wingbeat.cli.elsewhere import refuse_if_served_elsewhere
+from wingbeat.cli.elsewhere import refuse_if_served_elsewhere, remember_slurm_settings
 from wingbeat.cli.errors import EXIT_NOT_OWNER, CliError, check_database_driver, command, explained
 from wingbeat.cli.exposure import warn_of_passwords
 from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.named_projects import unknown_projects
-from wingbeat.cli.option_groups import GroupedOptions
+from wingbeat.cli.option_groups import CommonOptionsFirst
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.cli.served_settings import checked_values
@@ -51,7 +51,7 @@ CTRL_C = (
 )
 
 
-@click.command(cls=GroupedOptions)
+@click.command(cls=CommonOptionsFirst)
 @setting_options()
 @click.option(
     "--detach/--foreground", "-d/-f", default=False, help="Run in the background, or in this terminal (default)."
@@ -122,6 +122,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         # Before anything is started: tasks of a server that is killed soon know this port.
         folder.keep_port(port)
         record_locations(settings)
+        remember_slurm_settings(settings)
         folder.announce(info)
         try:
             threading.Thread(target=_greet, args=(settings, folder, info), daemon=True).start()

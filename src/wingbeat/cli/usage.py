@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from wingbeat.cli.apps import Json, chosen_server, server_options
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option
+from wingbeat.cli.server import Json, chosen_server, server_options
 from wingbeat.cli.tables import table
 from wingbeat.server.config.quantities import describe_duration, format_size, parse_seconds
 

@@ -14,7 +14,6 @@ import certifi
 import yaml  # type: ignore[import-untyped]
 
 from wingbeat.server.local.folder import client_settings
-from wingbeat.text import read_text
 
 _ACTIVATE = """\
 # Source this file in bash or zsh. It works wherever you copy its folder.
@@ -65,17 +64,6 @@ def write_user_config(folder: Path, name: str, issued: dict[str, Any]) -> None:
     for file, text in files.items():
         with open(os.open(folder / file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as opened:
             opened.write(text)
-
-
-def client_defaults(endpoint: str) -> dict[str, str]:
-    """The project and domain of the activated configuration, if it is for this server."""
-    try:
-        config = yaml.safe_load(read_text(Path(os.environ["FLYTECTL_CONFIG"])))
-        if config["admin"]["endpoint"].rstrip("/") == endpoint:
-            return {name: str(config["task"][name]) for name in ("project", "domain") if config["task"].get(name)}
-    except (OSError, ValueError, LookupError, TypeError, AttributeError, yaml.YAMLError):
-        pass  # It is the Flyte client's file, and that reports what is wrong with it.
-    return {}
 
 
 def _public_authorities() -> str:

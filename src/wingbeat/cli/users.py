@@ -14,11 +14,11 @@ import click
 import msgspec
 
 from wingbeat.auth.users import User, key_id
-from wingbeat.cli.apps import Server, on_server, server_options
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import output_option
+from wingbeat.cli.server import Server, on_server, server_options
 from wingbeat.cli.user_config import write_user_config
 from wingbeat.server.config.quantities import parse_seconds
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from wingbeat.cli.apps import NotFound
 from wingbeat.cli.following.connection import Connection, Run, run_options
 from wingbeat.cli.following.session import Session, json_option
+from wingbeat.cli.server import NotFound
 
 
 @click.command()

@@ -14,17 +14,15 @@ import click
 import msgspec
 
 from wingbeat._aliases import forward_attributes
-from wingbeat.cli.apps import NotFound, Server
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run, given, run_options
 from wingbeat.cli.following.output import safe, safe_lines
 from wingbeat.cli.following.tree import ROOT
-from wingbeat.cli.options import output_option, settings_of
+from wingbeat.cli.options import output_option
+from wingbeat.cli.server import NotFound, Server, Unreachable
 from wingbeat.resources import ActionPhase
-from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.console.story import Story
-from wingbeat.server.local.folder import DataFolder
 
 
 @click.command()
@@ -34,18 +32,17 @@ from wingbeat.server.local.folder import DataFolder
 def why(action: str, output: str, **values: Any) -> None:
     """Explain a run or action: its timeline, its result or first failure, or what it is waiting for."""
     connection = Connection(values)
-    server, endpoint = connection.server, values["endpoint"] if given("endpoint") or not values["data_dir"] else None
-    if endpoint:
-        suggest = partial(_remote, server, server.endpoint if given("endpoint") else "")
-    else:
-        suggest = partial(_here, DataFolder(settings_of(values).data_dir))
+    server = connection.server
+    suggest = partial(_suggestion, server)
     name, _, below = action.partition("/")
     run, below = Run(connection, name), below or ROOT
     try:
         story = _fetch(server, run.domain, name, below)
+    except Unreachable:
+        raise
     except CliError as error:
         raise CliError(error.message, suggest(error.next_command), error.exit_code) from None
-    on_cluster = endpoint and story.next == "wingbeat status"  # which shows the budget of one machine
+    on_cluster = not server.stop and story.next == "wingbeat status"  # which shows the budget of one machine
     next_command = f"flyte get action {name} {below}" if on_cluster else story.next
     story = msgspec.structs.replace(story, next=suggest(next_command))
     outcome = _outcome(run, below) if ActionPhase[story.phase].terminal else None
@@ -62,20 +59,15 @@ def _outcome(run: Run, action: str) -> Any:
         return run.get("outcome", action=action)
 
 
-def _remote(server: Server, endpoint: str, line: str) -> str:
-    """A command line for a remote server. `flyte` has its own configuration, with the user's credentials."""
-    if line == "wingbeat status":
-        return server.look
-    return pasted(line) + (f" {shlex.join(['--endpoint', endpoint])}" if endpoint and line[:9] == "wingbeat " else "")
-
-
-def _here(folder: DataFolder, line: str) -> str:
-    """A command line that asks the server of `folder`, whatever the shell and the client have been told before."""
+def _suggestion(server: Server, line: str) -> str:
+    """A command line that means the same server. For a remote one, `flyte` has its configuration and credentials."""
     if line.startswith("flyte "):
-        return pasted(line, "--config", folder.client_config)
-    if folder.path == default_data_dir().resolve():
-        return pasted(line)
-    return f"{pasted(line)} {shlex.join(['--data-dir', str(folder.path)])}"
+        return pasted(line, *(() if "--endpoint" in server.options else server.client))
+    if line == "wingbeat status" and server.has_endpoint:
+        return server.look
+    by_variable = "--endpoint" in server.options and not given("endpoint")
+    same = server.options if line.startswith("wingbeat ") and not by_variable else ()
+    return " ".join([pasted(line), *map(shlex.quote, same)])
 
 
 def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
@@ -88,6 +80,8 @@ def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
     except (NotFound, msgspec.ValidationError):
         message = f"the server at {server.endpoint} is older than this command, or is not Wingbeat"
         raise CliError(f"{message}; upgrade and restart it, or use the CLI of its version", "wingbeat status") from None
+    except Unreachable:
+        raise
     except CliError as error:
         raise CliError(error.message, "wingbeat status") from None
     where = f"{server.project}/{domain}"

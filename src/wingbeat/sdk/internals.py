@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from . import links, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
+from .client.internals import LOGIN
 from .masking import NEEDS as MASKING_NEEDS
 from .modules import ERROR_CONVERTERS, LOADERS, PROGRAMS
 from .needs import installed as installed
@@ -96,6 +97,7 @@ FEATURES = {
         ("async flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
         "`flyte.init_passthrough()` cannot reach the server",
     ),
+    "single sign-on in wingbeat commands": Feature(LOGIN, "`wingbeat` commands need an API key"),
     links.FEATURE: Feature(links.NEEDS, "links such as `run.url` in tasks and apps have the server's internal address"),
     "debugger": Feature(
         ("async flyte._debug.vscode:download_vscode()!", "value flyte._debug.vscode:DOWNLOAD_DIR"),

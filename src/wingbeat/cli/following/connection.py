@@ -10,8 +10,8 @@ from urllib.parse import quote, urlencode
 import click
 from click.core import ParameterSource
 
-from wingbeat.cli.apps import NotFound, Server, Unreachable, chosen_server, domain_option, server_options
 from wingbeat.cli.errors import CliError, command
+from wingbeat.cli.server import NotFound, Server, Unreachable, chosen_server, domain_option, server_options
 
 SERVER_OPTIONS = ("config", "data_dir", "endpoint", "project", "domain")
 
@@ -38,7 +38,7 @@ class Connection:
         ]
         """Those on the command line that selected it."""
         self.server = self._find()
-        self.project, self.domain = self.server.project, values["domain"] or self.server.domain
+        self.project, self.domain = self.server.project, self.server.domain
 
     def _find(self) -> Server:
         with self._context.scope(cleanup=False):
@@ -61,11 +61,8 @@ class Connection:
     def flyte(self, *words: str) -> str:
         """`words` are a command, its subcommand and their arguments."""
         scope = [word for name in ("project", "domain") for word in (f"--{name}", getattr(self, name))]
-        same = (self.project, self.domain) == (
-            self.server.project,
-            self.server.domain,
-        ) and "--project" not in self.options
-        return f"{command('flyte', *self.server.client)} {shlex.join([*words, *(() if same else scope)])}"
+        words = (*words, *(() if self.server.has_flyte_scope else scope))
+        return f"{command('flyte', *self.server.client)} {shlex.join(words)}"
 
 
 class Run:

@@ -1,0 +1,275 @@
+"""The connection of a command to its server, and the options that select it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import os
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import click
+from click.core import ParameterSource
+
+from wingbeat.auth.owner import owner_headers
+from wingbeat.cli import client
+from wingbeat.cli.client_config import read_config
+from wingbeat.cli.elsewhere import refuse_if_elsewhere
+from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
+from wingbeat.cli.flyte_config import FlyteConfig, read_key
+from wingbeat.cli.options import setting_options
+from wingbeat.cli.running import data_dir_option
+from wingbeat.cli.tables import printable
+from wingbeat.cli.target import Target, find_target, is_local, serves
+
+TIMEOUT_SECONDS = 60.0
+"""Seconds for an answer."""
+
+Json = Any
+Decorator = Callable[[Callable[..., None]], Callable[..., None]]
+
+
+class Unreachable(CliError):
+    """The server did not respond, or cannot serve the request now."""
+
+
+class NotFound(CliError):
+    """The server has no such route, or no such object."""
+
+
+class Server:
+    """The server that `find_target` selects. Credentials go only to the server that they are for, and are read again
+    when it refuses them, because a restart replaces the owner's token. Apps are named `NAME` or `PROJECT/DOMAIN/NAME`.
+
+    `client` and `options` select the same server in a `flyte` and in a `wingbeat` command."""
+
+    client: tuple[str | Path, ...]
+    options: tuple[str, ...]
+
+    def __init__(self, values: dict[str, Any], *, follow_flyte: bool = False) -> None:
+        self._target = target = find_target(values, follow_flyte=follow_flyte)
+        self.project, self.domain = target.project, target.domain
+        folder, config, info = target.folder, target.config, target.folder.server()
+        self._owner = not target.endpoint or bool(target.configured and info and info.endpoint == target.endpoint)
+        self._logged_in = False
+        self.has_endpoint = bool(target.endpoint)
+        """False if a data folder selected it."""
+        if target.endpoint:
+            self.endpoint = target.endpoint
+        elif info:
+            self.endpoint = info.endpoint
+        else:
+            refuse_if_elsewhere(folder, values)
+            start = command("wingbeat", "up", "--detach", "--data-dir", folder.path)
+            raise Unreachable(f"no server is running for the data folder {folder.path}", start, EXIT_NOT_RUNNING)
+        self.client, self.options = _selections(target, values)
+        if self._owner or (target.configured and serves(folder, self.endpoint)):
+            self.look, self.stop = (command("wingbeat", verb, "--data-dir", folder.path) for verb in ("status", "stop"))
+        else:
+            self.look, self.stop = command("curl", f"{self.endpoint}/readyz"), ""
+        theirs = config if target.endpoint else FlyteConfig(folder.client_config, read_config(folder.client_config))
+        scope = (theirs.text("task.project"), theirs.text("task.domain"))
+        self.has_flyte_scope = scope == (self.project, self.domain)
+        """Whether `flyte` with `client` needs no --project and --domain."""
+        self._source = f" (from {config.origin})" if target.configured else ""
+        self._tls = self._tls_context()
+        try:
+            self.headers = self._credentials()
+        except CliError:
+            if target.configured:  # The owner's token does not exist until the server has started.
+                self.headers = {}
+                self._send("/readyz", None, TIMEOUT_SECONDS)
+            raise
+
+    def _credentials(self) -> dict[str, str]:
+        folder, local = self._target.folder, is_local(self.endpoint)
+        if self._owner:
+            return owner_headers(folder.path)
+        if file := os.environ.get("WINGBEAT_KEY_FILE"):
+            if not local and not self.endpoint.startswith("https:"):
+                message = f"refusing to send the key to {self.endpoint} unencrypted"
+                raise CliError(f"{message}; use https:// or unset WINGBEAT_KEY_FILE", "")
+            return _bearer(read_key(Path(file), "WINGBEAT_KEY_FILE"))
+        if self._has_config and (token := self._target.config.token()):
+            return _bearer(token)
+        beside_serve = local and not self._target.configured and folder.server() is None
+        return owner_headers(folder.path) if beside_serve else {}
+
+    @property
+    def _has_config(self) -> bool:
+        """Whether the login and the certificates of the configuration apply."""
+        config = self._target.config
+        return (
+            self.endpoint.startswith("https:")
+            and bool(config.path or self._target.configured)
+            and bool(config.endpoint)
+        )
+
+    def _tls_context(self) -> ssl.SSLContext | None:
+        config = self._target.config
+        if self._has_config and (authority := config.text("admin.caCertFilePath")):
+            with contextlib.suppress(OSError):  # The request fails then, unless the system trusts the server.
+                return ssl.create_default_context(cafile=authority)
+        elif self._has_config and config.get("admin.insecureSkipVerify"):
+            context = ssl.create_default_context()
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            return context
+        return None
+
+    def authority(self) -> bytes | None:
+        """The certificates to trust instead of the system's, for the RPC client."""
+        if self._tls is None:
+            return None
+        if file := self._target.config.text("admin.caCertFilePath"):
+            return Path(file).read_bytes()
+        url = urlsplit(self.endpoint)
+        return ssl.get_server_certificate((url.hostname or "", url.port or 443)).encode()
+
+    def announce(self) -> None:
+        """For a command that changes something. Standard output stays as scripts know it."""
+        click.echo(printable(f"Server: {self.endpoint}{self._source}"), err=True)
+
+    def identity(self, name: str) -> dict[str, str]:
+        parts = name.split("/")
+        if len(parts) not in (1, 3) or not all(parts):
+            raise CliError(f"invalid app name {name!r}: use NAME or PROJECT/DOMAIN/NAME", "wingbeat apps")
+        project, domain, name = parts if len(parts) == 3 else (self.project, self.domain, name)
+        return {"project": project, "domain": domain, "name": name}
+
+    def name(self, app: dict[str, str]) -> str:
+        """As `identity` reads it."""
+        return app["name"] if (app["project"], app["domain"]) == (self.project, self.domain) else full_name(app)
+
+    def ask(self, verb: str, **ask: Any) -> Json:
+        return self.post(f"/wingbeat/apps/{verb}", ask)
+
+    def post(self, path: str, ask: Json, patience: float | None = TIMEOUT_SECONDS) -> Json:
+        """What the server answers. Raises CliError with its own words."""
+        return self._request(path, json.dumps(ask).encode(), patience)
+
+    def get(self, path: str) -> Json:
+        return self._request(urlsplit(self.endpoint).path + path, None, TIMEOUT_SECONDS)
+
+    def _request(self, path: str, body: bytes | None, patience: float | None) -> Json:
+        status, content = self._send(path, body, patience)
+        for renew in (self._read_again, self._log_in, self._log_in):  # A cached login may have expired.
+            if status == 401 and renew():
+                status, content = self._send(path, body, patience)
+        if status == 200:
+            with contextlib.suppress(ValueError):
+                return json.loads(content)
+        if message := client.server_message(content):
+            raise {404: NotFound, 503: Unreachable}.get(status, CliError)(message, "")
+        message = f"request to {self.endpoint}{self._source} failed: {client.describe(status, content)}"
+        raise (NotFound if status == 404 else Unreachable)(message, self.look)
+
+    def _send(self, path: str, body: bytes | None, patience: float | None) -> tuple[int, bytes]:
+        try:
+            return client.request(self.endpoint, path, body, headers=self.headers, timeout=patience, tls=self._tls)
+        except (*client.FAILURES, ValueError) as error:
+            raise self._failure(error) from None
+
+    def _failure(self, error: Exception) -> Unreachable:
+        if not isinstance(error, ConnectionRefusedError):
+            return Unreachable(f"request to {self.endpoint}{self._source} failed: {error!r}", self.look)
+        folder, advice = self._target.folder, self.look
+        if self._target.configured and is_local(self.endpoint) and not self._owner:
+            verb = ("init", "--force") if folder.server() else ("up", "--detach")  # It may have moved to another port.
+            advice = command("wingbeat", *verb, *data_dir_option(folder))
+        message = f"no server is running at {self.endpoint}{self._source}"
+        return Unreachable(message, advice, EXIT_NOT_RUNNING)
+
+    def _read_again(self) -> bool:
+        if self._logged_in:
+            return False
+        refused, self.headers = self.headers, self._credentials()
+        return self.headers != refused
+
+    def _log_in(self) -> bool:
+        """Single sign-on, by the SDK and with its cached tokens."""
+        if not self._has_config or (self.headers and not self._logged_in):
+            return False
+        from wingbeat.sdk.login import access_token
+
+        try:
+            token = access_token(self._target.config.path, renew=self._logged_in)
+        except Exception as error:
+            raise CliError(printable(f"the login to {self.endpoint} failed: {error}"), "flyte whoami") from None
+        self.headers, self._logged_in = _bearer(token), True
+        return True
+
+
+def _bearer(token: str) -> dict[str, str]:
+    return {"authorization": f"Bearer {token}"}
+
+
+def _selections(target: Target, values: dict[str, Any]) -> tuple[tuple[str | Path, ...], tuple[str, ...]]:
+    """`Server.client` and `Server.options`."""
+    if not target.endpoint:
+        given = values.get("data_dir") and ("--data-dir", str(target.folder.path))
+        return ("--config", target.folder.client_config), given or data_dir_option(target.folder)
+    path = target.config.path
+    if target.configured:
+        own = ("--config", str(path)) if path and path == values.get("config") else ()
+        return own, own
+    options = ("--endpoint", target.endpoint)
+    if path and target.config.endpoint:
+        return ("--config", path), options
+    return (*options, *(("--insecure",) if target.endpoint.startswith("http:") else ())), options
+
+
+def full_name(app: dict[str, str]) -> str:
+    return "/".join((app["project"], app["domain"], app["name"]))
+
+
+def server_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    elsewhere = click.option(
+        "--endpoint",
+        metavar="URL",
+        envvar="WINGBEAT_ENDPOINT",
+        show_envvar=True,
+        help="URL of a remote server, such as `wingbeat serve` on a cluster.",
+    )
+    return setting_options("data_dir", "project")(elsewhere(function))
+
+
+domain_option = click.option("--domain", default="", help="Domain. Default: flyte's, or the server's first domain.")
+
+
+def chosen_values(values: dict[str, Any]) -> dict[str, Any]:
+    """--data-dir wins over WINGBEAT_ENDPOINT."""
+    context: click.Context | None = click.get_current_context()
+    while context and context.get_parameter_source("endpoint") is not ParameterSource.COMMANDLINE:
+        context = context.parent
+    return {**values, "endpoint": None} if context is None and values.get("data_dir") else values
+
+
+def chosen_server(values: dict[str, Any]) -> Server:
+    """For the commands about runs, triggers and apps, which follow the configuration of `flyte`."""
+    return Server(chosen_values(values), follow_flyte=True)
+
+
+def subcommand_on(connect: Callable[[dict[str, Any]], Server]) -> Decorator:
+    """Gives a subcommand its server. The options that select it are taken before and after the subcommand's name."""
+
+    def decorate(function: Callable[..., None]) -> Callable[..., None]:
+        @server_options
+        @click.pass_context
+        @functools.wraps(function)
+        def with_server(context: click.Context, /, **values: Any) -> None:
+            own = {name: values.pop(name, None) for name in ("data_dir", "project", "domain", "config", "endpoint")}
+            given = {name for name in own if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
+            context.obj = {**own, **(context.obj or {}), **{name: own[name] for name in given}}
+            if context.invoked_subcommand is None:
+                function(connect(context.obj), **values)
+
+        return with_server
+
+    return decorate
+
+
+on_server = subcommand_on(Server)
