@@ -13,12 +13,14 @@ def test_a_backfill_reports_its_failures_and_repeats_only_those(start_server, tm
     server.flyte("deploy", "pipelines.py", "env", FOLDER=str(tmp_path))
     days = ("backfill", "daily", "--from", "2025-03-29", "--to", "2025-03-31")  # across a change of the clocks
     plan = server.wingbeat(*days, "--dry-run").text
-    assert "2025-03-29 05:00:00Z" in plan and "2025-03-31 04:00:00Z" in plan and "Would start 3 runs" in plan
+    assert "2025-03-29 06:00:00+01:00" in plan and "2025-03-31 06:00:00+02:00" in plan
+    assert "Would start 3 runs" in plan
     assert "No backfills" in server.wingbeat("backfill").text
 
     (tmp_path / "fail-30").touch()
     first = server.wingbeat(*days, "--concurrency", "2", check=False)
-    assert first.code == 1 and "2 succeeded, 1 failed" in first.text and "2025-03-30 04:00:00Z failed" in first.text
+    assert first.code == 1 and "2 succeeded, 1 failed" in first.text
+    assert "2025-03-30 06:00:00+02:00 failed" in first.text
     (tmp_path / "fail-30").unlink()
     assert "Finished: 1 succeeded, 2 skipped" in server.wingbeat(*days, "--skip-succeeded").text
     results = [server.finish(run) for run in set(server.triggered("pipelines.load"))]
