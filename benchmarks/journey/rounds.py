@@ -29,6 +29,8 @@ class Version:
     def __init__(self, programs: Path, commit: str = "") -> None:
         self.programs, self.commit = programs, commit
         usage = subprocess.check_output([programs / "wingbeat", "up", "--help"], text=True)
+        if "--help-all" in usage:
+            usage = subprocess.check_output([programs / "wingbeat", "up", "--help-all"], text=True)
         self._has_sandboxes, self._has_pass_env = "--isolation" in usage, "--pass-env" in usage
 
     def sandboxed(self, mode: str) -> bool:

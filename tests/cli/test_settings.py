@@ -158,7 +158,7 @@ def test_config_prints_every_setting_with_its_origin(cli: Cli) -> None:
 
 @pytest.mark.parametrize("command", NAMES)
 def test_every_setting_is_an_option_of_its_commands(cli: Cli, command: str) -> None:
-    shown = cli(command, "--help", COLUMNS="80").out
+    shown = cli(command, "--help-all" if command == "up" else "--help", COLUMNS="80").out
     missing = [name for name in NAMES[command] if f"--{name.replace('_', '-')}" not in shown]
     assert missing == []
 
