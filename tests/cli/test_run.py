@@ -224,3 +224,10 @@ def test_a_configured_server_that_is_down_is_not_replaced(project, tmp_path, unu
     done = project.shell("wingbeat run followed.py approve", cwd=tmp_path, WINGBEAT_DATA_DIR="", HOME=str(tmp_path))
     assert done.code != 0 and str(unused_port) in done.err and "\nNext: " in done.err, done.text
     assert not list(tmp_path.rglob("server.json"))
+
+
+def test_a_server_that_had_authentication_is_not_started_without_it(project, tmp_path):
+    (tmp_path / "flyte.yaml").write_text("admin: {authType: ExternalCommand}")
+    done = project.shell("wingbeat run followed.py approve", WINGBEAT_DATA_DIR=str(tmp_path))
+    assert done.code == 3 and "wingbeat up --detach --auth" in done.err, done.text
+    assert not (tmp_path / "server.log").exists()

@@ -14,8 +14,9 @@ from typing import Any, NoReturn
 import click
 import msgspec
 
+from wingbeat.cli.client_config import read_config
 from wingbeat.cli.elsewhere import refuse_if_elsewhere
-from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError, command, explained
+from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, EXIT_USAGE, CliError, command, explained
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import SERVER_OPTIONS, Connection, Run, given, run_options
 from wingbeat.cli.following.output import safe, safe_lines
@@ -103,8 +104,13 @@ def _connect(values: Mapping[str, Any]) -> Connection:
         from wingbeat.cli.running import data_dir_option
         from wingbeat.cli.up import _start_detached
 
+        settings = settings_of(own)
+        if "authType" in (read_config(folder.client_config).get("admin") or {}) and not settings.auth:
+            message = f"the server of {folder.path} is not running. It had --auth, so start it with its own options"
+            start = command("wingbeat", "up", "--detach", "--auth", *data_dir_option(folder))
+            raise CliError(message, start, EXIT_NOT_RUNNING)
         with explained(folder.path), contextlib.redirect_stdout(io.StringIO()):
-            _start_detached(settings_of(own), folder, as_arguments(own))
+            _start_detached(settings, folder, as_arguments(own))
         stop = command("wingbeat", "stop", *data_dir_option(folder))
         click.echo(f"Started the local server, because none is configured. Stop it with: {stop}")
     return Connection(values)
