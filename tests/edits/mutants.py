@@ -38,13 +38,21 @@ MUTANTS = {
     "star imports": (modules.Modules, "_through", _without_stars),
     "decorators": (uses.Scanner, "_decorate", lambda self, decorators, scope: None),
 }
+RARE = {
+    "data files": "data file",
+    "defaults": "default",
+    "global statements": "global",
+    "docstrings": "docstring",
+    "decorators": "decorator",
+}
+"""Few random edits hit these, so the search edits only that kind of definition."""
 
 
 def first_failure(mutant: str, seeds: Iterable[int], folder: Path) -> int | None:
     with mock.patch.object(*MUTANTS[mutant]):
         for seed in seeds:
             try:
-                check(seed, folder)
+                check(seed, folder, kind=RARE.get(mutant, ""))
             except AssertionError:
                 return seed
     return None

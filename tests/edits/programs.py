@@ -95,6 +95,8 @@ class Program:
     def __init__(self, seed: int, changed: dict[str, int] | None = None) -> None:
         self.seed, self.changed = seed, changed or {}
         self.choices: list[str] = []
+        self.numbers = {"data file": ["data"]}
+        """The choices of a number, by the kind of definition that has it."""
         self._imports: list[str] = []
         sources = {name: self._library(name) for name in LIBRARIES} | {name: self._tasks(name) for name in TASKS}
         sources["lib.__init__"] = "from .core import *\n" + "".join(
@@ -132,7 +134,8 @@ class Program:
             kinds = self.pick(f"{name}.rare", [RARE, *[ORDINARY] * 9])
             inside, value = self._expression(module, name, LIBRARIES[: LIBRARIES.index(module)])
             maybe = self.pick(f"{name}.maybe", ["", "# "])
-            template = self.pick(f"{name}.kind", list(kinds.values()))
+            kind, template = self.pick(f"{name}.kind", list(kinds.items()))
+            self.numbers.setdefault(kind, []).append(f"{name}.n")
             numbers = {"n": self.number(f"{name}.n"), "m": self.number(f"{name}.m")}
             parts.append(template.format(f=name, i=inside, e=value, maybe=maybe, **numbers))
         head = BASE.format(n=self.number("TABLE")) if module == "base" else SHARED

@@ -95,14 +95,15 @@ def unaffected(edits: Edits) -> set[str]:
     return {name for module, names in TASKS.items() for name in names if not edits.of(module, name).code}
 
 
-def check(seed: int, folder: Path, tries: int = 12) -> tuple[int, int]:
+def check(seed: int, folder: Path, tries: int = 12, kind: str = "") -> tuple[int, int]:
     """Recovers random edits that change a result, and compares with fresh runs. Returns how many such edits there
-    were, and how many results they reused. Comparing costs more than running, so the other edits are skipped."""
+    were, and how many results they reused. Comparing costs more than running, so the other edits are skipped.
+    With `kind`, it edits each definition of that kind instead."""
     rng, old = random.Random(seed), Program(seed)
     (_, before), bundle = run(old, folder), bundle_of(old)
     edits = reused = 0
-    for _ in range(tries):
-        new = old.edited_at_random(rng)
+    chosen = [old.edited([key]) for key in old.numbers.get(kind, ())]
+    for new in chosen if kind else (old.edited_at_random(rng) for _ in range(tries)):
         fresh, after = run(new, folder)
         if after == before:
             continue
