@@ -27,14 +27,19 @@ def test_a_script_waits_for_a_deployment_in_the_domain_of_its_project(own_team, 
     (folder / ".flyte").mkdir(parents=True)
     (folder / ".flyte" / "config.yaml").write_text(yaml.safe_dump(config))
 
-    def deploy(before):
-        (folder / "app.py").write_text(APP.format(before=before))
-        return team.run("flyte", "deploy", "app.py", "env", cwd=folder, SSL_CERT_FILE=str(tmp_path / "ada" / "ca.pem"))
+    trust = {"SSL_CERT_FILE": str(tmp_path / "ada" / "ca.pem")}
 
     def apps(*words):
         return team.run("wingbeat", "apps", *words, cwd=folder, check=False)
 
-    deploy(f"echo loading; until test -e {tmp_path}/go; do sleep 0.1; done")
+    (folder / "app.py").write_text(APP.format(before=f"echo loading; until test -e {tmp_path}/go; do sleep 0.1; done"))
+    with (log := tmp_path / "serve.log").open("w") as errors:
+        serve = start_command(["flyte", "serve", "app.py", "env"], env=team.env | trust, cwd=folder, stderr=errors)
+    try:
+        until(lambda: "\nawaited: " in log.read_text(), 100, log.read_text)
+    finally:
+        serve.kill()
+        serve.wait()
     late = apps("wait", "awaited", "--timeout", "1s")
     assert late.code == 1 and "default/staging/awaited is not ready after" in late.err
     with (log := tmp_path / "log").open("w") as errors:
@@ -52,7 +57,8 @@ def test_a_script_waits_for_a_deployment_in_the_domain_of_its_project(own_team, 
     assert apps("wait", "awaited").out == f"default/staging/awaited is running at revision 1: {result['url']}\n"
     assert "loading" in apps("logs", "awaited").out
 
-    deploy("exit 7")
+    (folder / "app.py").write_text(APP.format(before="exit 7"))
+    team.run("flyte", "deploy", "app.py", "env", cwd=folder, **trust)
     failed = apps("wait", "awaited", "--json")
     result = json.loads(failed.out)
     assert (failed.code, result["state"], result["revision"], result["serving"]) == (1, "failed", 2, 1)
