@@ -49,6 +49,7 @@ configure() {
     done
     echo lab:x:61100:user1,user2 >>"$STATE/etc/group"
     printf '%s: files\n' passwd group hosts >"$STATE/etc/nsswitch.conf"
+    echo "nameserver 127.0.0.1" >"$STATE/etc/resolv.conf"  # Apptainer needs the file.
     echo "127.0.0.1 localhost" >"$STATE/etc/hosts"
     for host in "${!ADDRESS[@]}"; do echo "${ADDRESS[$host]} $host" >>"$STATE/etc/hosts"; done
     ln -s /run/cluster/conf "$STATE/etc/slurm"

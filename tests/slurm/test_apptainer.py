@@ -42,7 +42,7 @@ def test_jobs_run_in_images_that_the_login_node_pulled_once(ml_cluster, registry
     with serving(ml_cluster, start=False, images="apptainer") as server:
         server.up(PATH=f"{server.variables['PATH']}:/mnt/apptainer/bin", **apptainer.UNCOMPRESSED)
         done = server.go("contained", "main", REGISTRY=registry.address)
-        assert done["phase"] == "SUCCEEDED", done["root"]
+        assert done["phase"] == "SUCCEEDED", f"{done['root']['error']}\n{server.log_tail()}"
         raw, configured, first, second = done["outputs"][0]
         assert (raw, configured) == ("gpu 0 kept\n", "kept $yes yes main /var/tmp 7 False")
         assert first == second and first.startswith("kept ")

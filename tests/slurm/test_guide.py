@@ -2,8 +2,10 @@
 
 import re
 import shlex
+import shutil
 
 import pytest
+from tests.support.waiting import until
 
 from .cluster import MODELS, PROGRAMS, ROOT, VENV, WHEELS
 
@@ -46,7 +48,15 @@ def replaced(script, replacements):
 
 def follow(cluster, script):
     script = replaced(script, {"/path/to/wingbeat": cluster.wheel})
-    return cluster.shell(PREAMBLE + script, "user2@login", timeout=1150)
+    try:
+        return cluster.shell(PREAMBLE + script, "user2@login", timeout=1150)
+    finally:  # Other tests check what this user can read.
+        cluster.shell("scancel --user=user2", "root@head")
+        until(lambda: not cluster.jobs(), 90, cluster.jobs, interval=0.5)
+        for folder in (cluster.outside("/var/tmp/user2-wingbeat", host) for host in ("login", "node3")):
+            shutil.rmtree(folder, ignore_errors=True)
+        for each in cluster.outside("/srv/user2").iterdir():
+            shutil.rmtree(each) if each.is_dir() else each.unlink()
 
 
 def on_laptop(commands):
