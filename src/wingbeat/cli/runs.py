@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import datetime as dt
 import json
+import shutil
+import sys
 from typing import Any
 from urllib.parse import urlencode
 
@@ -15,7 +17,7 @@ from wingbeat.cli.options import output_option
 from wingbeat.cli.tables import table, zoned_time
 from wingbeat.server.console.words import PHASE_BY_WORD, short, span_words
 
-MAX_NOTE = 60
+MIN_NOTE, MAX_NOTE = 8, 60
 
 
 @click.command()
@@ -39,6 +41,10 @@ def runs(phase: str | None, search: str, limit: int, output: str, **values: Any)
             head.insert(3, "SCHEDULED FOR")
             for row, run in zip(rows, page["runs"], strict=True):
                 row.insert(3, zoned_time(run["scheduled"], run.get("zone")))
+        if sys.stdout.isatty():
+            used = max(map(len, click.unstyle(table(head[:-1], [row[:-1] for row in rows])).splitlines()))
+            room = max(shutil.get_terminal_size().columns - used - 2, MIN_NOTE)
+            rows = [[*row[:-1], short(row[-1], room)] for row in rows]
         click.echo(table(head, rows))
         if page["more"]:
             click.echo(f"There are older runs; raise --limit from {limit} to see them.", err=True)
