@@ -79,6 +79,15 @@ def test_a_cache_hit_from_before_an_edit_is_pointed_out_and_can_be_replaced(proj
     assert project.run(*call, recover=hit, rerun="bill")["outputs"] == [100]
 
 
+def test_a_hit_from_other_code_is_not_passed_on_as_a_reused_result(project):
+    call = ("month", "--salt", uuid.uuid4().hex)
+    project.run(*call)
+    project.edit("x * 5", "x * 50")
+    again = project.run(*call, recover=project.run(*call))
+    assert ran(again) == {"invoice": 1, "bill": 2}
+    assert "was cached before `price` changed" in project.why(again)
+
+
 def check_generated(project, seed, count):
     """A chain of recoveries, each after an edit that changes the result."""
     rng, program, done, reused = random.Random(seed), Program(seed), None, 0

@@ -43,6 +43,16 @@ async def bill(x: int, salt: str) -> int:
 
 
 @env.task
+async def invoice(salt: str) -> int:
+    return await bill(1, salt)
+
+
+@env.task
+async def month(salt: str) -> int:
+    return await invoice(salt) + await bill(2, salt)
+
+
+@env.task
 async def main() -> tuple[int, list[float]]:
     total, draws = await stage()
     return total + await ask(), draws

@@ -25,9 +25,10 @@ from wingbeat.control.deployments.tasks import current_specs
 from wingbeat.control.edits.comparison import Verdict
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.recovery_plan import names_of, plan_of
-from wingbeat.database import Database, RecordNotFound, RecordQuery, Records
+from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery, Records, get_record, list_attempts
 from wingbeat.pacing import paced
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
+from wingbeat.resources.event_data import CacheHit
 from wingbeat.storage import Storage
 
 _REMEMBERED = 64
@@ -90,7 +91,17 @@ class Staleness:
             return "resources, retries or timeouts changed, and one of its calls had failed"
         if old_spec != spec and (image := moving_image(spec, below)):
             return f"the tag of the image {image} may have moved"
-        return changed_image(code_of(old_spec), code_of(spec), below.environments) or below.stale
+        changed = changed_image(code_of(old_spec), code_of(spec), below.environments)
+        return changed or below.stale or await self._of_hit(await self._get(origin))
+
+    async def _of_hit(self, record: ActionRecord | None) -> str:
+        """Its own run's code did not compute a cache hit. The reason has no names from the source's project."""
+        if record is None or record.cache_status != CacheStatus.HIT:
+            return ""
+        if (source := await self._records.database.read(lambda c: cache_source(c, record))) is None:
+            return ""
+        verdict = await self._code.verdict(await self._specs.of(source), await self._specs.of(record))
+        return f"`{record.name}` had a cache hit from other code" if verdict.compared and verdict.code else ""
 
     async def of_trace(self, root: ActionRecord, trace: ActionRecord, task_spec: bytes) -> str:
         """`task_spec` is the new one of its task."""
@@ -169,7 +180,7 @@ class Staleness:
                 judged[key] = await self._of_descendant(
                     root, record, caller, Descendants(environments=below.environments)
                 )
-            own.stale = judged[key]
+            own.stale = judged[key] or await self._of_hit(record)
             own.add(below)
             for _ in records:  # Bounded, because a task chooses its children's parent.
                 found.setdefault(caller.id.action, Descendants()).add(own)
@@ -240,6 +251,14 @@ def origin_of(record: ActionRecord) -> ActionId:
     """The action that computed its result."""
     run, _, action = record.recovered_from.partition("/")
     return replace(record.id, run=run, action=action) if run else record.id
+
+
+def cache_source(c: Connection, hit: ActionRecord) -> ActionRecord | None:
+    """The action that computed the outputs of a cache hit, unless it has been pruned."""
+    events = (each.data for attempt in list_attempts(c, hit.id) for each in attempt.reasons)
+    parts = next((each.source.split("/") for each in events if isinstance(each, CacheHit)), [])
+    source = get_record(c, ActionId(hit.id.org, *parts)) if len(parts) == 4 else None
+    return source if source and source.created_at <= (hit.ended_at or hit.created_at) else None
 
 
 def _parent_of(record: ActionRecord) -> ActionId:

@@ -10,9 +10,10 @@ from wingbeat.auth import Role, caller
 from wingbeat.control.data.code import CodeComparison
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.workflow.recovery_plan import plan_of
-from wingbeat.database import Connection, Database, Records, get_record, list_attempts
-from wingbeat.resources import ROOT_ACTION, ActionId, ActionPhase, ActionRecord, CacheStatus
-from wingbeat.resources.event_data import CacheHit, NotReused, ReuseWarning
+from wingbeat.control.workflow.staleness import cache_source
+from wingbeat.database import Connection, Database, Records, get_record
+from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, CacheStatus
+from wingbeat.resources.event_data import NotReused, ReuseWarning
 from wingbeat.resources.reuse import Calls, RecoveryReport, StaleHits
 from wingbeat.server.console.query import ActionQuery
 
@@ -86,12 +87,6 @@ def _hits(c: Connection, record: ActionRecord) -> list[tuple[ActionRecord, Actio
         seen[name] += 1
         if seen[name] > MAX_HITS:
             continue
-        events = (each.data for attempt in list_attempts(c, replace(id, action=action)) for each in attempt.reasons)
-        parts = next((each.source.split("/") for each in events if isinstance(each, CacheHit)), [])
-        hit, source = (
-            get_record(c, replace(id, action=action)),
-            len(parts) == 4 and get_record(c, ActionId(id.org, *parts)),
-        )
-        if hit and source and source.created_at <= (hit.ended_at or hit.created_at):
+        if (hit := get_record(c, replace(id, action=action))) and (source := cache_source(c, hit)):
             pairs.append((hit, source))
     return pairs
