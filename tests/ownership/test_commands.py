@@ -60,7 +60,7 @@ def test_servers_that_shared_their_storage_before_the_upgrade_start_and_keep_its
 def test_commands_on_another_login_node_name_the_host(cli, tmp_path):
     owner = {"home": "other", "host": "login2", "folder": str(cli.data)}
     (tmp_path / OWNER_RECORD).write_text(json.dumps({"place": str(tmp_path), "owners": [owner]}))
-    for words, code in (("status", 3), ("stop", 3), ("prune", 1), ("images prune", 4)):
+    for words, code in (("status", 3), ("stop", 3), ("prune", 3), ("images prune", 4)):
         result = cli(*words.split(), WINGBEAT_SLURM_FOLDER=str(tmp_path))
         assert result.code == code and "on host login2" in result.text and "ssh login2" in result.text, words
     facts = json.loads(cli("status", "-o", "json", WINGBEAT_SLURM_FOLDER=str(tmp_path)).out)

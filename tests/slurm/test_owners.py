@@ -13,7 +13,7 @@ def on(server, host, command):
 def test_another_host_names_the_login_node_and_starts_no_second_server(cluster):
     with serving(cluster) as server:
         owner = f"the data folder {server.data_dir} on host login"
-        for command, code in (("status", 3), ("up --detach", 4), ("status", 3), ("prune --yes", 1), ("stop", 3)):
+        for command, code in (("status", 3), ("up --detach", 4), ("status", 3), ("prune --yes", 3), ("stop", 3)):
             said = on(server, "login2", command)
             assert owner in said and "ssh login" in said and f"exit {code}" in said, said
         server.stop()
