@@ -22,12 +22,13 @@ BLOCKS = (
     "SELECT SUM(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class "
     "WHERE relname = 'actions' OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = 'actions'::regclass)"
 )
+TIMELINE = timeline._SELECT.format("created_at", timeline._COLUMNS)
 QUERIES: dict[str, Callable[[Connection], object]] = {
     "lookup": lambda c: get_record(c, RUN.action("c9")),
     "missing": lambda c: get_record(c, RUN.action("z")),
     "children": lambda c: list_records(c, RecordQuery(**PLACE, parent="c9", order_by=OLDEST_FIRST, limit=0)),
     "first page": lambda c: list_records(c, RecordQuery(**PLACE, order_by=OLDEST_FIRST, limit=5)),
-    "timeline": lambda c: c.query(timeline._SELECT.format("created_at"), (*PLACE.values(), 0, "", 5)),
+    "timeline": lambda c: c.query(TIMELINE, (*PLACE.values(), 0, "", 5)),
 }
 
 
