@@ -42,6 +42,19 @@ def test_a_user_runs_and_follows_in_their_project_and_a_viewer_only_watches(team
     assert not list(team.home.rglob("server.json"))
 
 
+def test_a_key_file_submits_without_a_configuration_and_wins_over_one(team, tmp_path):
+    (tmp_path / "gate.py").write_text(PROGRAM)
+    for name, role in (("keyholder", "other=runner"), ("bystander", "other=viewer")):
+        team.wingbeat("users", "add", name, "--role", role, "--folder", tmp_path / name)
+    (tmp_path / "the key").write_text((tmp_path / "keyholder" / "key").read_text() + "\r\n", encoding="utf-16")
+    configuration = ("FLYTECTL_CONFIG", "FLYTE_ADMIN_CLIENTSECRETLOCATION", "FLYTE_ADMIN_CACERTFILEPATH")
+    for unset in ((), configuration):
+        variables = [*(f"--unset={name}" for name in unset), "WINGBEAT_KEY_FILE=the key"]
+        run = ["wingbeat", "run", "--project", "other", "gate.py", "main", "--path", tmp_path]
+        done = as_user(team, tmp_path / "bystander", "env", "-C", tmp_path, *variables, *run, check=False)
+        assert done.code == 0 and 'o0 = "open"' in done.out, done.text
+
+
 def test_the_owner_follows_a_run_through_a_restart(team, tmp_path):
     (tmp_path / "gate.py").write_text(PROGRAM)
     command = ["wingbeat", "run", "--data-dir", team.data, "gate.py", "main", "--path", tmp_path / "go"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import os
 import sys
 import traceback
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,6 +27,7 @@ from wingbeat.cli.recovery import recovery_labels, recovery_options
 from wingbeat.cli.server import chosen_values
 from wingbeat.cli.target import find_target
 from wingbeat.sdk import launcher
+from wingbeat.sdk.needs import unmet
 
 _SUBCOMMANDS = ("hello", "deployed-task", "python-script")
 _NOT_REPEATED = ("name", "follow")
@@ -41,6 +43,11 @@ class _RunCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if args and args[0] not in ctx.help_option_names:
+            if problem := unmet(launcher.NEEDS):
+                message = (
+                    f"the installed SDK does not fit `wingbeat run`: {problem}. Use `flyte run` and `wingbeat watch`"
+                )
+                raise CliError(message, "wingbeat doctor")
             ctx.meta[__name__] = launcher.run_options()
         return super().parse_args(ctx, args)
 
@@ -135,8 +142,9 @@ def _launch(
     if arguments[0] == "deployed-task":  # The SDK would ask for these, unless its configuration has them.
         scope |= {f"run-{name}": value for name, value in scope.items()}
     options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
+    key_file = connection.server.key_file if connection else ""
     try:
-        return launcher.Launcher(labels, follow_build, warn)(
+        return launcher.Launcher(labels, follow_build, warn, key_file and os.path.abspath(key_file))(
             [*server, "run", *options, *_relative(arguments)], unwind=not values["tui"]
         )
     except click.ClickException as error:

@@ -56,6 +56,8 @@ class Server:
         folder, config, info = target.folder, target.config, target.folder.server()
         self._owner = not target.endpoint or bool(target.configured and info and info.endpoint == target.endpoint)
         self._logged_in = False
+        self.key_file = "" if self._owner else os.environ.get("WINGBEAT_KEY_FILE", "")
+        """The file whose key takes precedence over the configuration's login, if any."""
         self.has_endpoint = bool(target.endpoint)
         """False if a data folder selected it."""
         if target.endpoint:
@@ -89,11 +91,11 @@ class Server:
         folder, local = self._target.folder, is_local(self.endpoint)
         if self._owner:
             return owner_headers(folder.path)
-        if file := os.environ.get("WINGBEAT_KEY_FILE"):
+        if self.key_file:
             if not local and not self.endpoint.startswith("https:"):
                 message = f"refusing to send the key to {self.endpoint} unencrypted"
                 raise CliError(f"{message}; use https:// or unset WINGBEAT_KEY_FILE", "")
-            return _bearer(read_key(Path(file), "WINGBEAT_KEY_FILE"))
+            return _bearer(read_key(Path(self.key_file), "WINGBEAT_KEY_FILE"))
         if self._has_config and (token := self._target.config.token()):
             return _bearer(token)
         beside_serve = local and not self._target.configured and folder.server() is None

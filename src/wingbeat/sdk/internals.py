@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from . import links, unpickling
+from . import launcher, links, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .client.internals import LOGIN
 from .masking import NEEDS as MASKING_NEEDS
@@ -97,6 +97,7 @@ FEATURES = {
         ("async flyte._initialize:_initialize_client(auth_type,endpoint,insecure)",),
         "`flyte.init_passthrough()` cannot reach the server",
     ),
+    "wingbeat run": Feature(launcher.NEEDS, "the command refuses to submit; `flyte run` and `wingbeat watch` work"),
     "single sign-on in wingbeat commands": Feature(LOGIN, "`wingbeat` commands need an API key"),
     links.FEATURE: Feature(links.NEEDS, "links such as `run.url` in tasks and apps have the server's internal address"),
     "debugger": Feature(

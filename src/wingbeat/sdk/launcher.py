@@ -6,12 +6,23 @@ The SDK loads the file, parses the inputs, builds images and submits. Only its r
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
 IMAGE_TASK = "build-image"
+NEEDS = (
+    "def flyte.cli._run:RunArguments.options",
+    "def flyte.cli._common:ObjectsPerFileGroup.get_command",
+    "def flyte.config._config:Config.with_params(platform,task)",
+    "async flyte._run:_Runner._run_remote",
+    "async flyte._run:_Runner._run_local",
+    "attribute flyte._run:_Runner._labels",
+    "def flyte._status:status._emit(level,message)",
+)
+_PRINT_KEY = "import pathlib, sys; from wingbeat.text import read_text; print(read_text(pathlib.Path(sys.argv[1])))"
 
 
 class Submitted(NamedTuple):
@@ -52,12 +63,17 @@ class Launcher:
     """One invocation of `flyte`. The first run that the command itself starts is its result: not an image build, nor a
     run that the user's file starts while it is imported, nor one that a local task starts.
 
-    `follow_build` is called in another thread, and returns when the build ends. `warn` gets the SDK's warnings."""
+    `follow_build` is called in another thread, and returns when the build ends. `warn` gets the SDK's warnings.
+    The key in `key_file` replaces the login of the SDK's configuration."""
 
     def __init__(
-        self, labels: Mapping[str, str], follow_build: Callable[[Submitted], None], warn: Callable[[str], None]
+        self,
+        labels: Mapping[str, str],
+        follow_build: Callable[[Submitted], None],
+        warn: Callable[[str], None],
+        key_file: str = "",
     ) -> None:
-        self._labels, self._follow_build, self._warn = labels, follow_build, warn
+        self._labels, self._follow_build, self._warn, self._key_file = labels, follow_build, warn, key_file
         self._result: Result | None = None
         self._loading = self._claimed = self._unwind = False
 
@@ -78,6 +94,7 @@ class Launcher:
         from flyte._run import _Runner
         from flyte._status import status
         from flyte.cli._common import ObjectsPerFileGroup
+        from flyte.config._config import Config
 
         load: Callable[..., Any] = ObjectsPerFileGroup.get_command
 
@@ -94,8 +111,21 @@ class Launcher:
             (_Runner, "_run_local", self._watched(_Runner._run_local, local=True)),
             (status, "_emit", lambda level, message: self._warn(message) if level == "warn" else None),
         ]
+        if self._key_file:
+            patches.append((Config, "with_params", self._with_key(Config.with_params)))
         for patch in patches:
             setattr(*patch)
+
+    def _with_key(self, with_params: Callable[..., Any]) -> Callable[..., Any]:
+        """The SDK's login with a secret needs the user's name too, so a command prints the key as a token. Cached
+        tokens may be another user's."""
+        command = [sys.executable, "-P", "-c", _PRINT_KEY, self._key_file]
+        login = {"auth_mode": "ExternalCommand", "command": command, "disable_keyring": True}
+
+        def with_key(config: Any, platform: Any, *args: Any, **more: Any) -> Any:
+            return with_params(config, platform.replace(**login), *args, **more)
+
+        return with_key
 
     def _watched(self, start: Callable[..., Awaitable[Any]], *, local: bool) -> Callable[..., Awaitable[Any]]:
         async def watched(runner: Any, task: Any, /, *args: Any, **inputs: Any) -> Any:
