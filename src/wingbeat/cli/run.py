@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import io
 import json
-import os
 import sys
 import traceback
 from collections.abc import Iterator, Mapping, Sequence
@@ -144,7 +143,7 @@ def _launch(
     options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
     key_file = connection.server.key_file if connection else ""
     try:
-        return launcher.Launcher(labels, follow_build, warn, key_file and os.path.abspath(key_file))(
+        return launcher.Launcher(labels, follow_build, warn, key_file and str(Path(key_file).absolute()))(
             [*server, "run", *options, *_relative(arguments)], unwind=not values["tui"]
         )
     except click.ClickException as error:
