@@ -9,7 +9,7 @@ WORKERS ?= -n auto --maxprocesses 8
 # Otherwise hundreds of test processes would compile the same modules.
 quick test: export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: demo quick test setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-headlines
+.PHONY: demo quick test setup lint format types console layers rules docs site site-serve pictures lock clean bench bench-page
 
 demo: setup
 	@$(BIN)/python scripts/demo.py
@@ -71,8 +71,8 @@ bench: setup
 	@$(BIN)/python -m benchmarks
 	@$(BIN)/python -m benchmarks.report
 
-bench-headlines: setup
-	@$(BIN)/python -m benchmarks --install fanout steps ray_serve
+bench-page: setup
+	@$(BIN)/python -m benchmarks --install journey peers steps suspended ray_serve ingress idle slurm executor
 	@$(BIN)/python -m benchmarks.report
 
 lock: $(STAMP)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import argparse
+import ast
 import importlib
 import os
 import sys
 import time
 from collections.abc import Collection
+from dataclasses import replace
 from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
 
 from benchmarks import growth
 from benchmarks.released import LAST_RELEASE
 from benchmarks.table import TORCH_JOURNEY, markdown, save
+from benchmarks.targets import missed
 
 PROGRAMS = (
     "engine",
@@ -86,7 +91,8 @@ def two_sizes(text: str) -> list[int]:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", allow_abbrev=False)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(PROGRAMS)}")
-    parser.add_argument("--quick", action="store_true", help="a smoke test")
+    parser.add_argument("--list", action="store_true", help="only print their methods")
+    parser.add_argument("--quick", action="store_true", help="a smoke test, which is not recorded")
     parser.add_argument("--install", action="store_true", help="install the peers first")
     parser.add_argument("--rounds", type=int, default=1, metavar="N", help="of backlog, journey and slurm; default: 1")
     journey = parser.add_argument_group("journey")
@@ -117,17 +123,26 @@ def parse_options() -> argparse.Namespace:
     return options
 
 
+def method(name: str) -> str:
+    """The module's docstring, without importing it: some need packages that are not installed."""
+    return ast.get_docstring(ast.parse(Path(find_spec(f"benchmarks.{name}").origin).read_text()))
+
+
 def main() -> int:
     options = parse_options()
     for name in options.names or PROGRAMS:
+        if options.list:
+            print(f"\n## {name}\n\n{method(name)}")
+            continue
         begin = time.monotonic()
         print(f"\n## {name} (load {os.getloadavg()[0]:.1f} on {len(os.sched_getaffinity(0))} CPUs)", flush=True)
         rows, notes = importlib.import_module(f"benchmarks.{name}").measure(
             quick=options.quick, **{option: getattr(options, option) for option in OPTIONS.get(name, ())}
         )
-        if rows:
-            print(markdown(rows))
+        if rows and not options.quick:
             save(TORCH_JOURNEY if name == "journey" and options.torch else name, rows, notes)
+        if rows:
+            print(markdown([replace(row, target=row.target + ", MISSED" * missed(name, row)) for row in rows]))
         for note in notes:
             print(f"- {note}")
         print(f"- took {time.monotonic() - begin:.0f} s", flush=True)

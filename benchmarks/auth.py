@@ -1,4 +1,7 @@
-"""Fan-out on a server with --auth against one without, in alternating rounds."""
+"""Fan-out on a server with --auth against one without, in alternating rounds.
+
+The first has `--isolation host`, so that only authentication differs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""How fast warm workers work off 10,000 waiting runs of one task, beside DBOS and Temporal, run as in `peers.py`."""
+"""How fast warm workers work off 10,000 waiting runs of one task, beside DBOS and Temporal, run as in `peers.py`.
+
+The runs are submitted behind a full queue with a limit of 32. It is then freed, and the time until the last result
+is measured. DBOS does the same with queued workflows, with its database in WAL mode. Temporal, tuned as for
+`steps`, has workflows of one activity, which are all started before their worker.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Bulk data beside control: 4 x 256 MiB up and down through signed URLs, while a parent asks for children."""
+"""Bulk data beside control: 4 x 256 MiB up and down through signed URLs, while a parent asks for children.
+
+The baseline hashes, writes and syncs the same bytes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The web console in Chromium: a very large run and a very large log, each beside a small one."""
+"""The web console in Chromium: a very large run and a very large log, each beside a small one.
+
+They have 50,000 actions and 60 MB, beside 10 actions and 0.2 MB. It also counts the bytes of the first view.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""CPU per empty isolated task, beside the released version and in bare forks."""
+"""CPU per empty isolated task, beside the released version and in bare forks.
+
+A run of 200 on a new server, after 10 unmeasured tasks. All processes includes the parent task. In a bare fork, a
+process that has imported `flyte` forks a child that copies one small file. The rate of a 64-core machine is an
+estimate, which treats the server and one zygote as serial.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""One project keeps 1,000 short runs queued; how long a run of another project waits."""
+"""One project keeps 1,000 short runs queued; how long a run of another project waits.
+
+The server has `--cpus 1`, and each run takes half a second.
+"""
 
 from __future__ import annotations
 

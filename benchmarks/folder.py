@@ -1,4 +1,8 @@
-"""The storage folder in a task, the fan-out rate and cache hits, beside the released version."""
+"""The storage folder in a task, the fan-out rate and cache hits, beside the released version.
+
+`from_local` and `download` are timed with a warm page cache. Of a cache hit, only the catalog's part is timed,
+without a server.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
         ("download it", "MiB/s", ">= 0.8"),
         (f"store a Dir of {files} files of 1 KiB", "files/s", ">= 0.8"),
         ("download it", "files/s", ">= 0.8"),
-        ("growth of the task's peak memory", "MiB", "constant"),
+        ("growth of the task's peak memory", "MiB", "< 16 MiB"),
         (f"fan-out of {tasks}", "tasks/s", ">= 1"),
     ]
     rows = [

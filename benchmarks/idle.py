@@ -1,4 +1,7 @@
-"""What a server costs that does nothing: memory, as the proportional share of all of its processes, and CPU."""
+"""What a server costs that does nothing: memory, as the proportional share of all of its processes, and CPU.
+
+The method is in README.md.
+"""
 
 from __future__ import annotations
 

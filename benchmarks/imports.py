@@ -1,4 +1,7 @@
-"""Empty tasks with a type plugin installed, and tasks that import sentence-transformers beside the released version."""
+"""Empty tasks with a type plugin installed, and tasks that import sentence-transformers beside the released version.
+
+Later runs are measured. The baseline of the first is the same environment without `flyteplugins-polars`.
+"""
 
 from __future__ import annotations
 

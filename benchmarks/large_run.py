@@ -1,4 +1,8 @@
-"""One run of 250,000 reusable actions in nested fan-outs, to its end, beside runs of 2,500."""
+"""One run of 250,000 reusable actions in nested fan-outs, to its end, beside runs of 2,500.
+
+It has 500 reusable parents with 499 children each, ten parents at a time. It runs once, between runs of 5 such
+parents, and needs about 9 GiB of disk and 1.8 million inodes.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 That is the whole way: the SDK writes the inputs and asks, the server accepts, decides and forks, the child's runtime
 comes up, loads the code and reads the inputs.
+
+The baseline is one whole process of the fork floor (`floor.py`).
 """
 
 from __future__ import annotations

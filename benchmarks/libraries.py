@@ -1,4 +1,8 @@
-"""Fan-outs of tasks that import real libraries, beside empty tasks and beside a server without automatic preloading."""
+"""Fan-outs of tasks that import real libraries, beside empty tasks and beside a server without automatic preloading.
+
+A fit is a linear regression on 50 rows, in a process of its own. The second run is measured, unless the row says
+otherwise.
+"""
 
 from __future__ import annotations
 

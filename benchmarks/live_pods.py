@@ -2,6 +2,8 @@
 
 One child of a run is brought to Running, and copied with its pod straight into etcd and the database. Each round then
 enqueues further children of that run and completes them, while the copies keep running.
+
+A round has 160 of them, and the server uses SQLite.
 """
 
 from __future__ import annotations

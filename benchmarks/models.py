@@ -1,4 +1,8 @@
-"""llama.cpp apps on one simulated GPU: time to first token, and the hand-over between two, beside doing it by hand."""
+"""llama.cpp apps on one simulated GPU: time to first token, and the hand-over between two, beside doing it by hand.
+
+Each of two apps has a generated model of 130 million parameters, on one CPU thread. A hand-over is a request to one
+while the other, idle, holds the GPU.
+"""
 
 from __future__ import annotations
 

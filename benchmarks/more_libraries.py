@@ -1,4 +1,7 @@
-"""As `libraries`, for Polars, PyArrow and PyTorch. Installs them into a cached environment first."""
+"""As `libraries`, for Polars, PyArrow and PyTorch. Installs them into a cached environment first.
+
+Polars is not preloaded.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`wingbeat serve` with its runs spread over 50 project namespaces, beside the same runs in one."""
+"""`wingbeat serve` with its runs spread over 50 project namespaces, beside the same runs in one.
+
+Each round has 300 actions of 50 runs, as simulated pods.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 Each peer lives in a virtual environment of its own, outside of the project: `--install` makes those that are missing,
 and a peer without one is said to be NOT RUN. Their servers are not started where they can do without, and what they
 keep is kept in SQLite. Each runs in a network namespace with only loopback, because some probe the network.
+
+The method is in README.md.
 """
 
 from __future__ import annotations

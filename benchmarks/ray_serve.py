@@ -1,4 +1,7 @@
-"""A request to a trivial app, running and at zero, beside Ray Serve. The peer runs as in `peers.py`."""
+"""A request to a trivial app, running and at zero, beside Ray Serve. The peer runs as in `peers.py`.
+
+The method is in README.md.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 Both versions are installed from wheels and take turns. A replay is timed from the import of the task's module, so it
 includes reading the journal and listing the children.
+
+Each round takes the medians of 40 runs, 16 chains of 20 warm steps and 8 chains of 20 traces. For a replay, a
+parent that makes sequential calls is killed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.report`: writes results/latest.json into README.md and its chart."""
+"""`python -m benchmarks.report`: writes results/latest.json into the tables of README.md, and into its chart."""
 
 from __future__ import annotations
 
@@ -6,113 +6,113 @@ import json
 import re
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 from statistics import median
-from typing import Any, NamedTuple
+from typing import Any
 
 from benchmarks.chart import chart
-from benchmarks.table import ADDED_DISK, RESULTS, TORCH_JOURNEY, Row, markdown
-from benchmarks.targets import missed
+from benchmarks.table import ADDED_DISK, PUBLISHED, RESULTS, Row
+from wingbeat import __version__
 
 README = RESULTS.with_name("README.md")
 CHART = RESULTS.parents[1] / "docs" / "images" / "peers.svg"
-HEADING = "## Results\n"
 COMMIT = re.compile(r"\b(?=\d*[a-f])[0-9a-f]{7}\b")
 """A baseline that is an earlier Wingbeat. It detects regressions, and is left off the page."""
+FOR_DEVELOPERS = re.compile(
+    r"CPU, server process|CPU of the proxy|a server that answers at once|our own proxy|task processes"
+)
+"""Measures and baselines that only the command prints."""
 
 Result = dict[str, Any]
 
 
-class Headline(NamedTuple):
-    benchmark: str
-    what: str
-    peer: str
-    meaning: str
-
-
-HEADLINES = (
-    Headline("fanout", "fan-out of 100", "fork floor, 2 at a time", "Empty tasks in parallel, each in a new process"),
-    Headline("steps", "chain of 40, isolated", "Temporal, tuned", "One step after another, each in a new process"),
-    Headline("steps", "chain of 200, reusable", "Temporal, tuned", "One step after another, in a warm worker"),
-    Headline("steps", "runs of one step, reusable", "Temporal, tuned", "Whole runs of one step, in warm workers"),
-    Headline("ray_serve", "request to a running app", "Ray Serve with HAProxy", "A request to a trivial running app"),
-    Headline("ray_serve", "request to an app at zero", "Ray Serve", "A request that wakes that app from zero"),
-)
-
-
 def rows_of(result: Result) -> list[Row]:
-    """The rows for the page. One with a commit as its baseline keeps its own value, and a target with a unit."""
+    """The rows for the page. One with a commit as its baseline keeps its own value."""
     rows: dict[object, Row] = {}
     for index, recorded in enumerate(result["rows"]):
         row = Row(**{key: cell for key, cell in recorded.items() if key != "ratios"})
         if COMMIT.match(row.peer):
-            target = row.target if re.search(r"\d \w", row.target) else ""
-            rows.setdefault((row.what, row.unit), Row(row.what, row.unit, row.ours, target=target))
-        else:
+            rows.setdefault((row.what, row.unit), Row(row.what, row.unit, row.ours))
+        elif not FOR_DEVELOPERS.search(f"{row.what} {row.peer}"):
             rows[index] = row
     return list(rows.values())
 
 
 def host(result: Result) -> str:
-    return "{cpus} cores of {cpu}, Python {python}, {day}".format(**result["machine"], day=result["at"][:10])
+    return "{cpus} cores of {cpu}, Python {python}".format(**result["machine"])
 
 
-def _rounded(values: Sequence[float], unit: str) -> str:
-    return f"{float(f'{median(values):.3g}'):,g} {unit}"
+def _number(value: float) -> str:
+    return f"{float(f'{value:.3g}'):,g}"
 
 
-def journey(results: dict[str, Result]) -> str:
+def _rounded(values: Sequence[float], unit: str = "") -> str:
+    return f"{_number(median(values))} {unit}".strip().replace(" %", "%") if values else ""
+
+
+def _table(lines: Sequence[Sequence[str]]) -> str:
+    heads, *body = (f"| {' | '.join(cells)} |" for cells in lines)
+    return "\n".join([heads, "|---" * len(lines[0]) + "|", *body])
+
+
+def _capital(text: str) -> str:
+    return text[0].upper() + text[1:]
+
+
+def journey(rows: list[Row]) -> str:
     """The time and added disk of each step, on the host and in sandboxes."""
-    rows = {row.what: row for row in rows_of(results["journey"])}
-    disks = (what.removeprefix("host: ") for what in rows if what.startswith("host: ") and what.endswith(ADDED_DISK))
-    lines = ["| Step | On the host | With `--auth` and sandboxes | Added disk, on the host |", "|---|---|---|---|"]
-    for step in (each.removesuffix(ADDED_DISK) for each in disks):
-        cells = (rows[what] for what in (f"host: {step}", f"sandbox: {step}", f"host: {step}{ADDED_DISK}"))
-        lines.append(f"| {step[0].upper()}{step[1:]} | {' | '.join(_rounded(x.ours, x.unit) for x in cells)} |")
-    return "\n".join(["", *lines, "", f"Measured on {host(results['journey'])}.", "", ""])
+    by_name = {row.what: row for row in rows}
+    disks = (what for what in by_name if what.startswith("host: ") and what.endswith(ADDED_DISK))
+    lines = [["Step", "On the host", "With `--auth` and sandboxes", "Added disk, on the host"]]
+    for step in (each.removeprefix("host: ").removesuffix(ADDED_DISK) for each in disks):
+        cells = (by_name[what] for what in (f"host: {step}", f"sandbox: {step}", f"host: {step}{ADDED_DISK}"))
+        lines.append([_capital(step), *(_rounded(row.ours, row.unit) for row in cells)])
+    return _table(lines)
 
 
-def headlines(results: dict[str, Result]) -> str:
-    lines = ["| Measure | Wingbeat | Baseline | Compared with | Method |", "|---|---|---|---|---|"]
-    for name, what, peer, meaning in HEADLINES:
-        row = next((row for row in rows_of(results[name]) if (row.what, row.peer) == (what, peer)), None)
-        if row is None or not row.theirs:
-            raise ValueError(f"{name} has no result for {what!r} beside {peer!r}; run: make bench-headlines")
-        ours, theirs = (_rounded(values, row.unit) for values in (row.ours, row.theirs))
-        misses = any(missed(name, each) for each in rows_of(results[name]) if each.what == what)
-        method = f"[{name}](#{name})" + ", target missed" * misses
-        lines.append(f"| {meaning} | **{ours}** | {theirs} | {peer} | {method} |")
-    hosts = {each.benchmark: host(results[each.benchmark]) for each in HEADLINES}
-    if len(set(hosts.values())) == 1:
-        where = f"Medians, all on {hosts.popitem()[1]}."
-    else:
-        where = f"Medians, from different hosts or days: {'; '.join(f'`{k}` on {v}' for k, v in hosts.items())}."
-    return "\n".join(["", *lines, "", where, "", ""])
+def comparison(rows: list[Row]) -> str:
+    """A measure with several baselines is named once."""
+    lines, previous = [["Measure", "Wingbeat", "Compared with", "Theirs", "Ratio"]], None
+    for row in rows:
+        ours = ["", ""] if (row.what, row.ours) == previous else [_capital(row.what), _rounded(row.ours, row.unit)]
+        ratios, previous = row.ratios, (row.what, row.ours)
+        extent = f" ({_number(min(ratios))}..{_number(max(ratios))})" if len(ratios) > 1 else ""
+        lines.append([*ours, row.peer, _rounded(row.theirs), _rounded(ratios) + extent])
+    return _table(lines if any(row.peer for row in rows) else [cells[:2] for cells in lines])
 
 
 def section(name: str, result: Result) -> str:
-    rows = [replace(row, target=row.target + ", **missed**" * missed(name, row)) for row in rows_of(result)]
-    arguments = "journey --torch --against none" if name == TORCH_JOURNEY else name
-    method = f"`python -m benchmarks {arguments}` on {host(result)}."
-    notes = "\n".join(f"- {note}" for note in result["notes"] if not COMMIT.search(note))
-    return "\n\n".join(filter(None, (f"\n### {name}", method, markdown(rows), notes))) + "\n"
+    table = (journey if name == "journey" else comparison)(rows_of(result))
+    source = f"Wingbeat {_series(result['version'])}" if "version" in result else "an earlier Wingbeat"
+    notes = [f"{_capital(note)}." for note in result["notes"] if name != "journey" and not COMMIT.search(note)]
+    return "\n".join(["", table, "", " ".join([f"{host(result)}; {source}, {result['at'][:10]}.", *notes]), "", ""])
 
 
-def render(results: dict[str, Result]) -> dict[Path, str]:
+def _series(version: str) -> str:
+    return ".".join(version.split(".")[:2])
+
+
+def check_release(results: dict[str, Result], version: str) -> None:
+    """A release publishes only figures of its own series, from one host. Raises ValueError."""
+    old = [name for name in PUBLISHED if _series(results[name].get("version", "")) != _series(version)]
+    if old:
+        raise ValueError(f"{', '.join(old)}: not measured with Wingbeat {_series(version)}; run: make bench-page")
+    if len(hosts := {host(results[name]) for name in PUBLISHED}) > 1:
+        raise ValueError(f"the results are from several hosts ({'; '.join(sorted(hosts))}); run: make bench-page")
+
+
+def render(results: dict[str, Result], version: str = __version__) -> dict[Path, str]:
     """The content of each generated file."""
-    methods = README.read_text().partition(HEADING)[0]
-    for summary in (journey, headlines):
-        start, end = f"<!-- {summary.__name__}: generated by `make docs` -->\n", f"<!-- end of {summary.__name__} -->\n"
-        methods = methods.partition(start)[0] + start + summary(results) + end + methods.partition(end)[2]
-    places = {name: methods.find(f"\n| [{name}](#{name})") for name in results}
-    if unlisted := [name for name, place in places.items() if place < 0]:
-        raise ValueError(f"{README} has no method for {', '.join(unlisted)}; add a row that starts with [NAME](#NAME)")
-    tables = "".join(section(name, results[name]) for name in sorted(results, key=places.__getitem__))
-    return {
-        README: methods + HEADING + tables,
-        CHART: chart(rows_of(results["peers"])),
-    }
+    if "dev" not in version:
+        check_release(results, version)
+    page = README.read_text()
+    for name in PUBLISHED:
+        start, end = f"<!-- {name} -->\n", "<!-- end -->\n"
+        before, found, rest = page.partition(start)
+        if not found:
+            raise ValueError(f"{README} has no place for {name}; add the lines {start.strip()} and {end.strip()}")
+        page = before + start + section(name, results[name]) + end + rest.partition(end)[2]
+    return {README: page, CHART: chart(rows_of(results["peers"]))}
 
 
 def main() -> int:

@@ -1,4 +1,7 @@
-"""A team server with sandboxes beside one with host isolation, in alternating rounds."""
+"""A team server with sandboxes beside one with host isolation, in alternating rounds.
+
+It measures fan-outs, and the wake of a FastAPI app.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Jobs on the tests' Slurm cluster, beside hand-written jobs and other tools. The method is in README.md."""
+"""Jobs on the tests' Slurm cluster, beside hand-written jobs and other tools. The method is in README.md.
+
+It needs root, and a round takes 20 minutes. Snakemake, submitit, Parsl and dask-jobqueue need `--install`.
+"""
 
 from __future__ import annotations
 

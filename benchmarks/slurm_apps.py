@@ -1,4 +1,9 @@
-"""Apps as Slurm jobs, beside the same server in a hand-written job. The method is in README.md."""
+"""Apps as Slurm jobs, beside the same server in a hand-written job.
+
+A FastAPI app on the test cluster is called from the login node. A wake is timed from the request to its answer, and
+the hand-written job, which runs Uvicorn, from `sbatch` to its first answer. What the ingress adds is the median of
+2,000 requests through its TLS listener, less that of direct requests to the same server on the same node.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What pending jobs cost Slurm's controller and the server. The method is in README.md."""
+"""What pending jobs cost Slurm's controller and the server.
+
+One partition of the test cluster is down. It counts the controller's status requests with `sdiag`, and measures the
+server's PSS. Snakemake has no row, because it polls with `sacct`, which `sdiag` does not count.
+"""
 
 from __future__ import annotations
 

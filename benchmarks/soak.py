@@ -1,4 +1,10 @@
-"""200,000 actions in small runs, with retention on: memory and disk must level off."""
+"""200,000 actions in small runs, with retention on: memory and disk must level off.
+
+It runs once, at up to 110 actions a second. Each run has 12 traces and 12 children in a reusable environment; every
+fifth parent is isolated, the others reusable. Figures are means of samples every 7 seconds. Each run's uploaded
+inputs stay, because `keep_uploads` keeps them for an hour at least. The cost without retention is the growth over
+2,500 actions.
+"""
 
 from __future__ import annotations
 

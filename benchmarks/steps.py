@@ -1,4 +1,8 @@
-"""Sequential steps and small runs, beside Temporal, DBOS and Prefect. The peers run as in `peers.py`."""
+"""Sequential steps and small runs, beside Temporal, DBOS and Prefect. The peers run as in `peers.py`.
+
+The method is in README.md. The mock server of `ceiling.py` is the SDK's own cost, and sets the target for warm
+steps and traces.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Runs that wait for a signal without a process, beside Temporal. The peer runs as in `peers.py`."""
+"""Runs that wait for a signal without a process, beside Temporal. The peer runs as in `peers.py`.
+
+The method is in README.md. After each restart, one run is signalled at once. After a rest, ten signals alternate
+with ten new runs that skip the condition. A sweep of the garbage collector, once a minute, can fall into the ten
+seconds in which CPU is measured.
+"""
 
 from __future__ import annotations
 
@@ -106,13 +111,13 @@ def measure(*, quick: bool, install: bool) -> tuple[list[Row], list[str]]:
 
     rows = [
         Row(f"{count:,} runs, started and suspended", "runs/s", [rate], filled.rates, text),
-        Row("  task processes", "", [first["processes"], *ours["processes"]], target="0"),
-        once("  memory", "MiB", "memory", "< 400 MiB"),
-        once("  CPU", "% of a core", "cpu", "< 2 %"),
-        each_round("restart: exec to ready", "s", "ready"),
-        each_round("  exec to a signalled run's result", "s", "seconds", "<= 5 s"),
-        each_round("  memory", "MiB", "memory", "< 400 MiB"),
-        each_round("  CPU", "% of a core", "cpu", "< 2 %"),
+        Row("while they wait: task processes", "", [first["processes"], *ours["processes"]], target="0"),
+        once("while they wait: memory", "MiB", "memory", "< 400 MiB"),
+        once("while they wait: CPU", "% of a core", "cpu", "< 2 %"),
+        each_round("from a restart to ready", "s", "ready"),
+        each_round("from a restart to a signalled run's result", "s", "seconds", "<= 5 s"),
+        each_round("after a restart: memory", "MiB", "memory", "< 400 MiB"),
+        each_round("after a restart: CPU", "% of a core", "cpu", "< 2 %"),
         Row("signal to result", "ms", ours["signal"], ours["new"], "a new run that does not wait", "<= 2"),
         each_round("signal to result", "ms", "signal"),
         each_round("a new run that does not wait", "ms", "new"),

@@ -12,7 +12,11 @@ import statistics
 from pathlib import Path
 from typing import Any
 
+from wingbeat import __version__
+
 RESULTS = Path(__file__).parent / "results"
+PUBLISHED = ("journey", "peers", "steps", "suspended", "ray_serve", "ingress", "idle", "slurm", "executor")
+"""The benchmarks that have a table in README.md."""
 ADDED_DISK = ", added disk"
 """Ends the name of a journey step's second row."""
 TORCH_JOURNEY = "journey_torch"
@@ -105,15 +109,18 @@ def machine() -> dict[str, Any]:
 
 
 def save(name: str, rows: list[Row], notes: list[str]) -> None:
-    """Into results/<name>.json, and into results/latest.json with what the other programs said last."""
+    """Into results/<name>.json, which git ignores, and for a published benchmark into results/latest.json."""
     RESULTS.mkdir(exist_ok=True)
     value = {
         "at": dt.datetime.now(dt.UTC).isoformat(timespec="seconds"),
+        "version": __version__,
         "machine": machine(),
         "rows": [{**dataclasses.asdict(row), "ratios": row.ratios} for row in rows],
         "notes": notes,
     }
     (RESULTS / f"{name}.json").write_text(json.dumps(value, indent=1) + "\n")
+    if name not in PUBLISHED:
+        return
     latest = RESULTS / "latest.json"
     everything = json.loads(latest.read_text()) if latest.exists() else {}
     everything[name] = value

@@ -1,4 +1,9 @@
-"""The terminal: from an edit to its result, what following costs a large run, and how soon `--help` answers."""
+"""The terminal: from an edit to its result, what following costs a large run, and how soon `--help` answers.
+
+`wingbeat run` of an edited `hello.py` on a terminal is compared with `flyte run --local`. The recorded duration of
+a followed run of 10,000 reusable actions is compared with that of the same run whose phase is polled once a second.
+`wingbeat --help` is compared with `--version`.
+"""
 
 from __future__ import annotations
 

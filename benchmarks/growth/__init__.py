@@ -1,4 +1,26 @@
-"""Whether an item costs the server the same among 10,000 as among 1,000, and how long other clients wait meanwhile."""
+"""Whether an item costs the server the same among 10,000 as among 1,000, and how long other clients wait meanwhile.
+
+It sends the SDK's requests to `wingbeat up`, over 20 connections. The items are the children of one wide run, whose
+parent watches them, or runs of their own. A third shape gives each child its own key of a queue. Each operation is
+measured from an idle server to an idle one, and checked in the database. Its CPU per item must at most double.
+
+- `submit`, `pause` (and resume), `abort`: command tasks that wait for the only CPU. The pause is that of the wide run,
+  or of the server.
+- `list`: the same in pages of 100, then `/metrics` and the console's lists; for a wide run also the snapshots of both
+  watches.
+- `cancel`: one `Abort` for each child, oldest first. This and `abort` are also compared with `submit`. It costs more,
+  because it reconciles each child, while most submitted children are only stored.
+- `restart`: after `kill -9`, less the start-up of an empty server.
+- `start`, `recover`, `prune`: tasks without a process, which wait for a queue with a limit of 8 and then succeed. They
+  are recovered as by `flyte rerun --recover`, and both copies are pruned.
+- `wake`: suspended tasks without a process, each of which gets a signal and succeeds.
+- `sdk`: a real parent with 1,000 children that sleep, and the abort of its run.
+- `admit`: the engine's admission and budget without a server, also with 100,000 runs and 10,000 keys.
+
+The stall is the longest of the requests, a read and a write in turn, that another client sends ten times a second. It
+needs an idle machine. The step is the most CPU that the event loop used between two ticks of a 25 ms timer, which
+other load changes little. The longest step in `submit` is one pass of Python's cycle collector.
+"""
 
 from __future__ import annotations
 

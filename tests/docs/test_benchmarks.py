@@ -1,10 +1,13 @@
 """The benchmarks page says what was recorded."""
 
 import json
+import re
+from statistics import median
 
 import pytest
 from benchmarks import report
-from benchmarks.table import RESULTS, Row
+from benchmarks.__main__ import PROGRAMS, method
+from benchmarks.table import PUBLISHED, RESULTS, Row
 from benchmarks.targets import missed
 
 Results = dict[str, report.Result]
@@ -19,31 +22,38 @@ def test_the_page_and_its_chart_are_current(results: Results) -> None:
     assert [path for path, text in report.render(results).items() if path.read_text() != text] == [], "run: make docs"
 
 
-def test_the_page_compares_with_no_commit_of_ours() -> None:
-    assert report.COMMIT.findall(report.README.read_text()) == ["6fadb90"]  # Flyte's
+def test_the_page_is_short_and_compares_with_no_commit_of_ours() -> None:
+    page = report.README.read_text()
+    assert len(page.split()) <= 2500 and not report.COMMIT.search(page)
 
 
-def test_the_page_leads_with_every_step_of_the_journey(results: Results) -> None:
-    first_table = report.README.read_text().partition("\n|---|---|---|---|\n")[2].partition("\n\n")[0]
-    steps = [line.split(" | ")[0].removeprefix("| ") for line in first_table.splitlines()]
-    assert steps[:2] == ["Start the server", "First run"] and "Serve an app" in steps and len(steps) == 8
-    assert first_table in report.journey(results)
+def test_the_readme_repeats_recorded_figures(results: Results) -> None:
+    ours = {row.what: median(row.ours) for name in PUBLISHED for row in report.rows_of(results[name])}
+    section = (RESULTS.parents[1] / "README.md").read_text().partition("## Performance")[2].partition("\n## ")[0]
+    assert re.findall(r"\*\*(.+?)\*\*", section) == [
+        f"{ours['60 fits, process per task']:.0f} tasks/s",
+        f"{ours['60 fits, reusable']:.0f} tasks/s",
+        f"{ours['request to an app at zero'] / 1000:.2f} s",
+    ]
 
 
-def test_headlines_from_different_hosts_say_so(results: Results) -> None:
+def test_a_release_needs_its_own_figures_from_one_host(results: Results) -> None:
+    for result in results.values():
+        result |= {"version": "7.1.0.dev0", "machine": dict(results["idle"]["machine"])}
+    assert "Wingbeat 7.1," in report.render(results, "7.1.2")[report.README]
+    with pytest.raises(ValueError, match=r"journey, peers.*not measured with Wingbeat 7\.2"):
+        report.render(results, "7.2.0")
     results["steps"]["machine"]["cpu"] = "Another CPU"
-    assert "from different hosts" in report.headlines(results)
-    assert "Another CPU" in report.headlines(results)
+    with pytest.raises(ValueError, match=r"several hosts.*Another CPU"):
+        report.render(results, "7.1.0")
 
 
-def test_one_command_measures_all_headlines() -> None:
-    names = " ".join(dict.fromkeys(each.benchmark for each in report.HEADLINES))
-    assert f"-m benchmarks --install {names}\n" in (RESULTS.parents[1] / "Makefile").read_text()
+def test_one_command_measures_the_page() -> None:
+    assert f"-m benchmarks --install {' '.join(PUBLISHED)}\n" in (RESULTS.parents[1] / "Makefile").read_text()
 
 
-def test_a_result_without_a_method_is_refused(results: Results) -> None:
-    with pytest.raises(ValueError, match="no method for novelty"):
-        report.render(results | {"novelty": results["idle"]})
+def test_only_published_benchmarks_leave_their_method_to_the_page() -> None:
+    assert {name for name in PROGRAMS if "README.md" in method(name)} <= set(PUBLISHED)
 
 
 @pytest.mark.parametrize(
