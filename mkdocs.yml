@@ -1,6 +1,6 @@
 # `make site` builds the manual into build/site. The navigation comes from docs/README.md, through the hooks.
 site_name: Wingbeat
-site_description: A back end for the Flyte 2 SDK and CLI, on one machine or on Kubernetes
+site_description: A back end for the Flyte 2 SDK and CLI, on one machine, Slurm or Kubernetes
 site_dir: build/site
 strict: true
 hooks: [scripts/site_hooks.py]
