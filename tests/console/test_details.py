@@ -51,7 +51,7 @@ def test_times_are_selected_by_touch(chromium, flows):
 def test_capacity_shows_the_quota_and_the_run_limits(page):
     page.goto(f"{PROJECT}/capacity")
     expect(region(page, "Quota of project default")).to_contain_text(re.compile(r"CPUs\d of 3 reserved"))
-    expect(table_row(page, "warehouse")).to_contain_text("None1skip")
+    expect(table_row(page, "warehouse")).to_contain_text("None1Noneskip")
 
 
 def test_a_long_word_in_an_error_leaves_the_other_columns_in_view(page, flows):

@@ -213,7 +213,7 @@ def test_operate_an_app(page, shop):
 
 def test_queues_count_their_actions_and_the_theme_is_kept(page):
     page.goto(f"{PROJECT}/capacity")
-    cells = ["serial", "1", "None", "allow", "0", "2", "Open", "Pause"]
+    cells = ["serial", "1", "None", "None", "allow", "0", "2", "Open", "Pause"]
     expect(region(page, "Queues").get_by_role("cell")).to_have_text(cells)
     expect(region(page, "Reserved by").get_by_role("link").first).to_be_visible()
     button(page, "Dark theme").click()
