@@ -1,5 +1,6 @@
 """`python -m tests.faults --rounds 200 --log FILE` plays rounds of faults on a real server and keeps a line of each;
-the same command goes on where it was stopped. `python -m tests.faults 17` plays the round of seed 17 again."""
+the same command goes on where it was stopped. `python -m tests.faults 17` plays the round of seed 17 again.
+`python -m tests.faults --soak 60 [SEED]` keeps one team server busy and under faults for an hour."""
 
 from __future__ import annotations
 
@@ -14,6 +15,7 @@ from pathlib import Path
 
 from tests.faults.plans import KINDS, plan
 from tests.faults.rounds import NoDisk, Place, play
+from tests.faults.soak import soak
 
 from wingbeat.crashpoints import POINTS
 
@@ -68,7 +70,10 @@ def main() -> int:
     parser.add_argument("seeds", nargs="*", type=int, help="play these rounds")
     parser.add_argument("--rounds", type=int, default=0, help="play the seeds from 0 up to this")
     parser.add_argument("--log", type=Path, help="a line for each round; those that went well are not played again")
+    parser.add_argument("--soak", type=float, metavar="MINUTES", help="mixed work on one team server; needs sandboxes")
     options = parser.parse_args()
+    if options.soak is not None:
+        return 0 if soak(options.soak, *options.seeds[:1]) else 1
     lines = options.log.read_text().splitlines(keepends=True) if options.log and options.log.exists() else []
     lines = [line for line in lines if (match := LINE.match(line)) and match[3] == "ok"]
     done = {int(line.split()[0]) for line in lines}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from wingbeat.crashpoints import POINTS
@@ -79,7 +80,47 @@ def plan(seed: int) -> Plan:
     return Plan(seed, actions, crash, tuple(_fault(rng, at) for at in moments), abort)
 
 
-def _fault(rng: random.Random, at: int) -> Fault:
-    kind = rng.choice(KINDS)
+SOAK_KINDS = (*(kind for kind in KINDS if kind != "full disk"), "kill server", "stop server")
+JOBS = (
+    "approval",
+    "suspended approval",
+    "recovery with edits",
+    "rerun with recovery",
+    "pause",
+    "prune",
+    "prune with the cache",
+    "deploy the schedule",
+    "deploy an app",
+    "restart an app",
+    "workflow",
+)
+JOBS_PER_ROUND = 3
+
+
+@dataclass(frozen=True)
+class Mix:
+    """A round of a soak: jobs that users start together, and the faults among them."""
+
+    jobs: tuple[str, ...]
+    faults: tuple[Fault, ...]
+
+    def __str__(self) -> str:
+        return f"{', '.join(self.jobs)}; {', '.join(map(str, self.faults))}"
+
+
+def mixes(seed: int) -> Iterator[Mix]:
+    """Each round has a workflow. The other jobs are dealt like cards, so that a few rounds have them all."""
+    rng = random.Random(seed)
+    deck: list[str] = []
+    while True:
+        if len(deck) < JOBS_PER_ROUND:
+            deck += rng.sample([job for job in JOBS if job not in deck], len(JOBS) - len(deck))
+        jobs, deck = deck[:JOBS_PER_ROUND], deck[JOBS_PER_ROUND:]
+        moments = sorted(rng.sample(range(12), rng.choice((1, 1, 2))))
+        yield Mix(("workflow", *jobs), tuple(_fault(rng, at, SOAK_KINDS) for at in moments))
+
+
+def _fault(rng: random.Random, at: int, kinds: tuple[str, ...] = KINDS) -> Fault:
+    kind = rng.choice(kinds)
     lasts = kind.startswith("freeze") or kind in ("full disk", "lock database")
     return Fault(kind, at, rng.choice((0.3, 0.5, 1.0, 1.0, 2.0, 6.0)) if lasts else 0.0)

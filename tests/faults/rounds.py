@@ -43,7 +43,7 @@ class NoDisk(Exception):
 class Place:
     """A small disk with a data folder on it, as it was before the first round."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, small: bool = True) -> None:
         self.root = root
         self.disk = root / "disk"
         self.home = root / "home"
@@ -52,8 +52,8 @@ class Place:
         for path in (self.disk, self.home):
             path.mkdir(parents=True)
         options = f"size={DISK_MIB}m"
-        made = subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", self.disk], capture_output=True)
-        self.small = made.returncode == 0
+        mount = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", self.disk]
+        self.small = small and subprocess.run(mount, capture_output=True).returncode == 0
         self.server = Server(self.disk / "data", self.home)
         self._process: subprocess.Popen[bytes] | None = None
         self._armed = False
@@ -123,11 +123,75 @@ class Place:
         self.crashed = self._armed = False
         shutil.copytree(self._first, self.server.data, symlinks=True)
 
+    def check_end(self) -> None:
+        """Stop the server, which must leave no launch, no process and an intact database."""
+        attempts = self.server.data / "attempts"
+        until(lambda: all(p.name.startswith("+") for p in attempts.iterdir()), 30, "launches are forgotten")
+        self.end()
+        assert not self.server.processes(), f"left running: {self.server.processes()}"
+        with contextlib.closing(sqlite3.connect(self.server.data / "wingbeat.db")) as database:
+            assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
     def close(self) -> None:
         self.kill_all()
         if self.small:
             subprocess.run(["umount", "--lazy", self.disk], check=True)
         shutil.rmtree(self.root, ignore_errors=True)
+
+    # -- faults ------------------------------------------------------------------------------------------------------
+
+    def inject(self, fault: Fault, halfway: Callable[[], object] = lambda: None) -> None:
+        """Leaves a killed or stopped server down. `halfway` is called in the middle of a fault that lasts."""
+        what, _, who = fault.kind.partition(" ")
+        if fault.kind == "kill everything":
+            self.kill_all()
+        elif fault.kind == "stop server":
+            self.end()
+        elif what == "kill":
+            for pid in self._who(who.removeprefix("server")):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            if "server" in who:
+                self.end(signal.SIGKILL)
+        else:
+            with {"freeze": self._frozen(who), "full": self._full(), "lock": self._locked()}[what]:
+                pause(fault.seconds / 2)
+                halfway()
+                pause(fault.seconds / 2)
+
+    def _who(self, who: str) -> list[int]:
+        if who == "data process":
+            return self.server.data_processes()
+        return [*([self.server.pid] if "server" in who else []), *(self.server.zygotes() if "zygote" in who else [])]
+
+    @contextlib.contextmanager
+    def _frozen(self, who: str) -> Iterator[None]:
+        pids = self._who(who)
+        for signum in (signal.SIGSTOP, signal.SIGCONT):
+            for pid in pids:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signum)
+            if signum == signal.SIGSTOP:
+                yield
+
+    @contextlib.contextmanager
+    def _full(self) -> Iterator[None]:
+        ballast = self.disk / "ballast"
+        with ballast.open("ab", buffering=0) as file:
+            for size in (1 << 20, 4096, 1):
+                with contextlib.suppress(OSError):
+                    while True:
+                        file.write(bytes(size))
+        yield
+        ballast.unlink()
+
+    @contextlib.contextmanager
+    def _locked(self) -> Iterator[None]:
+        other = sqlite3.connect(self.server.data / "wingbeat.db", timeout=30, isolation_level=None)
+        other.execute("BEGIN IMMEDIATE")
+        yield
+        other.execute("ROLLBACK")
+        other.close()
 
 
 class Round:
@@ -255,66 +319,18 @@ class Round:
         self.small[name] = self.create(name, "leaf", i=7, folder=str(self.place.home), seconds=0.0)
 
     def _inject(self, fault: Fault) -> Callable[[], None]:
-        what, _, who = fault.kind.partition(" ")
-
         def happen() -> None:
-            if what in ("kill", "freeze", "stop"):
+            if fault.kind.startswith(("kill", "freeze", "stop")):
                 self._another()
                 if self.place.is_dead():
                     self.place.up()
-            if fault.kind == "kill everything":
-                self.place.kill_all()
-            elif fault.kind == "stop server":
-                self.place.end()
-            elif what == "kill":
-                for pid in self._who(who.removeprefix("server")):
-                    with contextlib.suppress(ProcessLookupError):
-                        os.kill(pid, signal.SIGKILL)
-                if "server" in who:
-                    self.place.end(signal.SIGKILL)
-            else:
-                with {"freeze": self._frozen(who), "full": self._full(), "lock": self._locked()}[what]:
-                    pause(fault.seconds / 2)
-                    # The answer may come when it is over, and not before.
-                    asking = self._pool.submit(self._another)
-                    pause(fault.seconds / 2)
-                asking.result()
+            asking = []
+            # The answer may come when it is over, and not before.
+            self.place.inject(fault, lambda: asking.append(self._pool.submit(self._another)))
+            for each in asking:
+                each.result()
 
         return happen
-
-    def _who(self, who: str) -> list[int]:
-        if who == "data process":
-            return self.server.data_processes()
-        return [*([self.server.pid] if "server" in who else []), *(self.server.zygotes() if "zygote" in who else [])]
-
-    @contextlib.contextmanager
-    def _frozen(self, who: str) -> Iterator[None]:
-        pids = self._who(who)
-        for signum in (signal.SIGSTOP, signal.SIGCONT):
-            for pid in pids:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signum)
-            if signum == signal.SIGSTOP:
-                yield
-
-    @contextlib.contextmanager
-    def _full(self) -> Iterator[None]:
-        ballast = self.place.disk / "ballast"
-        with ballast.open("ab", buffering=0) as file:
-            for size in (1 << 20, 4096, 1):
-                with contextlib.suppress(OSError):
-                    while True:
-                        file.write(bytes(size))
-        yield
-        ballast.unlink()
-
-    @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
-        other = sqlite3.connect(self.server.data / "wingbeat.db", timeout=30, isolation_level=None)
-        other.execute("BEGIN IMMEDIATE")
-        yield
-        other.execute("ROLLBACK")
-        other.close()
 
     # -- afterwards --------------------------------------------------------------------------------------------------
 
@@ -339,12 +355,7 @@ class Round:
             there = self.phase(name) != ""
             assert accepted in (there, None), f"{name} was {'accepted, and is not there' if accepted else 'refused'}"
             assert not there or (self.wait_end(name), self.output(name)) == ("SUCCEEDED", 7)
-        attempts = self.server.data / "attempts"
-        until(lambda: all(p.name.startswith("+") for p in attempts.iterdir()), 30, "launches are forgotten")
-        self.place.end()
-        assert not self.server.processes(), f"left running: {self.server.processes()}"
-        with contextlib.closing(sqlite3.connect(self.server.data / "wingbeat.db")) as database:
-            assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        self.place.check_end()
 
 
 def flock() -> Any:
