@@ -15,6 +15,7 @@ from typing import Any
 
 from tests.support import server as harness
 from tests.support.reader import NoResponse
+from tests.support.result import Result
 from tests.support.waiting import until
 
 from wingbeat.server.local.folder import process_start
@@ -76,7 +77,18 @@ def overlaps(written: list[Stamp]) -> list[tuple[Stamp, Stamp]]:
     return [(a[-1], b[0]) for a, b in itertools.pairwise(ordered) if a[-1].at > b[0].at]
 
 
-class Server(harness.Server):
+class Installed(harness.Server):
+    """Takes `flyte` and `wingbeat` from `venv`, if it has one."""
+
+    venv: pathlib.Path | None = None
+
+    def run(self, program: str | pathlib.Path, *arguments: str | pathlib.Path, **options: Any) -> Result:
+        if self.venv and program in ("flyte", "wingbeat"):
+            program = self.venv / "bin" / program
+        return super().run(program, *arguments, **options)
+
+
+class Server(Installed):
     """Can be killed, and finds the processes that work for it."""
 
     programs = PROGRAMS

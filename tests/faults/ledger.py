@@ -17,7 +17,9 @@ from collections.abc import Collection, Iterator
 from tests.faults.faults_support import Stamp, overlaps
 from tests.faults.plans import STARTS_AGAIN
 
-SERVER_DOWN = {"kill server", "kill server and zygote", "kill everything", "stop server", "freeze server"}
+UPGRADE = "kill server and replace the proxy"
+SERVER_DOWN = {"kill server", "kill server and zygote", "kill everything", "stop server", "freeze server", UPGRADE}
+APPS_DOWN = {*STARTS_AGAIN, UPGRADE}
 MINUTE = 60 * 10**9
 
 
@@ -109,7 +111,7 @@ class Ledger:
 
     def check_failed_request(self, app: str, begin: int, end: int, error: str, needs_server: bool) -> None:
         """Replicas outlive a killed server, but only the server can check a user's key."""
-        if self.between(begin, end, STARTS_AGAIN | SERVER_DOWN if needs_server else STARTS_AGAIN):
+        if self.between(begin, end, APPS_DOWN | SERVER_DOWN if needs_server else APPS_DOWN):
             self.count("app requests: failed in an outage")
         else:
             self.violation(f"a request to {app} failed outside an outage: {error}")

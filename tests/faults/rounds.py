@@ -72,7 +72,8 @@ class Place:
     def up(self, crash_at: str = "") -> None:
         """Returns when it answers. One that dies of `crash_at` before is started again without."""
         self._look_for_crash()
-        command = ["wingbeat", "up", "--foreground", "--data-dir", str(self.server.data), "--cpus", "4"]
+        program = str(self.server.venv / "bin" / "wingbeat") if self.server.venv else "wingbeat"
+        command = [program, "up", "--foreground", "--data-dir", str(self.server.data), "--cpus", "4"]
         with open(self.home / "server.log", "ab") as log:
             self._process = subprocess.Popen(
                 [*command, "--port", str(self.server.port)],

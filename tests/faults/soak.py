@@ -16,7 +16,7 @@ import threading
 import time
 import traceback
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
@@ -60,16 +60,17 @@ class Soak:
         self._scheduled: dict[str, int] = {}
         self._confirmed_at = {1: 0.0}
 
-    def prepare(self) -> None:
+    def prepare(self, client: Path | None = None) -> None:
+        """`client` is the users' virtual environment, if it is not ours."""
         place, server = self.place, self.place.server
         place.stamps.mkdir()
         server.data.mkdir(mode=0o700)
         settings = SETTINGS.format(apps=server.port + 1, data=server.port + 2, stamps=place.stamps)
         (server.data / "wingbeat.yaml").write_text(settings)
         place.up()
-        self.admin = User(place, self.ledger, "ops")
+        self.admin = User(place, self.ledger, "ops", venv=client)
         self.admin.do("flyte", "create", "project", "--id", "shop", "--name", "Shop")
-        self.users += [User(place, self.ledger, "ann", "default"), User(place, self.ledger, "bob", "shop")]
+        self.users += [User(place, self.ledger, *each, client) for each in (("ann", "default"), ("bob", "shop"))]
         self.apps += [App(user, user.name == "bob", self.admin) for user in self.users]
         self._schedule = self.users[0].checkout("schedule")
         self.users[0].do("flyte", "deploy", "reports.py", "env", cwd=self._schedule)
@@ -98,14 +99,19 @@ class Soak:
         self.guarded("the schedule", self._check_schedule)
 
     def disturb(self, fault: Fault) -> None:
-        with self.ledger.fault(fault.kind):
+        with self.outage(fault.kind):
             self.ledger.say(f"  {fault}")
             self.place.inject(fault)
+            pause(2 * self.place.is_dead())
+
+    @contextlib.contextmanager
+    def outage(self, kind: str) -> Iterator[None]:
+        """Enters a fault in the ledger. Afterwards it starts the server if that is down, and waits for the apps."""
+        with self.ledger.fault(kind):
+            yield
             if self.place.is_dead():
-                pause(2)
                 self.place.up()
-            if "data process" in fault.kind:
-                until(self._data_port_responds, PATIENCE, "the data process is back")
+            until(self._data_port_responds, PATIENCE, "the data process responds")
             for app in self.apps:
                 app.wait_for_response()
 
@@ -167,7 +173,7 @@ class Soak:
         self.guarded(f"{job} {run} of {user.name}", work[job])
         self.ledger.count(f"job: {job}")
 
-    def _check(self, seen: dict[str, Any], phase: str, calls: dict[str, int], suspended: bool = False) -> None:
+    def check(self, seen: dict[str, Any], phase: str, calls: dict[str, int], suspended: bool = False) -> None:
         """`calls` has the attempts that each call must have executed."""
         run, ledger = seen["run"], self.ledger
         ledger.count("runs")
@@ -196,7 +202,7 @@ class Soak:
         if must_hit and not hit:
             self.ledger.violation(f"{run} missed the cache, which had day {day}")
         selects = {f"select{shop}": 1 for shop in range(3)}
-        self._check(seen, "SUCCEEDED", {"main": 1, "look_up": 1, "load": int(not hit), "total": 2, **selects})
+        self.check(seen, "SUCCEEDED", {"main": 1, "look_up": 1, "load": int(not hit), "total": 2, **selects})
         rows = [[shop, sum(range(shop, 300, 3)) * day * factor] for shop in range(3)]
         self.ledger.expect(f"the data frame of {run}", user.read("opened", run=run), [rows])
         self._cached.add((user.project, day))
@@ -217,7 +223,7 @@ class Soak:
             calm.wait()
         user.do("flyte", "signal", "condition", run, condition, str(share))
         seen = user.ended(run)
-        self._check(seen, "SUCCEEDED", {"main": 1, "train": 1, "ship": 1}, suspended)
+        self.check(seen, "SUCCEEDED", {"main": 1, "train": 1, "ship": 1}, suspended)
         self.ledger.expect(f"the outputs of {run}", seen["outputs"], [f"model {ticket} to {share}%"])
         self.ledger.expect(
             f"the conditions of {run}", sum(a["type"] == "CONDITION" for a in seen["actions"].values()), 1
@@ -231,7 +237,7 @@ class Soak:
             outage.touch()
         user.submit(run, "wingbeat", "run", "--name", run, *task, cwd=folder, code=1)
         seen = user.ended(run)
-        self._check(seen, "FAILED", {"main": 1, "usage": 1, "price": 1, "invoice": 1})
+        self.check(seen, "FAILED", {"main": 1, "usage": 1, "price": 1, "invoice": 1})
         assert ("usd" if edited else "the bank is down") in seen["root"]["error"]["message"], seen["root"]["error"]
         wanted = f"{'$' if edited else 'E'}{sum(range(n)) * rate}"
         if edited:
@@ -246,7 +252,7 @@ class Soak:
             outage.unlink()
             user.submit(again, "flyte", "rerun", run, "--recover", "--name", again, cwd=folder)
         seen = user.ended(again)
-        self._check(seen, "SUCCEEDED", {"main": 1, "usage": 0, "price": int(rate != 2), "invoice": 1})
+        self.check(seen, "SUCCEEDED", {"main": 1, "usage": 0, "price": int(rate != 2), "invoice": 1})
         self.ledger.expect(f"the outputs of {again}", seen["outputs"], [wanted])
 
     def _pause(self, user: User, run: str, calm: threading.Event) -> None:
@@ -261,7 +267,7 @@ class Soak:
         finally:
             self.admin.do("wingbeat", "resume", "--server")
         seen = user.ended(run)
-        self._check(seen, "SUCCEEDED", {"train": 1})
+        self.check(seen, "SUCCEEDED", {"train": 1})
         self.ledger.expect(f"the outputs of {run}", seen["outputs"], ["model 7"])
 
     def _prune(self, number: int, rng: random.Random, *options: str) -> None:
@@ -293,7 +299,7 @@ class Soak:
                 if run not in self._scheduled:
                     self._scheduled[run] = 0
                     seen = owner.ended(run)
-                    self._check(seen, "SUCCEEDED", {"report": 1})
+                    self.check(seen, "SUCCEEDED", {"report": 1})
                     due, version = seen["outputs"]
                     self._scheduled[run] = due
                     self.ledger.count("runs: scheduled")

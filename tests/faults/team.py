@@ -15,10 +15,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.faults.faults_support import PROGRAMS, until
+from tests.faults.faults_support import PROGRAMS, Installed, until
 from tests.faults.ledger import Ledger, Versions
 from tests.faults.rounds import TERMINAL, Place
-from tests.support import server as harness
 from tests.support.reader import READBACK
 from tests.support.result import Result
 
@@ -33,12 +32,13 @@ def edit(path: Path, name: str, value: object) -> None:
     path.write_text(text)
 
 
-class User(harness.Server):
+class User(Installed):
     """Has a home folder and an activated key, and reaches the server only with those."""
 
-    def __init__(self, place: Place, ledger: Ledger, name: str, project: str = "") -> None:
+    def __init__(self, place: Place, ledger: Ledger, name: str, project: str = "", venv: Path | None = None) -> None:
         super().__init__(place.server.data, place.root / name)
         self.place, self.ledger, self.name, self.project = place, ledger, name, project
+        self.venv = venv
         self.folder = self.home / f"wingbeat-{name}"
         role = f"{project}=runner" if project else "admin"
         place.server.wingbeat("users", "add", name, "--role", role, "--folder", self.folder)

@@ -85,7 +85,7 @@ def test_the_shortest_soak_has_every_job(seed):
 @pytest.mark.timeout(900)
 def test_a_soak_reports_a_stop_that_is_not_in_the_ledger_and_wrong_results(tmp_path, starts_processes):
     place = Place(tmp_path / "place", small=False)
-    soak = Soak(place, 0)
+    soak = Soak(place, 0)  # With this seed, the approval is given only after the fault.
     try:
         soak.prepare()
         for user in soak.users:

@@ -17,11 +17,11 @@ async def prepare(n: int) -> pd.DataFrame:
 
 
 @env.task
-async def fit(rate: int, gate: str) -> int:
+async def fit(rows: pd.DataFrame, rate: int, gate: str) -> int:
     with stamped(f"fit{rate}"):
         while not Path(gate).exists():
             await asyncio.sleep(0.2)
-        return rate
+        return rate * len(rows)
 
 
 @env.task
@@ -35,5 +35,5 @@ async def main(n: int, gate: str) -> int:
     with stamped("main"):
         rows = await received("prepare", prepare(n))
         large = fit.override(resources=flyte.Resources(cpu="2500m"))
-        rates = await asyncio.gather(*(received(f"fit{rate}", large(rate, gate)) for rate in (1, 2)))
+        rates = await asyncio.gather(*(received(f"fit{rate}", large(rows, rate, gate)) for rate in (1, 2)))
         return await received("score", score(rows, list(rates)))

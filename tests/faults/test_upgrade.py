@@ -1,0 +1,134 @@
+"""A team server of the last release, full of work, is replaced by this source. Its users keep their keys, their code
+and the old client, and the soak's ledger counts every execution and checks the apps and the schedule throughout."""
+
+import os
+import subprocess
+import sys
+import sysconfig
+from pathlib import Path
+
+import pytest
+from tests.faults.faults_support import until
+from tests.faults.ledger import UPGRADE
+from tests.faults.rounds import Place
+from tests.faults.soak import CACHE_HIT, Soak
+from tests.faults.team import PATIENCE
+from tests.guides.images import released_checkout
+from tests.support.server import BIN
+from uv import find_uv_bin
+
+pytestmark = [pytest.mark.faults, pytest.mark.slow, pytest.mark.timeout(1800)]
+RELEASE = "41a2064"
+ROOT = Path(__file__).parents[2]
+
+
+def build(checkout, folder):
+    subprocess.run([find_uv_bin(), "build", "-q", "--wheel", "-o", folder], cwd=checkout, check=True)
+    return next(folder.glob("*.whl"))
+
+
+def install(wheel, venv):
+    """The dependencies are those of this environment, whose lock file has the release's versions too."""
+    if not venv.exists():
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+        (next(venv.glob("lib/*/site-packages")) / "locked.pth").write_text(sysconfig.get_path("purelib"))
+        flyte = venv / "bin" / "flyte"
+        flyte.write_text(f"#!{venv}/bin/python\n" + (BIN / "flyte").read_text().partition("\n")[2])
+        flyte.chmod(0o755)
+    options = ("-q", "--python", venv, "--no-deps", "--reinstall", "--compile-bytecode", "--link-mode=copy")
+    subprocess.run([find_uv_bin(), "pip", "install", *options, wheel], check=True)
+    return venv
+
+
+@pytest.fixture(scope="module")
+def wheels(tmp_path_factory):
+    return [build(each, tmp_path_factory.mktemp("wheel")) for each in (released_checkout(RELEASE), ROOT)]
+
+
+@pytest.fixture
+def soak(wheels, tmp_path, starts_processes):
+    place = Place(tmp_path / "place", small=False)
+    place.server.venv = install(wheels[0], tmp_path / "server")
+    place.server.env["PATH"] = f"{place.server.venv}/bin{os.pathsep}{os.defpath}"
+    soak = Soak(place, 0)
+    try:
+        soak.prepare(client=install(wheels[0], tmp_path / "client"))
+        yield soak
+    finally:
+        soak.close()
+        print((place.home / "server.log").read_text()[-10000:])
+
+
+@pytest.mark.parametrize("way", ["stop", "kill", "backup"])
+def test_queued_suspended_and_running_work_goes_on_after_an_upgrade(soak, wheels, way):
+    place, server, ann = soak.place, soak.place.server, soak.users[0]
+    gate, outage, backup = place.stamps / "gate", place.stamps / "outage", place.root / "backup.tar.gz"
+    old_version = server.run("wingbeat", "version").out
+
+    def start(run, program, *arguments, options=()):
+        ann.do("flyte", "run", "--name", run, *options, program, *map(str, arguments))
+
+    def condition(run):
+        return ann.wait_for(run, "the condition", lambda actions: [a["id"] for a in actions if a["phase"] == "PAUSED"])[
+            0
+        ]
+
+    def fits():
+        return sorted(each["phase"] for each in ann.read("actions", run="running") if each["task"] == "training.fit")
+
+    outage.touch()
+    start("cached", "sales.py", "main", "--day", 1, "--factor", 2)
+    start("failed", "billing.py", "main", "--n", 5, "--currency", "eur", "--outage", outage)
+    start("suspended", "release.py", "main", "--ticket", 1, options=("--env", "WINGBEAT_SUSPEND_AFTER=2s"))
+    start("waiting", "release.py", "main", "--ticket", 2)
+    assert [ann.ended(run)["phase"] for run in ("cached", "failed")] == ["SUCCEEDED", "FAILED"]
+    conditions = {run: condition(run) for run in ("suspended", "waiting")}
+    until(
+        lambda: "suspended: waiting for 1 signal" in server.wingbeat("why", "suspended").flat, PATIENCE, "suspended", 2
+    )
+    start("running", "training.py", "main", "--n", 5, "--gate", gate)
+    until(lambda: any(place.stamps.glob("running/fit*")) and len(fits()) == 2, PATIENCE, "one runs, one waits", 1)
+    server.wingbeat("pause", "--server")
+    start("queued", "release.py", "train", "--ticket", 3)
+    assert len(list(place.stamps.glob("running/fit*"))) == 1
+
+    # A release with another configuration of Envoy cannot adopt the running one.
+    with soak.outage(UPGRADE if way == "kill" else "stop server"):
+        if way == "backup":
+            server.wingbeat("backup", backup)
+        server.kill() if way == "kill" else server.wingbeat("stop", timeout=PATIENCE)
+        until(place.is_dead, PATIENCE, "the old server has exited")
+        install(wheels[1], server.venv)
+        if way == "backup":
+            server.data.rename(place.root / "lost")
+            server.wingbeat("restore", backup)
+        server.wingbeat("config")
+
+    assert server.run("wingbeat", "version").out != old_version
+    assert "suspended: waiting for 1 signal" in server.wingbeat("why", "suspended").flat
+    assert not (place.stamps / "queued").exists(), "the pause is kept"
+
+    server.wingbeat("resume", "--server")
+    gate.touch()
+    outage.unlink()
+    for run, action in conditions.items():
+        ann.do("flyte", "signal", "condition", run, action, "50")
+    ann.do("flyte", "rerun", "failed", "--recover", "--name", "recovered")
+    start("hit", "sales.py", "main", "--day", 1, "--factor", 3)
+    for run, output, calls in (
+        ("queued", "model 3", {"train": 1}),
+        ("suspended", "model 1 to 50%", {"main": 1, "train": 1, "ship": 1}),
+        ("waiting", "model 2 to 50%", {"main": 1, "train": 1, "ship": 1}),
+        ("running", 150, {"main": 1, "prepare": 1, "fit1": 1, "fit2": 1, "score": 1}),
+        ("recovered", "E20", {"main": 1, "usage": 0, "price": 0, "invoice": 1}),
+    ):
+        seen = ann.ended(run)
+        soak.check(seen, "SUCCEEDED", calls, suspended=run == "suspended")
+        soak.ledger.expect(f"the outputs of {run}", seen["outputs"], [output])
+    assert [each["name"] for each in ann.ended("hit")["actions"].values() if each["cache"] == CACHE_HIT] == [
+        "sales.load"
+    ]
+    for run, factor in (("cached", 2), ("hit", 3)):
+        assert ann.read("opened", run=run) == [[[shop, sum(range(shop, 300, 3)) * factor] for shop in range(3)]]
+    soak.finish()
+    assert soak.ledger.violations == []
