@@ -19,7 +19,9 @@ from wingbeat.auth import Denied, Principal, Role, acting_as
 from wingbeat.control.data.code import CodeComparison
 from wingbeat.control.workflow.enqueue import Enqueuer
 from wingbeat.control.workflow.recovery import Recovery
-from wingbeat.resources import ActionRecord, CacheStatus, Reason
+from wingbeat.engine.timeouts import late_success
+from wingbeat.plugins import Transition
+from wingbeat.resources import ActionRecord, CacheStatus, PluginPhase, Reason
 from wingbeat.resources.event_data import CacheHit
 from wingbeat.resources.reuse import Calls
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE
@@ -139,6 +141,19 @@ async def test_a_parent_that_ends_while_its_run_is_being_recovered_is_judged_wit
     await call(plane, "first", "leaf", leaf, "stage")
     await call(plane, "second", "stage", stage)
     assert [await origin(plane, "second", name) for name in ("early", "stage")] == ["first/early", ""]
+
+
+async def test_outputs_that_may_be_incomplete_are_reused_only_by_request(plane, code):  # noqa: F811
+    await plane.create("first")
+    await plane.enqueue("first", "child", task=TaskAction(spec=(spec := await code(name="env.step"))))
+    await plane.storage.put(f"{(prefix := plane.storage.join('runs', 'first', 'child'))}/outputs.pb", OUTPUTS)
+    late = late_success(Transition(phase=PluginPhase.SUCCESS), at := datetime.now(UTC))
+    await plane.succeeds("first", "child", output_uri=prefix, occurred_at=at, reasons=late.reasons)
+    for run, labels in (("second", labelled()), ("third", labelled(reuse="step")), ("fourth", labelled("third"))):
+        await plane.create(run, run_spec=labels)
+        await call(plane, run, "child", spec)
+    assert [await origin(plane, run, "child") for run in ("second", "third", "fourth")] == ["", "first/child", ""]
+    assert ["may be incomplete" in each.reason for each in (await report(plane, "second")).ran] == [True]
 
 
 async def given(plane, run, name, value):

@@ -8,7 +8,7 @@ import random
 
 import pytest
 from admission_support import NOW, reaches, restart
-from engine_support import RUN, USER, Handmade, World, new_action
+from engine_support import RUN, SUCCESS, USER, Handmade, World, new_action
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.common_pb2 import Outputs
 from google.protobuf.duration_pb2 import Duration
@@ -18,12 +18,13 @@ from wingbeat.catalog import OutputCatalog, hits
 from wingbeat.database import open_database
 from wingbeat.engine import TaskFacts, caching
 from wingbeat.plugins import Transition
-from wingbeat.resources import ActionPhase, CacheStatus, PluginPhase
+from wingbeat.resources import ActionPhase, CacheStatus, ErrorInfo, ErrorKind, PluginPhase
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_CACHE_SCOPE, ANNOTATION_QUEUE
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.storage import StorageUnavailable, open_storage
 
 SERIALIZED = {"discoverable": True, "cache_serializable": True}
+KILLED = Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=ErrorInfo("killed", kind=ErrorKind.SYSTEM))
 
 
 class Catalog(OutputCatalog):
@@ -266,6 +267,40 @@ async def test_what_a_task_returns_when_its_timeout_cancels_it_has_a_warning_and
     (attempt,) = await world.records.attempts(slow.id)
     assert ["timeout" in each.message for each in attempt.reasons if each.warning] == [True]
     assert "put" not in world.catalog.asked
+
+
+@pytest.mark.parametrize(("end", "phase"), [(SUCCESS, ActionPhase.SUCCEEDED), (KILLED, ActionPhase.TIMED_OUT)])
+async def test_a_timeout_counts_after_a_crash_between_the_abort_and_the_result(world, end, phase):
+    async def ends_and_loses_the_result(context):
+        world.plugin.say["slow", 1] = [end]
+        del world.plugin.abort
+        raise OSError("the next reconcile knows only what is stored")
+
+    world.plugin.abort = ends_and_loses_the_result
+    await world.task("slow", timeout=Duration(seconds=1))
+    slow = await world.phase("slow", phase)
+    (attempt,) = await world.records.attempts(slow.id)
+    assert ["timeout" in each.message for each in attempt.reasons if each.warning] == [True] * (end is SUCCESS)
+    assert "put" not in world.catalog.asked
+
+
+async def test_no_caller_of_a_terminated_task_is_cached_also_after_a_restart(world):
+    top = await world.task("top", key="top")
+    middle = await world.task("middle", key="", parent=top)
+    await world.task("terminated", key="", parent=middle)
+    await world.ends("terminated", cacheable=False)
+    await world.phase("terminated", ActionPhase.SUCCEEDED)
+    await restart(world, None)
+    inherited = dict((await world.store.get(middle.id)).metadata.annotations)
+    await world.task("sibling", key="sibling", parent=middle, notes=inherited)
+    warnings = {}
+    for name in ("sibling", "middle", "top"):
+        await world.ends(name)
+        record = await world.phase(name, ActionPhase.SUCCEEDED)
+        assert (record.cache_status is CacheStatus.POPULATED) is (name == "sibling")
+        (attempt,) = await world.records.attempts(record.id)
+        warnings[name] = ["action terminated" in each.message for each in attempt.reasons if each.warning]
+    assert warnings == {"sibling": [], "middle": [True], "top": [True]}
 
 
 # -- a catalog that is down ------------------------------------------------------------------------------------------

@@ -43,7 +43,8 @@ class Suspended:
         if max_runtime and same_attempt and state.replay is not None and before.started_at and not failed:
             must(state.started_at == before.started_at, "the runtime of {} began again after a suspension", id)
             ran = (written_at(action) - before.started_at).total_seconds()
-            must(ran < max_runtime, "{} goes on after {} s, with a maximum runtime of {} s", id, ran, max_runtime)
+            goes_on = ran >= max_runtime and not state.timed_out  # That write announces the abort.
+            must(not goes_on, "{} goes on after {} s, with a maximum runtime of {} s", id, ran, max_runtime)
 
     def check_slots(self, controller: Controller) -> None:
         for id in self.attempts:

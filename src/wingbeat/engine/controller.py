@@ -19,7 +19,7 @@ import structlog
 
 from wingbeat._aliases import forward_attributes
 from wingbeat._renamed_methods import renamed_methods
-from wingbeat.engine import checkpoints
+from wingbeat.engine import checkpoints, incomplete
 from wingbeat.engine.admission import Admission, Backend
 from wingbeat.engine.caching import Caching, Catalog, can_give_up_reservation, decide_give_up_reservation
 from wingbeat.engine.cleanup import Cleanup
@@ -39,9 +39,9 @@ from wingbeat.engine.queueing import ReconcileQueue
 from wingbeat.engine.state import NO_SLOT, EngineState, read_state, written_at
 from wingbeat.engine.steps import Step, next_step
 from wingbeat.engine.suspension import Suspensions, is_suspended
-from wingbeat.engine.timeouts import late_success, overdue, with_pause
+from wingbeat.engine.timeouts import overdue, with_pause
 from wingbeat.engine.tracking import Tracker
-from wingbeat.engine.workloads import ContextBuilder, Workload, Workloads
+from wingbeat.engine.workloads import ContextBuilder, Mask, Workload, Workloads
 from wingbeat.execution import AttemptPaths, BadOutputBase
 from wingbeat.execution.fields import Mode, review_template
 from wingbeat.pacing import paced
@@ -96,6 +96,7 @@ class Controller:
         run_limits: Mapping[str, int] | None = None,
         backend: Backend | None = None,
         on_success: OnSuccess | None = None,
+        mask: Mask | None = None,
     ) -> None:
         """A plugin has `plugin_timeout` seconds for `handle`, and `kill_timeout` for `abort`. Checkpoints are looked up
         in `storage`; without it, a retry gets the path of the previous attempt's. `review` is for actions from a
@@ -105,7 +106,7 @@ class Controller:
         self._clock = clock = clock or Clock(steady=time.monotonic)
         self._queue = queue = ReconcileQueue(self._reconcile_until_done)
         self._tracker = Tracker(store, registry, queue)
-        self._workloads = Workloads(registry, context, plugin_timeout, kill_timeout)
+        self._workloads = Workloads(registry, context, plugin_timeout, kill_timeout, mask)
         self._conditions = Conditions(announce, queue.add)
         self._admission = Admission(
             backend or Backend(), run_limits or {}, self.informer.get, queue.add, self._tracker.is_held_back
@@ -316,16 +317,18 @@ class Controller:
             r.state = msgspec.structs.replace(r.state, slot=NO_SLOT)
         if paused and transition.reason == paused and (decision := await self._give_up_reservation(r)):
             return decision
-        if transition.phase is PluginPhase.RUNNING and r.facts.limited:
+        if transition.phase is PluginPhase.RUNNING and r.facts.limited and not r.state.timed_out:
             self._read_clock(r)
             if overdue(r.action, r.state, r.facts, transition.phase, r.now):
-                # A result that it has written by now counts, although its process has not exited.
-                workload.context.timed_out = True
-                await self._workloads.abort(workload)
-                if (last := await self._workloads.handle(workload)).phase is PluginPhase.SUCCESS:
-                    transition = late_success(last, r.now)
+                intent = Draft(r.action, msgspec.structs.replace(r.state, timed_out=True), r.now).finish(again=True)
+                if not (await self._apply(r.action, intent) and self._continue_from_own_write(r, workload)):
+                    return Decision(again=True)
+        if r.state.timed_out:
+            transition = await self._workloads.time_out(workload, transition, r.now)
         r.events += self._admission.take_warnings(r.action.id, r.now)
         await workload.protect_raw_data(transition)
+        if transition.phase is PluginPhase.SUCCESS:
+            transition = await incomplete.pass_on(self._store, self._tracker, r.action, transition, r.now)
         if transition.phase is PluginPhase.SUCCESS and self._caching is not None:
             r.cache, transition = await self._caching.after(r.action, r.facts, transition)
         if transition.phase is PluginPhase.SUCCESS and self._on_success and r.cache is not CacheStatus.POPULATED:

@@ -88,6 +88,8 @@ class EngineState(msgspec.Struct, omit_defaults=True):
     a plugin's state implies a slot."""
     paused_at: dt.datetime | None = None
     """When a pause stopped the clock of the queue timeout. The end of the pause moves `queued_at`."""
+    timed_out: bool = False
+    """Stored before a timeout aborts the launch, so that its end is not taken for the task's own after a crash."""
 
 
 class _Envelope(msgspec.Struct, rename="camel", omit_defaults=True):

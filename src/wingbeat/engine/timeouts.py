@@ -10,6 +10,7 @@ from wingbeat.engine.facts import TaskFacts
 from wingbeat.engine.state import EngineState
 from wingbeat.plugins import Transition
 from wingbeat.resources import PluginPhase, Reason, TaskAction
+from wingbeat.resources.event_data import IncompleteOutputs
 
 
 class Timeout(msgspec.Struct, frozen=True):
@@ -77,5 +78,5 @@ def late_success(success: Transition, now: dt.datetime) -> Transition:
         "the task reached its timeout but has stored its outputs, which are kept but not cached. If its cancellation "
         "made it return early, they are incomplete; have it raise instead"
     )
-    warning = Reason(message, now, warning=True)
+    warning = Reason(message, now, warning=True, data=IncompleteOutputs())
     return msgspec.structs.replace(success, cacheable=False, reasons=(*success.reasons, warning))

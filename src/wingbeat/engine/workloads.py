@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import os
+import traceback
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, TypeVar
@@ -18,6 +19,7 @@ from wingbeat.engine.call_timeout import CallTimedOut, CallTimeout
 from wingbeat.engine.checkpoints import newest_checkpoint, resuming_from
 from wingbeat.engine.facts import parse_template
 from wingbeat.engine.state import EngineState, read_state
+from wingbeat.engine.timeouts import late_success
 from wingbeat.execution import TaskExecutionContext
 from wingbeat.plugins import PermanentPluginError, Plugin, PluginRegistry, Transition
 from wingbeat.plugins.attempt.memory import memory_retry
@@ -32,6 +34,8 @@ log = structlog.get_logger("wingbeat.engine")
 _T = TypeVar("_T")
 ContextBuilder = Callable[[TaskAction, EngineState, Any, dt.datetime], TaskExecutionContext]
 """Raises BadOutputBase."""
+Mask = Callable[[TaskExecutionContext], Coroutine[Any, Any, Callable[[str], str]]]
+"""Gives a function that hides an attempt's secrets in a text."""
 
 
 class Workload(msgspec.Struct):
@@ -60,8 +64,15 @@ class Workload(msgspec.Struct):
 
 
 class Workloads:
-    def __init__(self, registry: PluginRegistry, context: ContextBuilder, timeout: float, kill_timeout: float) -> None:
-        self.registry, self._context = registry, context
+    def __init__(
+        self,
+        registry: PluginRegistry,
+        context: ContextBuilder,
+        timeout: float,
+        kill_timeout: float,
+        mask: Mask | None = None,
+    ) -> None:
+        self.registry, self._context, self._mask = registry, context, mask
         self._timeout, self._kill_timeout = CallTimeout(timeout), kill_timeout
 
     def plugin_of(self, action: TaskAction, state: EngineState) -> Current | None:
@@ -92,22 +103,50 @@ class Workloads:
                 resume(context)
 
     async def handle(self, workload: Workload) -> Transition:
-        """The plugin's report. An exception of the plugin is a failure like any other."""
+        """The plugin's report, with the task's secrets masked in its error. An exception of the plugin is a failure
+        like any other."""
         plugin, context = workload.plugin, workload.context
         try:
-            return validated(plugin.id, await self._with_timeout(plugin.handle(context)))
+            transition = validated(plugin.id, await self._with_timeout(plugin.handle(context)))
         except PermanentPluginError as error:
-            phase, info = PluginPhase.PERMANENT_FAILURE, ErrorInfo(error.message, code=error.code, kind=ErrorKind.USER)
+            info = ErrorInfo(error.message, code=error.code, kind=ErrorKind.USER)
+            transition = Transition(phase=PluginPhase.PERMANENT_FAILURE, error=info)
         except Exception as error:
-            log.warning("plugin failed", run=context.id.run, action=context.id.action, exc_info=True)
-            message = f"{type(error).__name__}: {error}"
+            # An exception may quote anything, so its text is left out if it cannot be masked.
+            mask = await self._masking(context) or (lambda _: "(not shown: the task's secrets cannot be read)")
+            shown = mask("".join(traceback.format_exception(error)).rstrip())
+            log.warning("plugin failed", run=context.id.run, action=context.id.action, exception=shown)
+            message = f"{type(error).__name__}: {mask(str(error))}"
             if isinstance(error, CallTimedOut):
                 message = f"plugin {plugin.id} timed out after {self._timeout.seconds:g} s"
-            phase, info = PluginPhase.RETRYABLE_FAILURE, ErrorInfo(message, code="PluginError", kind=ErrorKind.SYSTEM)
-        return Transition(phase=phase, error=info)
+            info = ErrorInfo(message, code="PluginError", kind=ErrorKind.SYSTEM)
+            return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=info)
+        if (said := transition.error) is None or (hide := await self._masking(context)) is None:
+            return transition
+        info = msgspec.structs.replace(said, message=hide(said.message), traceback=hide(said.traceback))
+        return msgspec.structs.replace(transition, error=info)
+
+    async def _masking(self, context: TaskExecutionContext) -> Callable[[str], str] | None:
+        """None if the task's secrets cannot be read."""
+        if self._mask is None or not context.template.security_context.secrets:
+            return str
+        try:
+            return await self._with_timeout(self._mask(context))
+        except Exception:
+            return None
 
     async def abort(self, workload: Workload) -> None:
         await asyncio.wait_for(workload.plugin.abort(workload.context), self._kill_timeout)
+
+    async def time_out(self, workload: Workload, seen: Transition, now: dt.datetime) -> Transition:
+        """Abort a launch whose timeout has expired. A result that it has stored by then counts. Any other end is the
+        abort's doing, and is reported as RUNNING, so that the timeout decides."""
+        workload.context.timed_out = True
+        await self.abort(workload)
+        last = seen if seen.phase is PluginPhase.SUCCESS else await self.handle(workload)
+        if last.phase is PluginPhase.SUCCESS:
+            return late_success(last, now)
+        return seen if seen.phase is PluginPhase.RUNNING else Transition(phase=PluginPhase.RUNNING)
 
     async def find_checkpoint(self, workload: Workload, storage: Storage) -> int | None:
         """Point the workload at the newest checkpoint, and return its attempt. Raises StorageUnavailable."""

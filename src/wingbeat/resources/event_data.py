@@ -68,6 +68,19 @@ class ReuseWarning(_Kind, frozen=True, tag="reuse-warning"):
     """On the root of a recovery: results were reused although they may be outdated."""
 
 
+class IncompleteOutputs(_Kind, frozen=True, tag="incomplete-outputs"):
+    """The task, or one below it, stored its outputs while it was terminated, and may have returned early."""
+
+
 EventData = (
-    Retry | SystemFailure | CacheHit | CacheEviction | Usage | Editor | ReplayDifference | NotReused | ReuseWarning
+    Retry
+    | SystemFailure
+    | CacheHit
+    | CacheEviction
+    | Usage
+    | Editor
+    | ReplayDifference
+    | NotReused
+    | ReuseWarning
+    | IncompleteOutputs
 )

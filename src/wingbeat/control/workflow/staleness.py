@@ -28,7 +28,7 @@ from wingbeat.control.workflow.recovery_plan import names_of, plan_of
 from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery, Records, get_record, list_attempts
 from wingbeat.pacing import paced
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
-from wingbeat.resources.event_data import CacheHit
+from wingbeat.resources.event_data import CacheHit, IncompleteOutputs
 from wingbeat.storage import Storage
 
 _REMEMBERED = 64
@@ -83,6 +83,9 @@ class Staleness:
     async def of_task(
         self, root: ActionRecord, origin: ActionId, spec: bytes, below: Descendants, *, pickled: bool
     ) -> str:
+        attempts = await self._records.database.read(lambda c: list_attempts(c, origin))
+        if any(isinstance(each.data, IncompleteOutputs) for attempt in attempts for each in attempt.reasons):
+            return f"its outputs in run {origin.run} may be incomplete, because a task was terminated"
         old_spec = await self._spec_of(origin)
         verdict = await self._verdict(root, origin, old_spec, spec)
         if reason := verdict.code or (verdict.pickles if pickled else ""):

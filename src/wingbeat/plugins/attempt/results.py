@@ -16,6 +16,7 @@ from wingbeat.plugins.attempt.outcome import Exit, Outcome, cause_of, decide, ne
 from wingbeat.plugins.attempt.suspension import may_suspend, read_status, status_uri
 from wingbeat.plugins.protocol import Transition
 from wingbeat.resources import ErrorInfo, ErrorKind, PluginPhase, Reason
+from wingbeat.resources.event_data import IncompleteOutputs
 from wingbeat.storage import Storage
 from wingbeat.storage.error_file import read_error_file
 from wingbeat.storage.readonly import set_raw_data_writable
@@ -83,7 +84,7 @@ def as_transition(
         logs_available=True,
         uncharged=outcome.uncharged,
         cacheable=not outcome.warning,
-        reasons=(Reason(outcome.warning, at or context.now, warning=True),) if outcome.warning else (),
+        reasons=(Reason(outcome.warning, at or context.now, True, IncompleteOutputs()),) if outcome.warning else (),
     )
 
 

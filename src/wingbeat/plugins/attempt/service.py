@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import datetime as dt
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -110,12 +110,19 @@ class Attempts:
         self._maskers.pop((context.id, context.generation), None)
         return transition
 
+    async def masking(self, context: TaskExecutionContext) -> Callable[[str], str]:
+        """For the engine: hides the secrets that the launch was given, or else their current values."""
+        masker = self._maskers.get((context.id, context.generation)) or await self._current(context)
+        return lambda text: masker.mask(text.encode(errors="replace")).decode(errors="replace")
+
+    async def _current(self, context: TaskExecutionContext) -> Masker:
+        asked = context.template.security_context.secrets
+        return Masker(filter(None, [await self._secrets.value(context.id, each.group, each.key) for each in asked]))
+
     async def _masker(self, context: TaskExecutionContext) -> Masker:
         key = context.id, context.generation
         if (masker := self._maskers.get(key)) is None:
-            asked = context.template.security_context.secrets
-            values = [await self._secrets.value(context.id, each.group, each.key) for each in asked]
-            masker = self._maskers[key] = Masker(filter(None, values))
+            masker = self._maskers[key] = await self._current(context)
             if len(self._maskers) > REMEMBERED_MASKS:
                 self._maskers.popitem(last=False)
         return masker

@@ -210,7 +210,7 @@ class ClusterEngine:
         plugins += connector_plugins(settings, services, self._supervisor, self._job_logs.keep)
         plugins += map(self._routed, home.pods)
         backend = Backend(slots=self._capacity.slots, record_slots=True, has_launch=self._has_pod)
-        self.controller = self._build_engine(settings, self._store, plugins, backend=backend)
+        self.controller = self._build_engine(settings, self._store, plugins, backend=backend, mask=attempts.masking)
 
     def _has_pod(self, action: TaskAction, generation: int) -> bool:
         own = self._router.plugins_of(action.id.project) if self._router else None

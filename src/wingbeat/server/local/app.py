@@ -249,7 +249,7 @@ class Server(Assembly):
             plugins += self.slurm.plugins(storage, secrets, processes, self.folder.runtime_dir, containers)
         plugins += jobs
         options = {"storage": self.storage, "backend": Backend(slots=self.machine.turns), **self.engine_options()}
-        self.controller = build_engine(settings, self.store, plugins, **options)
+        self.controller = build_engine(settings, self.store, plugins, mask=attempts.masking, **options)
         self.control.waiting.declare = self.controller.waits.declare
         self.usage_probe = ProcessMetrics(self.machine, self._in_worker)
         self.machine.on_change(self._requeue)
