@@ -46,3 +46,10 @@ def test_a_task_has_one_cache_entry_whatever_the_order_of_its_inputs(server):
     command = (sys.executable, str(HERE / "programs" / "input_order.py"), str(server.data / "flyte.yaml"))
     results = server.run(*command).out.splitlines()[-1].split()
     assert [results.index(result) for result in results] == [0, 0, 2, 2, 2, 2, 6]
+
+
+def test_inputs_that_differ_only_in_their_nesting_have_their_own_cache_entries(server):
+    (results,) = server.go("shapes", "main")["outputs"]
+    assert [each[:6] for each in results] == ["[1, 2]", "[2, 1]", "[1, 2]"]
+    assert results[0] == results[2]
+    assert server.go("shapes", "rows", "--table", "[[1, 2], [3]]")["outputs"] == [results[1]]

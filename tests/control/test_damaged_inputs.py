@@ -1,17 +1,21 @@
 """Stored inputs and code that were truncated, and that the client does not send again."""
 
+import datetime as dt
 import gzip
 import hashlib
 import os
+from pathlib import Path
 
 import pytest
 from connectrpc.errors import ConnectError
 from flyteidl2.common.run_pb2 import RelationType
 from flyteidl2.core.types_pb2 import LiteralType
 from flyteidl2.dataproxy.dataproxy_service_pb2 import GetActionDataRequest
-from flyteidl2.task.common_pb2 import Inputs
+from flyteidl2.task.common_pb2 import Inputs, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
+from flyteidl2.workflow.run_definition_pb2 import TaskAction
 
+from wingbeat.engine.state import EngineState, write_state
 from wingbeat.storage.layout import content_folder
 
 
@@ -51,3 +55,46 @@ async def test_a_rerun_names_an_input_file_that_was_truncated(plane, make):
     await plane.storage.put(uri, b"1\n")
     with pytest.raises(ConnectError, match=f"{uri} is truncated"):
         await plane.create("third", run_spec=rerun, **fields)
+
+
+async def folder_that_lost_a_file(plane, make, run, action):
+    """The output of that action, which had two files when it succeeded."""
+    folder = plane.storage.join("raw", "default", "development", run, action, "1", "parts")
+    for name in ("a", "b"):
+        await plane.storage.put(f"{folder}/{name}", b"rows")
+    literals = [{"name": "table", "value": {"scalar": {"blob": {"uri": folder}}}}]
+    prefix = plane.storage.join("runs", run, action)
+    await plane.storage.put(f"{prefix}/outputs.pb", Outputs(literals=literals).SerializeToString())
+    await plane.succeeds(run, action, output_uri=prefix)
+    await plane.control.inventories.record(f"{prefix}/outputs.pb")
+    spec = make.task_spec(takes=make.variables(table=LiteralType(blob={})))
+    await plane.create("whole", task_spec=spec, inputs=Inputs(literals=literals))
+    assert await warnings(plane, "whole") == []
+    Path(folder, "b").unlink()
+    return spec, Inputs(literals=literals), f"{folder}/b is missing"
+
+
+async def warnings(plane, run):
+    attempts = await plane.control.records.attempts(plane.id(run))
+    return [each.message for attempt in attempts for each in attempt.reasons if each.warning]
+
+
+async def test_a_run_warns_of_an_input_that_has_lost_files(plane, make):
+    await plane.create("first")
+    spec, inputs, loss = await folder_that_lost_a_file(plane, make, "first", "a0")
+    await plane.create("second", task_spec=spec, inputs=inputs)
+    assert [loss in each for each in await warnings(plane, "second")] == [True]
+
+
+async def test_a_relaunched_parent_warns_once_of_an_earlier_result_that_has_lost_files(plane, make):
+    await plane.create("r")
+    await plane.enqueue("r", "maker")
+    spec, inputs, loss = await folder_that_lost_a_file(plane, make, "r", "maker")
+    parent = await plane.store.get(plane.id("r"))
+    status = parent.status.copy()
+    status.state_json = write_state(parent.id, "Running", EngineState(generation=1), dt.datetime.now(dt.UTC))
+    await plane.store.patch_status(parent.id, status, resource_version=parent.metadata.resource_version)
+    for name in ("reader", "another"):
+        await plane.storage.put(plane.child_request("r", name).action.input_uri, inputs.SerializeToString())
+        await plane.enqueue("r", name, task=TaskAction(spec=spec))
+    assert [loss in each for each in await warnings(plane, "r")] == [True]

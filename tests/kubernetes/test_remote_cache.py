@@ -78,6 +78,24 @@ async def test_the_root_of_a_run_with_other_inputs_is_not_the_same(catalog: Remo
     assert await status(catalog, action, storage) is CacheStatus.MISS
 
 
+async def test_a_child_with_inputs_of_another_shape_is_not_the_same(catalog: RemoteCatalog, storage: Storage) -> None:
+    """The SDK's key is equal for both."""
+    action = task_action(storage=storage, cache_key="k", parent=task_action("p", storage=storage))
+    template = TaskTemplate.FromString(action.spec.task_template)
+    template.interface.inputs.variables.add(key="rows").value.type.collection_type.collection_type.SetInParent()
+    action.spec.task_template = template.SerializeToString()
+    await storage.put(storage.join("from", "outputs.pb"), b"made")
+    found = []
+    for uid, lengths in (("one", (1, 2)), ("other", (2, 1)), ("same", (1, 2))):
+        rows = [{"collection": {"literals": [{"scalar": {"primitive": {"integer": 7}}}] * n}} for n in lengths]
+        inputs = Inputs(literals=[{"name": "rows", "value": {"collection": {"literals": rows}}}])
+        await storage.put(storage.join("in", "inputs.pb"), inputs.SerializeToString())
+        action.metadata.uid = uid
+        found.append(await status(catalog, action, storage))
+        await catalog.put(action, storage.join("from"))
+    assert found == [CacheStatus.MISS, CacheStatus.MISS, CacheStatus.HIT]
+
+
 async def test_one_at_a_time_has_a_key_reserved(catalog: RemoteCatalog, storage: Storage) -> None:
     one, same = (task_action(run=run, storage=storage, cache_key="k") for run in (RUN, OTHER))
     assert await catalog.reserve(one, 30) is None

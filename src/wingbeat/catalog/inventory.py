@@ -50,6 +50,8 @@ Expected = Callable[[], Awaitable[bool]]
 """Whether outputs were given an inventory, so that a lost one is not mistaken for an earlier release."""
 OutputsOf = Callable[[str, str, str, str], Awaitable[str]]
 """The `outputs.pb` of a project's, domain's and run's action; empty if it has none."""
+Writer = tuple[str, ...]
+"""The project, domain, run and name of an action."""
 _WRITER = re.compile(r"/([^/]+)/([^/]+)/([^/]+)/([^/]+)/\d+/")
 """How the raw data of an attempt is named: see `attempt_paths`."""
 
@@ -120,6 +122,28 @@ class Inventories:
                 await self._storage.check_mounted()
             raise
 
+    def writers(self, uri: str, message: Any) -> dict[str, Writer]:
+        """For the `Inputs` or `Outputs` at `uri`: who wrote each location in them, as far as its path tells."""
+        paths = self._checkable(uri, in_literals(each.value for each in message.literals))
+        return {path: found.groups() for path in paths if (found := _WRITER.search(path))}
+
+    async def of_writer(self, uri: str, writer: Writer) -> Inventory:
+        """What another action has recorded, as far as the action with the message at `uri` may see it."""
+        if self._outputs_of is None or f"/{writer[2]}/{writer[3]}/" in uri:
+            return {}
+        if theirs := await self._outputs_of(*writer):
+            with contextlib.suppress(ObjectMissing, OutsideStorage, DataLost, ValueError):
+                stored = await self._storage.get(inventory_uri(theirs), limit=MAX_READ_BYTES)
+                return await asyncio.to_thread(self._decode, uri, stored, {})
+        return {}
+
+    async def difference(self, recorded: Inventory) -> str:
+        """Names a file that is missing or has another size now. Empty if there is none."""
+        if not recorded:
+            return ""
+        found = await self._sizes(list(recorded))
+        return await asyncio.to_thread(_difference, self._storage.base_uri, recorded, found)
+
     async def _record(self, uri: str) -> None:
         try:
             async with self._slots:
@@ -136,19 +160,13 @@ class Inventories:
 
     async def _add_from_writers(self, uri: str, inventory: Inventory) -> None:
         """Data that another task wrote may have lost files before this one passed it on."""
-        if (outputs_of := self._outputs_of) is None:
-            return
         writers = iter({found.groups() for path in inventory if (found := _WRITER.search(path))})
 
         async def add() -> None:
-            for project, domain, run, action in writers:
-                if f"/{run}/{action}/" in uri or not (theirs := await outputs_of(project, domain, run, action)):
-                    continue
-                with contextlib.suppress(ObjectMissing, OutsideStorage, DataLost, ValueError):
-                    stored = await self._storage.get(inventory_uri(theirs), limit=MAX_READ_BYTES)
-                    for path, files in (await asyncio.to_thread(self._decode, uri, stored, {})).items():
-                        if path in inventory:
-                            inventory[path] |= files
+            for writer in writers:
+                for path, files in (await self.of_writer(uri, writer)).items():
+                    if path in inventory:
+                        inventory[path] |= files
 
         await asyncio.gather(*(add() for _ in range(min(len(inventory), PARALLEL_RECORDS))))
 
@@ -178,8 +196,7 @@ class Inventories:
         except ValueError:
             return None
         recorded = await asyncio.to_thread(self._decode, uri, stored, named)
-        found = await self._sizes(list(recorded))
-        if problem := await asyncio.to_thread(_difference, self._storage.base_uri, recorded, found):
+        if problem := await self.difference(recorded):
             raise DataLost(problem)
         return Checked(data, stored)
 

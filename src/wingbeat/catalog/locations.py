@@ -25,9 +25,9 @@ class Location(NamedTuple):
     pickled: bool = False
 
 
-def may_name_data(interface: Any) -> bool:
-    """False if all outputs of a `TypedInterface` are primitives, or lists, maps and unions of them."""
-    pending = [each.value.type for each in interface.outputs.variables]
+def may_name_data(interface: Any, side: str = "outputs") -> bool:
+    """False if all outputs or inputs of a `TypedInterface` are primitives, or lists, maps and unions of them."""
+    pending = [each.value.type for each in getattr(interface, side).variables]
     while pending:
         declared = pending.pop()
         match kind := declared.WhichOneof("type"):

@@ -5,7 +5,7 @@ was the root of a run or a child. It starts from the inputs themselves, so it do
 request or uploaded before it.
 
 That key depends on the order of the inputs: as declared for a task given as code, by name for a deployed one.
-`normalize_key` removes the difference.
+`normalize_key` removes the difference. It also adds the shape of nested lists and maps, whose boundaries the SDK omits.
 """
 
 from __future__ import annotations
@@ -95,12 +95,43 @@ def root_cache_key(template: Any, inputs: Any) -> str:
     return _digest("".join(parts).encode())
 
 
+def nested_inputs(template: Any) -> set[str]:
+    """The inputs that count for caching, and are lists or maps of lists or maps."""
+
+    def inner(declared: Any) -> Any:
+        kind = declared.WhichOneof("type")
+        return getattr(declared, kind) if kind in ("collection_type", "map_value_type") else None
+
+    elements = {each.key: inner(each.value.type) for each in template.interface.inputs.variables}
+    nested = {name for name, element in elements.items() if element is not None and inner(element) is not None}
+    return nested - set(template.metadata.cache_ignore_input_vars)
+
+
+def shape_hash(inputs: Any, template: Any) -> str:
+    """Of the lengths and keys in `nested_inputs`. Empty if there are none."""
+
+    def shape(literal: Any) -> Any:
+        kind = None if literal.hash else literal.WhichOneof("value")
+        if kind == "map":
+            return {key: shape(value) for key, value in sorted(literal.map.literals.items())}
+        return [shape(each) for each in literal.collection.literals] if kind == "collection" else 0
+
+    nested = nested_inputs(template)
+    shapes = {named.name: shape(named.value) for named in inputs.literals if named.name in nested}
+    return _digest(msgspec.json.encode(sorted(shapes.items()))) if shapes else ""
+
+
 def normalize_key(action: TaskAction, template: Any, inputs: Any) -> None:
-    """Give a new action the key of its inputs sorted by name. A key that a client computed in another way is kept."""
+    """Give a new action the key of its inputs sorted by name, with their shape. A key that a client computed in another
+    way only gets the shape."""
     given = action.spec.cache_key
     if not given:
         return
     key = root_cache_key(template, Inputs(literals=sorted(inputs.literals, key=lambda named: named.name)))
-    if key != given and given == root_cache_key(template, inputs):
+    if key != given and given != root_cache_key(template, inputs):
+        key = given
+    if shape := shape_hash(inputs, template):  # An entry under the SDK's key may be of another shape.
+        action.spec.cache_key = _digest(f"{key}{shape}".encode())
+    elif key != given:
         action.spec.cache_key = key
         action.metadata.annotations[ANNOTATION_SDK_KEY] = given

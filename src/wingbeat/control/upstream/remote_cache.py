@@ -20,7 +20,7 @@ from flyteidl2.cacheservice.v2.cacheservice_connect import CacheServiceClient
 
 from wingbeat.catalog.hits import Entry, Hits
 from wingbeat.control.data.blobs import read_inputs
-from wingbeat.control.data.cachekeys import root_cache_key
+from wingbeat.control.data.cachekeys import nested_inputs, root_cache_key, shape_hash
 from wingbeat.engine import CatalogAnswer, TaskFacts, parse_template
 from wingbeat.resources import ActionId, CacheStatus, TaskAction
 from wingbeat.storage import Storage
@@ -101,9 +101,10 @@ class RemoteCatalog:
         )
 
     async def _key(self, action: TaskAction) -> str:
-        """The client's key covers all that counts for a child, and for the root of a run maybe only the version."""
+        """The client's key covers all that counts for a child, except the shape of nested inputs. For the root of a
+        run it may cover only the version."""
         key = action.spec.cache_key
-        if action.parent_id is None:
+        if action.parent_id is None or nested_inputs(parse_template(action.spec.task_template)):
             key += await self._root_key(action)
         return f"wingbeat-{hashlib.sha256(key.encode()).hexdigest()}"
 
@@ -114,7 +115,8 @@ class RemoteCatalog:
             self._root_keys.move_to_end(uid)
             return self._root_keys[uid]
         inputs = await read_inputs(self._storage, action.spec.input_uri)
-        key = root_cache_key(parse_template(action.spec.task_template), inputs)
+        template = parse_template(action.spec.task_template)
+        key = root_cache_key(template, inputs) + shape_hash(inputs, template)
         if uid:
             self._root_keys[uid] = key
             if len(self._root_keys) > MAX_ROOT_KEYS:

@@ -8,14 +8,17 @@ that an earlier attempt of the parent has cancelled begins anew.
 from __future__ import annotations
 
 import contextlib
+from functools import lru_cache
 from typing import Any
 
 from flyteidl2.core.execution_pb2 import ContainerError, ErrorDocument
 from flyteidl2.core.types_pb2 import SimpleType
 from google.protobuf.message import DecodeError
 
+from wingbeat.catalog.inputs import InputCheck
+from wingbeat.catalog.locations import may_name_data
 from wingbeat.control.data.blobs import inputs_path, read_inputs
-from wingbeat.control.data.cachekeys import normalize_key
+from wingbeat.control.data.cachekeys import nested_inputs, normalize_key
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, Gone, InvalidRequest, NotNow
@@ -35,6 +38,7 @@ from wingbeat.database import (
     remove_record,
 )
 from wingbeat.engine.caching import ANNOTATION_SDK_KEY
+from wingbeat.engine.state import read_state
 from wingbeat.execution.credentials import redact
 from wingbeat.resources import (
     TERMINAL_PHASES,
@@ -52,6 +56,8 @@ from wingbeat.storage.error_file import read_error_file
 from wingbeat.stores import AlreadyExists, Conflict, NotFound, Store
 
 CONDITION_TYPES = (SimpleType.BOOLEAN, SimpleType.INTEGER, SimpleType.FLOAT, SimpleType.STRING)
+CHECKED_LAUNCHES = 16
+"""Relaunched parents whose `InputCheck` is kept."""
 MAX_ERROR_BYTES = 4 * 1024 * 1024
 _KINDS = {1: "USER", 2: "SYSTEM"}
 
@@ -72,6 +78,7 @@ class Enqueuer:
         self._records = records
         self._storage = storage
         self._recovery = recovery
+        self._input_check = lru_cache(CHECKED_LAUNCHES)(lambda uid, generation: InputCheck(recovery.inventories))
 
     async def enqueue(self, request: Any) -> None:
         """`request` is an `actions.Action`. Raises InvalidRequest, and Gone when the parent has ended or ends."""
@@ -143,10 +150,25 @@ class Enqueuer:
         except (Conflict, NotFound):
             raise _gone(id, request.parent_action_name, "is being aborted") from None
         await self._recovery.explain(record, taken)
+        await self._check_inputs(parent, action, request.task.spec.task_template.interface)
+
+    async def _check_inputs(self, parent: TaskAction, action: TaskAction, interface: Any) -> None:
+        """A relaunched parent passes on results from before a power failure, or from before a long suspension."""
+        generation = read_state(parent).generation
+        if self._warnings is None or not generation or not may_name_data(interface, "inputs"):
+            return
+        check, uri = self._input_check(parent.metadata.uid, generation), action.spec.input_uri
+        with contextlib.suppress(ControlError, OutsideStorage, StorageUnavailable):
+            if found := await check.warnings(action.spec.short_name, uri, await read_inputs(self._storage, uri)):
+                await self._warnings.record(parent, found)
 
     async def _normalize_key(self, action: TaskAction, template: Any) -> None:
         action.metadata.annotations.pop(ANNOTATION_SDK_KEY, None)  # inherited from the parent
-        if action.spec.cache_key and len(template.interface.inputs.variables) > 1:
+        if action.spec.cache_key and nested_inputs(template):
+            # The SDK's key could hit the outputs of other inputs, so the client repeats its request after an outage.
+            with contextlib.suppress(ControlError, OutsideStorage):
+                normalize_key(action, template, await read_inputs(self._storage, action.spec.input_uri))
+        elif action.spec.cache_key and len(template.interface.inputs.variables) > 1:
             # If the inputs cannot be read, the SDK's key still works.
             with contextlib.suppress(ControlError, OutsideStorage, StorageUnavailable):
                 normalize_key(action, template, await read_inputs(self._storage, action.spec.input_uri))

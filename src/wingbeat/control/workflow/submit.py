@@ -12,6 +12,7 @@ from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.message import Message
 
 from wingbeat.auth import caller, caller_name
+from wingbeat.catalog.inputs import InputCheck
 from wingbeat.control.data import blobs, images
 from wingbeat.control.data.bundles import Bundles
 from wingbeat.control.data.cachekeys import normalize_key, root_cache_key
@@ -195,6 +196,7 @@ class Submission:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
         await self._recovery.explain(record, taken)
+        ignored += await InputCheck(self._recovery.inventories).warnings(record.name, input_uri, inputs)
         ignored += unknown_queue(wanted.run_spec.queue, self._settings)
         ignored += self._notifier.missing(rules, self._settings.start_command)
         if reasons := (*events, *(Reason(message, at, warning=True) for message in ignored)):

@@ -58,12 +58,13 @@ class ChildWarnings:
             warnings = admit(request, mode, TaskSpec.FromString(deployed))
         warnings += unknown_queue(request.task.queue, self._settings)
         if warnings and (key := (parent.metadata.uid, tuple(warnings))) not in self._recorded:
-            await self._record(parent, warnings)
+            await self.record(parent, warnings)
             if len(self._recorded) >= _REMEMBERED:
                 self._recorded.clear()
             self._recorded.add(key)
 
-    async def _record(self, parent: TaskAction, warnings: Sequence[str]) -> None:
+    async def record(self, parent: TaskAction, warnings: Sequence[str]) -> None:
+        """On the root of the parent's run."""
         root = parent.id.run_id.action(ROOT_ACTION)
         with contextlib.suppress(RecordNotFound):
             # Records merge events of equal time and text, so the run's creation time makes this idempotent.
