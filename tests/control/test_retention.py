@@ -4,9 +4,12 @@ import asyncio
 import contextlib
 import datetime as dt
 import os
+import pickle
 
 import pytest
+from flyte.io import File
 from flyteidl2.artifact.artifact_service_pb2 import CreateArtifactRequest, DeleteArtifactRequest
+from flyteidl2.task.common_pb2 import Inputs, Outputs
 
 from wingbeat.control import Retention, RetentionPolicy
 from wingbeat.control.pruning.neighbours import Tenure
@@ -362,3 +365,20 @@ async def test_the_inputs_of_an_installation_with_a_nested_prefix_stay(plane, ma
         await plane.storage.put(plane.storage.join(name), b"")
     await retention(plane).prune(ALL)
     assert await files(plane, "inputs.pb") == [plane.storage.join("team", inputs)]
+
+
+@pytest.mark.parametrize("message", [Inputs, Outputs])
+async def test_a_file_that_only_a_stored_pickle_names_keeps_its_run(plane, message):
+    await run(plane, "maker", raw=b"weights")
+    await run(plane, "unused", raw=b"weights")
+    (weights,) = await files(plane, "/raw/default/development/maker/")
+    stored = plane.storage.join("raw", "default", "development", "holder", "a0", "1", "pickle")
+    await plane.storage.put(stored, pickle.dumps({"model": File(path=weights)}))
+    value = {"scalar": {"blob": {"uri": stored, "metadata": {"type": {"format": "PythonPickle"}}}}}
+    folder = await run(plane, "holder", phase=ActionPhase.RUNNING)
+    data = message(literals=[{"name": "x", "value": value}]).SerializeToString()
+    await plane.storage.put(f"{folder}/{message.__name__.lower()}.pb", data)
+    pruning = retention(plane)
+    for _ in range(2):
+        await pruning.prune(ALL)
+        assert await runs(plane) == {"maker", "holder"} and await plane.storage.get(weights) == b"weights"

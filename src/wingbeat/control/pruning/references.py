@@ -15,14 +15,18 @@ _SHARD = re.compile(r"[a-z0-9]{2}/")
 """What outputs are spread by stands before the path of their run."""
 
 
+def uri_pattern(base_uri: str) -> re.Pattern[bytes]:
+    """A path ends where no path can go on; what follows it in a message may look like a part of it."""
+    return re.compile(re.escape(base_uri.rstrip("/").encode()) + rb"/([^\x00-\x1f\x7f\"'<>]+)")
+
+
 class Folders(Generic[T]):
     """Who owns which folder of the storage at `base_uri`."""
 
     def __init__(self, base_uri: str) -> None:
         self._base = base_uri.rstrip("/") + "/"
         self._owners: dict[str, T] = {}
-        # A path ends where no path can go on; what follows it in a message may look like a part of it.
-        self._uri = re.compile(re.escape(self._base.encode()) + rb"([^\x00-\x1f\x7f\"'<>]+)")
+        self._uri = uri_pattern(base_uri)
 
     def add(self, folder: str, owner: T) -> None:
         """`folder` is a URI; one outside of the storage is nobody's business here."""

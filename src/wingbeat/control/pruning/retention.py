@@ -2,7 +2,7 @@
 
 A run goes or stays as a whole, and so does an upload. What stays keeps what it refers to: its code, the files that
 its inputs name, the run that it took results from; so do deployed tasks, triggers, apps and the cache. References are
-found by the URIs in messages (`references`), so a file that is named in a pickle alone is not known to be used.
+found by the URIs in messages (`references`), and in the pickles that inputs and outputs name (`pickles`).
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import structlog
 from prometheus_client import Counter
 
 from wingbeat.control.pruning.neighbours import Tenure, sole_tenure, why_shared, without_nested
+from wingbeat.control.pruning.pickles import Pickles
 from wingbeat.control.pruning.references import Folders, reached
 from wingbeat.control.pruning.used import EVERYWHERE, Named, Owner, Within, folders_of, inputs_since, named
 from wingbeat.control.rpc.clock import now
@@ -169,6 +170,7 @@ class Retention:
         self._db = db
         self._store = store
         self._storage = storage
+        self._pickles = Pickles(storage)
         self._logs = logs
         self._clock = clock
         self._sleep = sleep
@@ -273,6 +275,7 @@ class Retention:
         since = 0 if policy.cache is None else int((at - policy.cache) * 1e6)
         by_run: Named = await self._db.read(lambda c: named(c, folders, cached_since=since, within=policy.within))
         in_data: dict[Owner | None, set[Owner]] = defaultdict(set)
+        self._pickles.begin_sweep()
         messages = [uri for uri in stored if uri.endswith(_MESSAGES)]
         for start in range(0, len(messages), READ_AT_ONCE):
             part = messages[start : start + READ_AT_ONCE]
@@ -292,12 +295,13 @@ class Retention:
 
     async def _named_in(self, uri: str, folders: Folders[Owner]) -> set[Owner]:
         try:
-            return folders.named_in(await self._storage.get(uri, limit=MAX_READ_BYTES))
+            data = await self._storage.get(uri, limit=MAX_READ_BYTES)
         except (ObjectMissing, OutsideStorage):
             return set()
         except (EntryUnusable, ValueError) as error:  # No run can use this file as inputs or outputs either.
             log.warning("skipped a file in the search for references", error=printable(str(error)))
             return set()
+        return folders.named_in(data) | folders.named_in(await self._pickles.uris(data))
 
     async def _measured(self, plan: _Plan) -> Pruned:
         result = plan.result
