@@ -119,3 +119,27 @@ def test_a_restart_delivers_a_rotated_secret_and_fails_if_the_new_replica_does(s
     assert "is stopped; start it with" in restart().flat
     server.flyte("delete", "app", "locked")
     server.flyte("delete", "secret", "rotated")
+
+
+TWO_APPS = """
+import os
+
+from fastapi import FastAPI
+from flyte.app.extras import FastAPIAppEnvironment
+
+one, two = FastAPI(), FastAPI()
+one.get("/")(lambda: "first")
+two.get("/")(lambda: ["second", os.environ.get("COLOUR"), os.environ.get("SIZE")])
+first = FastAPIAppEnvironment(name="first-of-two", app=one)
+second = FastAPIAppEnvironment(name="second-of-two", app=two, env_vars={"COLOUR": "red", "SIZE": "small"})
+"""
+
+
+@pytest.mark.usefixtures("starts_processes")
+def test_the_named_app_of_a_file_in_a_subfolder_is_served_with_the_variables_of_the_command(server, tmp_path):
+    (tmp_path / "apps").mkdir()
+    (tmp_path / "apps" / "two_apps.py").write_text(TWO_APPS)
+    server.flyte("serve", "--env-var", "COLOUR=blue", "apps/two_apps.py", "second", cwd=tmp_path)
+    response = httpx.get(shown(server, "second-of-two")["url"], headers=owner_headers(server.data), timeout=60)
+    server.flyte("delete", "app", "second-of-two")
+    assert response.json() == ["second", "blue", "small"]

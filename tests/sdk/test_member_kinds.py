@@ -169,6 +169,8 @@ PATCHED = [  # The feature, a member that it replaces, and the kinds that the re
     ("client storage detection", f"{SESSION}:SessionConfig.connect_kwargs", "def"),
     ("client debugger link", "flyte._debug.client:_build_full_url", "def"),
     ("client app failures", "flyte.remote:App.watch", "syncify"),
+    ("client app selection", "flyte._internal.resolvers.app_env:AppEnvResolver.loader_args", "def"),
+    ("client app variables", "flyte._serve:_Serve._serve_remote", "async"),
     ("client prefetch cache", f"{RUNTIME}.task_serde:get_proto_task", "def"),
     ("client app proxy", "flyte.cli._proxy:_build_authenticator", "def"),
     ("client directory uploads", "flyte.remote._data:upload_dir", "syncify"),

@@ -57,6 +57,17 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         ),
         "`flyte serve` does not print a deployment's status, its URL or why it failed",
     ),
+    "client app selection": (
+        (
+            "def flyte._internal.resolvers.app_env:AppEnvResolver.loader_args(app_env)",
+            "def flyte.app:AppEnvironment",
+        ),
+        "an app from a file in a subfolder may run that file's first app instead",
+    ),
+    "client app variables": (
+        ("async flyte._serve:_Serve._serve_remote(self,app_env)!", "attribute flyte._serve:_Serve._env_vars"),
+        "`flyte serve --env-var` may have no effect",
+    ),
     "client server hints": (
         ("def flyte.cli._run:RunTaskCommand.invoke(ctx)",),
         "`flyte run` and `flyte serve` do not say how to start a server",

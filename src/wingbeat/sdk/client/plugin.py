@@ -24,6 +24,9 @@ def register() -> None:
     _patch("client directory uploads", _installer(".uploads"))
     _patch("client debugger link", _installer(".debug_link"))
     _patch("client app failures", _installer(".app_failures"))
+    if sys.modules.keys() & {"flyte.app", "flyte.cli._serve", "flyte.cli._deploy"}:
+        _patch("client app selection", _installer(".serving", "install_selection"))
+    _patch("client app variables", _installer(".serving", "install_variables"))
     if sys.modules.keys() & {"flyte.cli._prefetch", "flyte.prefetch"}:
         _patch("client prefetch cache", _installer(".prefetch"))
     if sys.modules.keys() & {"flyte.cli._run", "flyte.cli._serve"}:
@@ -32,9 +35,9 @@ def register() -> None:
         _patch("client app proxy", _installer(".app_proxy"))
 
 
-def _installer(module: str) -> Callable[[], str | None]:
+def _installer(module: str, function: str = "install") -> Callable[[], str | None]:
     """Importing a patch imports the internals that it uses, so that must wait for the probe."""
-    return lambda: importlib.import_module(module, __package__).install()
+    return lambda: getattr(importlib.import_module(module, __package__), function)()
 
 
 def _register_file_system() -> None:
