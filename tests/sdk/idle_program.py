@@ -3,7 +3,9 @@
 import asyncio
 import concurrent.futures
 import json
+import multiprocessing
 import os
+import pathlib
 import runpy
 import sys
 import threading
@@ -34,7 +36,34 @@ def on_another_loop():
     return asyncio.run_coroutine_threadsafe(recorded(), loop)
 
 
+async def after_a_pool(method):
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context(method)) as pool:
+        pool.submit(int).result()
+    await recorded()
+
+
+def until_the_parent_ends():
+    multiprocessing.parent_process().join()
+
+
+async def beside_a_process(method):
+    multiprocessing.get_context(method).Process(target=until_the_parent_ends).start()
+    await recorded()
+
+
+def as_on_macos():
+    """Before Python 3.13."""
+    del os.waitid
+    exists = pathlib.Path.exists
+    pathlib.Path.exists = lambda path: not str(path).startswith("/proc") and exists(path)
+
+
 WAITS = {
+    "closed pool": lambda: after_a_pool(None),
+    "closed forkserver pool": lambda: after_a_pool("forkserver"),
+    "closed spawn pool": lambda: after_a_pool("spawn"),
+    "forkserver process": lambda: beside_a_process("forkserver"),
+    "spawn process": lambda: beside_a_process("spawn"),
     "event": recorded,
     "gather": lambda: asyncio.gather(recorded(), recorded()),
     "wait": lambda: asyncio.wait([asyncio.ensure_future(recorded())]),
@@ -67,8 +96,12 @@ def inspect(name, loop):
 
 
 async def main(name):
-    threading.Thread(target=inspect, args=(name, asyncio.get_running_loop())).start()
+    loop = asyncio.get_running_loop()
+    loop.call_soon(threading.Thread(target=inspect, args=(name, loop)).start)  # When the wait has been set up.
     await WAITS.get(name, recorded)()
 
 
-asyncio.run(main(sys.argv[2]))
+if __name__ == "__main__":
+    if sys.argv[3:] == ["macos"]:
+        as_on_macos()
+    asyncio.run(main(sys.argv[2]))

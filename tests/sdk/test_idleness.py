@@ -12,6 +12,10 @@ from wingbeat.sdk.replay import idleness
 
 PROGRAM = Path(__file__).with_name("idle_program.py")
 IDLE = ("event", "gather", "wait", "as_completed", "shield", "group", "another loop", "blocking call")
+PROCESSES = {
+    **dict.fromkeys(("closed pool", "closed forkserver pool", "closed spawn pool"), ""),
+    **dict.fromkeys(("forkserver process", "spawn process"), "it has a subprocess"),
+}
 EXPECTED = {
     **dict.fromkeys(IDLE, ""),
     "sleep": "it has a timer (asyncio.sleep",
@@ -25,11 +29,21 @@ INSTALLED = {f"3.{minor}": found.path for minor in range(10, 15) if (found := py
 INSTALLED[f"3.{sys.version_info.minor}"] = sys.executable
 
 
+def found(python, expected, *options):
+    """As much of each answer as is expected."""
+    command = (python, "-IS", PROGRAM, idleness.__file__)
+    return {
+        name: json.loads(subprocess.check_output([*command, name, *options], timeout=60))[: len(start) or None]
+        for name, start in expected.items()
+    }
+
+
 @pytest.mark.parametrize("python", INSTALLED.values(), ids=INSTALLED)
 @pytest.mark.usefixtures("starts_processes")
 def test_only_known_waits_count_as_idle(python):
-    found = {}
-    for name, expected in EXPECTED.items():
-        work = json.loads(subprocess.check_output([python, "-IS", PROGRAM, idleness.__file__, name], timeout=60))
-        found[name] = work[: len(expected) or None]
-    assert found == EXPECTED
+    assert found(python, EXPECTED | PROCESSES) == EXPECTED | PROCESSES
+
+
+@pytest.mark.usefixtures("starts_processes")
+def test_subprocesses_are_found_without_proc_and_waitid():
+    assert found(sys.executable, {"event": ""} | PROCESSES, "macos") == {"event": ""} | PROCESSES

@@ -11,6 +11,7 @@ import contextlib
 import gc
 import os
 import signal
+import subprocess
 import sys
 import threading
 from collections.abc import Container, Iterator
@@ -46,20 +47,40 @@ def own_work(exempt: Container[object]) -> str:
 
 
 def _subprocesses() -> Iterator[str]:
-    try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-    except ChildProcessError:
-        return
+    if hasattr(os, "waitid"):  # macOS has it from Python 3.13.
+        try:
+            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:
+            return
+    # The helpers of multiprocessing outlive its pools. Only the fork server's children do work.
+    server = getattr(getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None), "_forkserver_pid", 0)
+    tracker = getattr(
+        getattr(sys.modules.get("multiprocessing.resource_tracker"), "_resource_tracker", None), "_pid", 0
+    )
+    for pid, parent, state, name in _processes():
+        if parent in (os.getpid(), server or -1) and pid not in (server, tracker) and not state.startswith("Z"):
+            yield f"it has a subprocess ({name})"
+
+
+def _processes() -> Iterator[tuple[int, int, str, str]]:
+    """The ID, parent, state and name of each process."""
     if not Path("/proc/self/stat").exists():
-        yield "it has a subprocess"
+        command = ("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "comm=")
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, errors="replace") as ps:
+            lines = [line.split(None, 3) for line in ps.communicate()[0].splitlines()]
+        if not lines:
+            raise OSError("ps lists no processes")
+        for pid, parent, state, *name in lines:
+            if int(pid) != ps.pid:
+                yield int(pid), int(parent), state, Path(*name).name
+        return
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             head, _, tail = path.read_text(errors="replace").rpartition(") ")
         except OSError:
             continue
         state, parent, *_ = tail.split()
-        if int(parent) == os.getpid() and state != "Z":
-            yield f"it has a subprocess ({head.partition('(')[2]})"
+        yield int(path.parent.name), int(parent), state, head.partition("(")[2]
 
 
 def _threads(exempt: Container[object]) -> Iterator[str]:
