@@ -57,6 +57,13 @@ def test_a_timeout_ends_a_synchronous_function_with_its_process(outcome):
     assert outcome.outputs == ["MaxRuntimeExceededError"]
 
 
+def test_a_worker_that_is_killed_for_a_timeout_says_so(start_server):
+    server = start_server()
+    assert server.go("warm", "late")["outputs"] == ["MaxRuntimeExceededError"]
+    logs = "".join(path.read_text() for path in (server.data / "logs").rglob("*") if path.is_file())
+    assert "terminating: timeout" in logs and "terminating: abort" not in logs
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("task", "n", "small"), [("in_wide", 100, "plain"), ("in_deep", 240, "plain"), ("in_deep", 240, "in_deep")]

@@ -374,6 +374,7 @@ async def test_an_action_that_fails_or_takes_its_outputs_from_the_cache_produces
     await plane.fails("r1", output_uri=folder)
     await plane.succeeds("r2", output_uri=folder, cache_status=CacheStatus.HIT)
     assert await listed(plane) == []
+    assert "no artifact version is published" in str(await remarks(plane, "r2"))
 
 
 async def test_what_cannot_be_registered_is_told_beside_the_attempt(plane, make):

@@ -8,6 +8,7 @@ from unittest import mock
 
 import pytest
 from dataplane_support import HELLO, route, running, says
+from structlog.testing import capture_logs
 
 from wingbeat.apps.backend import AppId
 from wingbeat.apps.local.envoy import EnvoyDataPlane
@@ -62,6 +63,17 @@ async def test_all_apps_wake_move_and_sleep_with_few_inotify_instances(planes, s
         assert len(serving) > WATCHES
     for folder in (planes.folder, *([planes.folder / "limiter"] if settings else [])):
         assert 0 < inotify_instances(folder) <= WATCHES + OTHER_WATCHES
+
+
+async def test_the_log_says_once_that_more_apps_run_than_can_be_watched(planes):
+    plane = await planes.start(*(route(app) for app in APPS))
+    async with running(says("a")) as port:
+        with capture_logs() as logged:
+            warnings = []
+            for app in APPS[:4]:
+                await plane.set_endpoints(app, 1, [port])
+                warnings.append(sum("fs.inotify.max_user_instances" in each["event"] for each in logged))
+    assert warnings == [0, 0, 1, 1]
 
 
 async def test_the_first_load_after_a_restart_has_the_counts_of_the_adopted_envoy(planes):

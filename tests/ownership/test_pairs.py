@@ -45,9 +45,11 @@ async def test_a_takeover_ends_the_old_owner_and_its_token_works_once(site):
     there = token(await refused(second))
     await refused(second, take_over="another")
     await second.start(take_over=there)
+    assert ["pruning will delete the code" in each for each in second.ownership.warnings()] == [True]
     with pytest.raises(NotOwner, match="on host login2"):
         await first.confirm()
     await first.start(take_over=token(await refused(first)))
+    assert first.ownership.warnings() == []
     assert "on host login1" in await refused(second, take_over=there)
 
 

@@ -118,7 +118,9 @@ class Publisher:
             if not set_artifacts_done(c, record.id):
                 return
             remarks = [(trouble, True)] if trouble else []
-            if outputs is not None:
+            if record.cache_status is CacheStatus.HIT:
+                remarks = [("no artifact version is published, because the outputs came from the cache", False)]
+            elif outputs is not None:
                 remarks = register(c, record, outputs, record.created_by or self._user)
             for message, warning in remarks:
                 add_remark(c, record, Reason(message, now(), warning=warning))

@@ -33,6 +33,9 @@ from wingbeat.storage import Storage
 
 STATE_VERSION = 1
 
+_FOR_AN_ACTION = ("abort", "timeout")
+"""Reasons for which a worker is killed to end one of its actions."""
+
 
 class ReusablePlugin:
     id = "reusable"
@@ -147,7 +150,7 @@ class ReusablePlugin:
             started_at=run.start,
             ended_at=run.end,
             exit_code=run.code,
-            killed=worker.killed if worker.killed in ("abort", SHUTDOWN) else "",
+            killed=worker.killed if worker.killed in (*_FOR_AN_ACTION, SHUTDOWN) else "",
             sandboxed=worker.sandboxed,
             host=worker.host,
         )
@@ -178,7 +181,7 @@ class ReusablePlugin:
         return status
 
     async def _conclude(self, context: TaskExecutionContext, status: ProcessStatus, company: int) -> Transition:
-        exit = in_worker(self._results.exit(context, status), company=company, aborted=status.killed == "abort")
+        exit = in_worker(self._results.exit(context, status), company=company, aborted=status.killed in _FOR_AN_ACTION)
         transition = await self._results.conclude(context, status, exit)
         self.replicas.note_end(context.id, exit, transition.error)
         return transition
@@ -186,7 +189,8 @@ class ReusablePlugin:
     async def abort(self, context: TaskExecutionContext) -> None:
         state = context.state or {}
         token, replica = str(state.get("token", "")), str(state.get("replica", ""))
-        await self.replicas.cancel(token, replica, self._settings.grace)
+        end = self.replicas.time_out if context.timed_out else self.replicas.cancel
+        await end(token, replica, self._settings.grace)
 
     async def sweep(self, live: Iterable[dict[str, Any] | None]) -> None:
         """End what runs in processes of an earlier server for actions that have gone on without it."""

@@ -94,6 +94,7 @@ class Replicas(WarmProcesses[End]):
         """By action token: the warnings that its process got while it ran there."""
         self._warned: dict[str, int] = {}
         self._retiring: set[str] = set()
+        self._timed_out: set[str] = set()
         self.ended_unseen: dict[str, ProcessStatus] = {}
         """By name: the processes of an earlier server that ended before they could say who was in them."""
         self._adopted: set[str] = set()
@@ -290,7 +291,15 @@ class Replicas(WarmProcesses[End]):
         self._socket(token).unlink(missing_ok=True)
 
     async def end(self, name: str, token: str) -> None:
-        await self._machine.kill(name, why="abort", grace=1.0)
+        await self._machine.kill(name, why="timeout" if token in self._timed_out else "abort", grace=1.0)
+
+    async def time_out(self, token: str, name: str, grace: float) -> None:
+        """`cancel`, with the timeout as the reason if the process has to be killed."""
+        self._timed_out.add(token)
+        try:
+            await self.cancel(token, name, grace)
+        finally:
+            self._timed_out.discard(token)
 
     async def retire(self, name: str) -> None:
         self._retiring.add(name)

@@ -159,6 +159,13 @@ class Ownership:
                     return granted
                 if found.epoch != granted.epoch and found.owners != granted.owners:
                     log.info("took over", place=place.description, previous=", ".join(map(str, found.owners)))
+                    if self._new and state.claim.shareable:
+                        self._warn(
+                            state,
+                            f"{place.description} was taken over with an empty database, so pruning will delete the "
+                            "code and files that earlier runs and deployments uploaded. To keep those, stop this "
+                            "server and restore a backup of the earlier one",
+                        )
                 if warning := self.sharing(place, granted):
                     self._warn(state, warning)
                 elif found.place != granted.place and not state.claim.restored and (old := place.moved_from(found)):

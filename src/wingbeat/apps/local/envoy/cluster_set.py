@@ -12,11 +12,14 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from wingbeat.apps.local.envoy.bootstrap import CLUSTERS
 from wingbeat.apps.local.envoy.clusters import assigned
 from wingbeat.apps.local.envoy.parts import Json, Target, from_file
 from wingbeat.apps.local.envoy.process import CLUSTER, EnvoyProcess
+
+log = structlog.get_logger("wingbeat.apps")
 
 _INSTANCE_LIMITS = ("/proc/sys/fs/inotify/max_user_instances", "/proc/sys/user/max_inotify_instances")
 _USUAL_INSTANCES = 128
@@ -45,6 +48,7 @@ class ClusterSet:
         """The least recently changed comes first."""
         self._copies: dict[str, Json] = {}
         """The endpoints that Envoy has accepted for the others."""
+        self._warned = False
 
     def restore(self) -> None:
         """Take over the clusters that an earlier server wrote."""
@@ -73,6 +77,13 @@ class ClusterSet:
         watching = self._choose_watching(clusters, changed)
         static = {name: _static(clusters[name]) for name in clusters.keys() - watching if _EDS in clusters[name]}
         self._watching, self._copies = watching, {}
+        if not self._warned and any(assigned(each["load_assignment"]) for each in static.values()):
+            self._warned = True
+            log.warning(
+                "more app revisions have replicas than Envoy can watch, so replicas start and stop more slowly and may "
+                "exceed WINGBEAT_MAX_CONCURRENCY; raise sysctl fs.inotify.max_user_instances and restart the server",
+                watches=self._limit,
+            )
         version = self._envoy.write(CLUSTERS, CLUSTER, list((clusters | static).values()))
         await self._envoy.applied({"cluster_manager.cds": version})
         self.known, self._copies = clusters, {name: each["load_assignment"] for name, each in static.items()}
