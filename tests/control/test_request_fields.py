@@ -132,6 +132,7 @@ async def test_pods_get_their_devices_without_a_warning(plane, make):
     [
         ("run_spec", NAMESPACE, "k8sMetadata", {"namespace": "team"}, "the Kubernetes namespace"),
         ("task_spec.task_template", wire(20, GVISOR), "worker_kind", "WORKER_KIND_GVISOR", "env.main: worker kind"),
+        ("task_spec.task_template", wire(20, 1), "worker_kind", "WORKER_KIND_SANDBOX", "env.main: worker kind"),
         (
             "task_spec.task_template.extended_resources.gpu_accelerator",
             wire(4, 5),
@@ -140,7 +141,7 @@ async def test_pods_get_their_devices_without_a_warning(plane, make):
             "device class",
         ),
     ],
-    ids=["namespace", "isolation", "device class"],
+    ids=["namespace", "isolation", "orchestrator", "device class"],
 )
 async def test_what_changes_where_or_what_runs_is_refused_in_both_codecs(plane, path, data, key, value, refusal):
     request = message = plane.create_request("r")

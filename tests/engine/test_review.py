@@ -38,4 +38,5 @@ async def test_a_refused_field_fails_the_action_before_it_is_launched(reviewing)
     record = await reviewing.phase("a0", ActionPhase.FAILED)
     assert record.error.code == "InvalidSpec"
     assert "worker kind 'WORKER_KIND_SANDBOX' is not supported" in record.error.message
+    assert "@env.orchestrator.task" in record.error.message and "runtimeClassName" not in record.error.message
     assert not reviewing.plugin.launched

@@ -104,7 +104,16 @@ RULES = (
         "worker kind {}",
         "the task would run without that isolation; remove it, or set runtimeClassName in a pod template",
         refuse=True,
-        when=_other_than(3, "WORKER_KIND_REUSABLE"),
+        when=_other_than(3, "WORKER_KIND_REUSABLE", 1, "WORKER_KIND_SANDBOX"),
+    ),
+    Rule(
+        "core.TaskTemplate.worker_kind",
+        20,
+        "worker kind {}",
+        "no worker here runs a @flyte.orchestrator.task; use @env.orchestrator.task or an ordinary task, and set "
+        "WINGBEAT_SUSPEND_AFTER to free its process or pod while it waits",
+        refuse=True,
+        when=lambda kind: kind in (1, "WORKER_KIND_SANDBOX"),
     ),
     Rule("core.Container.architecture", 10, "architecture {}", "select nodes with a pod template"),
     Rule(
