@@ -1,7 +1,7 @@
-"""What Flyte's executor keeps in `status.pluginState`: to take its running tasks over, and to give ours back.
+"""What Flyte's executor keeps in `status.pluginState`: read to take its running tasks over.
 
 Its Kubernetes plugins share one struct, its plugins for outside services another. Both are gobs; no bytes at all stand
-for the zero state.
+for the zero state. The engine stores its own state as JSON elsewhere, and writes no gob.
 """
 
 from __future__ import annotations
