@@ -14,7 +14,7 @@ from wingbeat.machine.system.processes import signal_process, start_time
 
 @pytest.fixture(autouse=True, params=["no pidfd_open", "no pidfd_send_signal", "ENOSYS", "EPERM"])
 def without_pidfd(request, monkeypatch):
-    def refuse(pid):
+    def refuse(pid, flags=0):
         raise OSError(getattr(errno, request.param), request.param)
 
     if request.param == "no pidfd_open":
