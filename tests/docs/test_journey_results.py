@@ -7,7 +7,6 @@ from pathlib import Path
 from benchmarks import report
 from benchmarks.journey.results import EDIT_CODE, Cost, IdleEdit, Journey, edit_rows, release_notes, step_rows
 from benchmarks.journey.rounds import disk_mebibytes
-from benchmarks.table import machine
 from benchmarks.targets import missed
 
 
@@ -43,10 +42,8 @@ def test_an_image_edit_is_compared_with_uv_and_the_image() -> None:
 def test_the_page_leaves_out_a_labelled_release() -> None:
     label, rounds = "aaaaaaa (no sandboxes)", [journey(1, 1)]
     rows = [dataclasses.asdict(row) for row in step_rows("sandbox", rounds, {label: rounds})]
-    result = {"at": "", "machine": machine(), "rows": rows, "notes": release_notes("sandbox", label, rounds)}
-    section = report.section("journey", result)
-    assert "sandbox: serve" in section
-    assert "aaaaaaa" not in section
+    shown = report.rows_of({"rows": rows})
+    assert any(row.what.startswith("sandbox: serve") for row in shown) and "aaaaaaa" not in str(shown)
 
 
 def test_hard_links_count_once(tmp_path: Path) -> None:
