@@ -166,9 +166,13 @@ class Cluster:
             return self.folder / "state/shared" / path.removeprefix("/srv/")
         return self.folder / "state/local" / host / path.removeprefix("/")
 
+    def inside(self, path):
+        """A path as the login node sees it, through its mounts."""
+        return self._process("login") / "root" / path.removeprefix("/")
+
     def write(self, path, text, mode=0o644):
         """On the login node, whose cache therefore has it at once."""
-        file = self._process("login") / "root" / path.removeprefix("/")
+        file = self.inside(path)
         file.write_text(text)
         file.chmod(mode)
         os.chown(file, USER_ID, USER_ID)

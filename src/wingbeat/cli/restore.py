@@ -13,6 +13,11 @@ from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import folder_of, setting_options, settings_of
 from wingbeat.server.config.quantities import format_size
 
+_OLD_JOBS = (
+    "the restored server neither adopts nor cancels Slurm jobs of the original, and submits their tasks again. "
+    "Before you start it, find them with `squeue --me` and end them with `scancel`."
+)
+
 
 @click.command()
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
@@ -57,6 +62,8 @@ def restore(file: Path, database: str, check: bool, storage_folder: Path | None 
         click.echo(f"Warning: the backup has no storage. Put yours at {storage} before you start the server.", err=True)
     elif not manifest.has_storage:
         click.echo(f"Warning: data is still in {manifest.storage}. Only one server may use it.", err=True)
+    if manifest.slurm or _uses_slurm(values):
+        click.echo(f"Warning: {_OLD_JOBS}", err=True)
     warn_of_keys(file, "It holds the server's keys, as does an old data folder: move both off this machine first.")
     click.echo("Unfinished runs, triggers and apps resume when the server starts.")
     click.echo("In each client project, run: flyte delete local-cache")
