@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import httpx
+from tests.contract.test_ends import server_is
 from tests.support.waiting import until
 from tool_cache import alone_in, cached
 from websockets.sync.client import connect
@@ -63,6 +64,11 @@ class OneMachine:
 
     def freeze(self, app):
         app.get("/signal", number=19)
+
+    def crash(self):
+        """Kill the server, and start the next."""
+        with server_is("down", self.server):
+            pass
 
     def kept_log(self, app):
         """Yields a function that returns the app's log, with that of replicas which have ended since."""
@@ -165,10 +171,10 @@ class App:
         self.url = f"https://{self.authority}/"
         self._settings = {"name": name, "origin": self.url[:-1], "version": 1, "replicas": (1, 1)} | settings
 
-    def deploy(self, *, check=True, **changes):
+    def deploy(self, *, check=True, wait=True, **changes):
         self._settings |= changes
         options = {"APP": json.dumps(self._settings), "check": check, "timeout": 3 * PATIENCE}
-        return self.back_end.server.flyte("serve", f"{self._program}.py", "env", **options)
+        return self.back_end.server.flyte("serve" if wait else "deploy", f"{self._program}.py", "env", **options)
 
     def delete(self):
         self.back_end.server.ask("delete_app", PATIENCE, name=self.name)

@@ -3,15 +3,18 @@
 import contextlib
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from socket import create_connection
 
 import httpx
 import pytest
 
-from .back_ends import PATIENCE, OneMachine, seen
+from .back_ends import PATIENCE, UNVERIFIED, OneMachine, Slurm, seen
+from .conftest import on
 from .differences import expected, keeps_sessions
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 STICKY = {"WINGBEAT_STICKY": "1"}
+behind_our_proxy = pytest.mark.parametrize("back_end", [on(OneMachine.name), on(Slurm.name)], indirect=True)
 
 
 def test_an_idle_app_wakes_for_a_request(deploy):
@@ -147,3 +150,66 @@ def test_status_codes_and_a_crash_are_shown_for_their_revision(deploy):
     assert app.get()["replica"] != crashed
     app.until(lambda: app.statistics()["responses"].get("500") == 3)
     assert "1 restart" in app.command().flat
+
+
+@behind_our_proxy
+def test_each_operation_completes_after_a_crash_and_can_be_repeated(back_end, deploy):
+    """tests/kubernetes/test_app_rules.py interrupts them on Knative."""
+    app, flyte = deploy(), back_end.server.flyte
+
+    def version():
+        with app.client() as client:
+            response = client.get("/who")
+        return response.json()["version"] if response.is_success else response.status_code
+
+    for operation, result in (
+        (lambda: app.deploy(version=2, wait=False), 2),
+        (lambda: flyte("update", "app", app.name, "--deactivate"), 404),
+        (lambda: flyte("update", "app", app.name, "--activate"), 2),
+        (app.delete, 404),
+    ):
+        operation()
+        back_end.crash()
+        app.until(lambda result=result: version() == result)
+        operation()
+        assert version() == result
+    if back_end.name == Slurm.name:
+        app.until(lambda: not [job for job in back_end.server.cluster.jobs() if app.name in job["name"]])
+
+
+@behind_our_proxy
+def test_a_scale_down_lets_requests_finish(deploy):
+    app = deploy(replicas=(1, 2), idle=6)
+    with app.steady([10, 10]) as long:
+        with app.steady([1] * 12) as short:
+            app.until(lambda: len(seen(short, "replica")) == 2)
+        app.until(lambda: app.status()["replicas"] == 1)
+    assert seen(long + short, "failed") == []
+
+
+@behind_our_proxy
+def test_a_request_that_kills_its_replica_is_not_sent_to_another(deploy):
+    app = deploy(replicas=(2, 2))
+    with app.steady() as answers:
+        app.until(lambda: len(seen(answers, "replica")) == 2)
+    with app.client() as client:
+        assert client.get("/crash").is_server_error
+    with app.steady() as later:
+        app.until(lambda: set(seen(later, "replica")) - set(seen(answers, "replica")))
+    assert app.log().count("crashing") == 1
+
+
+@behind_our_proxy
+def test_a_request_with_two_lengths_is_refused(back_end, deploy):
+    app = deploy()
+    hidden = "GET /crash HTTP/1.1\r\nHost: x\r\n\r\n"
+    head = f"GET /who HTTP/1.1\r\nHost: {app.authority}\r\nAuthorization: Bearer {back_end.key}\r\n"
+    replica, name = app.get()["replica"], app.authority.partition(":")[0]
+    for lengths in (
+        f"Content-Length: 0\r\nContent-Length: {len(hidden)}",
+        "Content-Length: 4\r\nTransfer-Encoding: chunked",
+    ):
+        with UNVERIFIED.wrap_socket(create_connection(back_end.address), server_hostname=name) as connection:
+            connection.sendall(f"{head}{lengths}\r\n\r\n0\r\n\r\n{hidden}".encode())
+            assert connection.recv(100).startswith(b"HTTP/1.1 400")
+    assert app.get()["replica"] == replica

@@ -7,6 +7,7 @@ import base64
 import contextlib
 import json
 import pathlib
+import signal
 import socket
 import subprocess
 import sys
@@ -142,9 +143,9 @@ def serving(
                 time.sleep(0.1)
 
         @contextlib.contextmanager
-        def stopped() -> Iterator[None]:
+        def stopped(by: int = signal.SIGTERM) -> Iterator[None]:
             server.close()
-            processes[-1].terminate()
+            processes[-1].send_signal(by)
             processes[-1].wait()
             try:
                 yield
@@ -152,7 +153,7 @@ def serving(
                 start()
 
         start()
-        server.stopped = stopped
+        server.stopped, server.s3 = stopped, s3
         server.api, server.node, server.pods = api, node, partial(_pods, api)
         server.url_for_pods, server.authorizer = endpoint, f"{address}:{options['apps-auth-port']}"
         server.app_gateway = address, options["apps-gateway-port"]

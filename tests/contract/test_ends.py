@@ -61,6 +61,10 @@ def announced(server, run, action):
 
 @contextlib.contextmanager
 def server_is(state, server):
+    if state == "down" and hasattr(server, "api"):
+        with server.stopped(signal.SIGKILL):
+            yield
+        return
     if state == "down" and hasattr(server, "cluster"):
         server.kill()
     elif state == "down":

@@ -50,6 +50,19 @@ if __name__ == "__main__":
     run.wait(quiet=True)
     print(run.outputs()[0])
 """
+RESUMING = """
+import asyncio, flyte
+
+env = flyte.TaskEnvironment("resuming")
+
+@env.task
+async def main() -> str:
+    if await flyte.ctx().checkpoint.load():
+        return "launched again"
+    await flyte.ctx().checkpoint.save(b"started")
+    await (await asyncio.create_subprocess_exec("sleep", "1234")).wait()
+    return "left running"
+"""
 
 
 class Host:
@@ -78,6 +91,7 @@ def files(wheel: Path) -> Iterator[Path]:
         shutil.copytree(ROOT / "deploy/systemd", folder / "deploy/systemd")
         shutil.copy(ROOT / "requirements.lock", folder)
         (folder / "first.py").write_text(PROGRAM)
+        (folder / "resuming.py").write_text(RESUMING)
         subprocess.run([PYTHON, "-m", "venv", folder / "downloader"], check=True)
         download = [folder / "downloader/bin/pip", "download", "-q", "-c", "requirements.lock", "-d", "wheels", wheel]
         subprocess.run(download, cwd=folder, check=True)
@@ -122,7 +136,7 @@ def test_the_guide_ends_with_a_user_whose_tasks_run_in_sandboxes(host: Host, whe
     assert not re.search(r"^(FAIL|WARN +(server|isolation|user|settings|mount namespaces))", said, re.M), said
     assert host.run("ps -o user= -p $(systemctl show -P MainPID wingbeat)").strip() == "wingbeat"
 
-    host.run("cp -r /root/wingbeat-analyst /mnt/first.py /home/analyst; chown -R analyst /home/analyst")
+    host.run("cp -r /root/wingbeat-analyst /mnt/*.py /home/analyst; chown -R analyst /home/analyst")
     shell = "cd; PATH=/opt/wingbeat/bin:$PATH; source wingbeat-analyst/activate"
     seen = json.loads(host.run(f"{shell}; python first.py", "analyst").splitlines()[-1])
     assert seen["sees"] == [True, False]
@@ -132,3 +146,11 @@ def test_the_guide_ends_with_a_user_whose_tasks_run_in_sandboxes(host: Host, whe
     # The service's user cannot read this working directory.
     findings = host.run(f"cd /root; {WINGBEAT} doctor --data-dir /var/lib/wingbeat")
     assert re.search(r"^OK +mount namespaces", findings, re.M) and re.search(r"^OK +sandbox ", findings, re.M), findings
+
+    # A crash takes the tasks along, and systemd starts the server that relaunches them.
+    host.run(f"{shell}; flyte run --name crashed resuming.py main", "analyst")
+    until(lambda: host.attempt("pgrep -fx 'sleep 1234'").stdout, 120, host.log)
+    host.run("kill -9 $(systemctl show -P MainPID wingbeat)")
+    until(lambda: host.log().count("is ready") == 2, 120, host.log)
+    assert not host.attempt("pgrep -fx 'sleep 1234'").stdout
+    assert "launched again" in host.run(f"{shell}; wingbeat watch crashed", "analyst")

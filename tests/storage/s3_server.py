@@ -78,9 +78,8 @@ class S3:
             self._process.wait()
         self._log.close()
 
-    def keys(self, prefix: str) -> list[str]:
-        """The keys of all objects below `prefix`."""
-        store = S3Store(
+    def store(self) -> S3Store:
+        return S3Store(
             BUCKET,
             endpoint=self.variables["FLYTE_AWS_ENDPOINT"],
             region=self.variables["AWS_REGION"],
@@ -88,4 +87,7 @@ class S3:
             secret_access_key=self.secret_key,
             client_options={"allow_http": True},
         )
-        return sorted(each["path"] for each in store.list(prefix).collect())
+
+    def keys(self, prefix: str) -> list[str]:
+        """The keys of all objects below `prefix`."""
+        return sorted(each["path"] for each in self.store().list(prefix).collect())

@@ -54,6 +54,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.reply()
         threading.Timer(0.5, os.kill, (os.getpid(), int(number))).start()
 
+    def get_crash(self):
+        print("crashing", flush=True)
+        os._exit(1)
+
     def get_background(self, seconds):
         """Work that begins with SIGTERM, so that the test does not race the scale-down."""
         background.append(seconds)
