@@ -38,8 +38,10 @@ def test_an_image_that_was_purged_from_the_shared_folder_is_rebuilt(server, clus
     for name in files.sizes():
         files.damage(name, None)
     cluster.outwait_caches()
+    server.stop()  # On a slow file system, the last check would count for several minutes.
+    server.up()
     again = server.go("imaged", "main", timeout=300)
-    assert again["outputs"] == first and first[0][0][0] == "1.0 million", again["root"]
+    assert again["outputs"] == first and first[0][0][0] == "1.0 million", server.why(again["run"])
 
 
 def test_a_job_that_ends_while_the_data_folder_is_full_keeps_its_result(cluster):
