@@ -284,8 +284,12 @@ def _remove_groups(link: str) -> list[Path]:
 
 
 @contextlib.contextmanager
-def host_address() -> Iterator[str]:
+def host_address(*, isolated: bool = True) -> Iterator[str]:
     """The address of this computer for nodes and pods. Other clusters wait here until this one has ended."""
+    if isolated and subprocess.check_output(["ip", "route", "show", "default"]):
+        raise CannotRun(
+            "a test cluster must not reach this computer's network; run it as: . .ci/functions.sh; isolated pytest ..."
+        )
     with (Path(tempfile.gettempdir()) / f"{LINK}.lock").open("w") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
         # A kill may have left it.
@@ -364,7 +368,7 @@ def main() -> int:
         return 77
     folder = Path(sys.argv[2]).absolute()
     with (
-        host_address() as address,
+        host_address(isolated=False) as address,
         ApiServer(folder, programs, address=address, controllers=True) as server,
         Node(folder / "node", programs, server),
     ):
