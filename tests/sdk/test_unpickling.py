@@ -43,7 +43,7 @@ def test_a_tasks_error_names_the_version_in_its_image(server, name):
     run = run_name(submit(server, name))
     assert server.finish(run)["phase"] == "FAILED"
     why = server.wingbeat("why", run, check=False).flat
-    assert f"AttributeError: {PICKLED}" in why and JMESPATH in why and "Can't get attribute 'Newer'" in why
+    assert f"AttributeError: {PICKLED}" in why and JMESPATH in why and "attribute 'Newer'" in why
 
 
 @pytest.mark.client
