@@ -251,8 +251,9 @@ class Soak:
         else:
             outage.unlink()
             user.submit(again, "flyte", "rerun", run, "--recover", "--name", again, cwd=folder)
+        calls = {"main": 1, "usage": 0, "price": int(rate != 2), "invoice": 1} | dict.fromkeys(_terminated(seen), 1)
         seen = user.ended(again)
-        self.check(seen, "SUCCEEDED", {"main": 1, "usage": 0, "price": int(rate != 2), "invoice": 1})
+        self.check(seen, "SUCCEEDED", calls)
         self.ledger.expect(f"the outputs of {again}", seen["outputs"], [wanted])
 
     def _pause(self, user: User, run: str, calm: threading.Event) -> None:
@@ -316,6 +317,15 @@ class Soak:
 
 def _suspensions(seen: dict[str, Any]) -> int:
     return sum(reason.startswith("suspended") for attempt in seen["root"]["each"] for reason in attempt["reasons"])
+
+
+def _terminated(seen: dict[str, Any]) -> list[str]:
+    """The tasks that stored their outputs while a stop terminated them. A recovery runs those again."""
+    return [
+        action["name"].rpartition(".")[2]
+        for action in seen["actions"].values()
+        if any(reason.startswith("the task was terminated") for each in action["each"] for reason in each["reasons"])
+    ]
 
 
 def soak(minutes: float, seed: int = 0) -> bool:
