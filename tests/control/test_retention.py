@@ -367,13 +367,15 @@ async def test_the_inputs_of_an_installation_with_a_nested_prefix_stay(plane, ma
     assert await files(plane, "inputs.pb") == [plane.storage.join("team", inputs)]
 
 
-@pytest.mark.parametrize("message", [Inputs, Outputs])
-async def test_a_file_that_only_a_stored_pickle_names_keeps_its_run(plane, message):
+@pytest.mark.parametrize(("message", "offset"), [(Inputs, 100), (Outputs, 100), (Outputs, (17 << 20) - 20)])
+async def test_a_file_that_only_a_stored_pickle_names_keeps_its_run(plane, message, offset):
+    """At the last offset, the path crosses the boundary of two reads."""
     await run(plane, "maker", raw=b"weights")
     await run(plane, "unused", raw=b"weights")
     (weights,) = await files(plane, "/raw/default/development/maker/")
     stored = plane.storage.join("raw", "default", "development", "holder", "a0", "1", "pickle")
-    await plane.storage.put(stored, pickle.dumps({"model": File(path=weights)}))
+    padding = offset - pickle.dumps([b"\0" * (1 << 20), File(path=weights)]).index(weights.encode()) + (1 << 20)
+    await plane.storage.put(stored, pickle.dumps([b"\0" * max(padding, 0), File(path=weights)]))
     value = {"scalar": {"blob": {"uri": stored, "metadata": {"type": {"format": "PythonPickle"}}}}}
     folder = await run(plane, "holder", phase=ActionPhase.RUNNING)
     data = message(literals=[{"name": "x", "value": value}]).SerializeToString()

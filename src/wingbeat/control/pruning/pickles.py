@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Iterator
 
 from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import Outputs
 from google.protobuf.message import DecodeError
 
-from wingbeat.catalog.inventory import MAX_NESTED_BYTES
 from wingbeat.catalog.locations import Location, in_literals
 from wingbeat.control.pruning.references import uri_pattern
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
-from wingbeat.storage.protocol import EntryUnusable
+from wingbeat.storage.protocol import MAX_READ_BYTES, EntryUnusable
+from wingbeat.storage.transfer import reading
 
 READS_AT_ONCE = 4
+OVERLAP_BYTES = 4096
+"""The longest URI that is found whole across the boundary of two chunks."""
 
 
 class Pickles:
@@ -45,17 +48,27 @@ class Pickles:
         if (found := self._known.get(holder.uri, self._earlier.get(holder.uri))) is None:
             try:
                 async with self._slots:
-                    data = await self._storage.get(holder.uri, limit=MAX_NESTED_BYTES)
-            except (ObjectMissing, OutsideStorage, EntryUnusable, ValueError):
+                    lines = await asyncio.to_thread(lambda: set(self._search(holder.uri)))
+                    nested = await self._pickles_in(holder.uri) if holder.offloaded and lines else []
+            except (ObjectMissing, OutsideStorage, EntryUnusable):
                 return b""
-            lines = {each[0] for each in self._uri.finditer(data)}
-            if holder.offloaded:
-                with contextlib.suppress(DecodeError):
-                    nested = await asyncio.to_thread(lambda: _holders([Literal.FromString(data)]))
-                    lines.update([await self._in(each) for each in nested if each.pickled])
-            found = b"\n".join(lines)
+            found = b"\n".join(lines | {await self._in(each) for each in nested})
         self._known[holder.uri] = found
         return found
+
+    def _search(self, uri: str) -> Iterator[bytes]:
+        with reading(self._storage, uri) as (size, chunks):
+            overlap = b""
+            for chunk in chunks(0, -1) if size else ():
+                window = overlap + chunk
+                yield from (each[0] for each in self._uri.finditer(window))
+                overlap = window[-OVERLAP_BYTES:]
+
+    async def _pickles_in(self, offloaded: str) -> list[Location]:
+        with contextlib.suppress(DecodeError, ValueError):
+            data = await self._storage.get(offloaded, limit=MAX_READ_BYTES)
+            return [x for x in await asyncio.to_thread(lambda: _holders([Literal.FromString(data)])) if x.pickled]
+        return []
 
 
 def _holders(literals: list[Literal]) -> set[Location]:
