@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from flyteidl2.core import execution_pb2, tasks_pb2
+from structlog.testing import capture_logs
 
 from wingbeat.kubernetes import ClusterSecrets, Unreachable
 from wingbeat.kubernetes.secrets import Scope
@@ -159,3 +160,13 @@ async def test_an_init_container_that_fails_is_named_with_its_last_lines(cluster
     await has_event(cluster, "the init container vault exited with code 1")
     assert "permission denied" in await events(cluster)
     await cluster.archived(HEADING, "permission denied")
+
+
+@pytest.mark.parametrize("query", [None, {"dryRun": "All"}], ids=["direct", "aiohttp"])
+async def test_a_misspelled_key_that_the_api_server_drops_is_logged_once(cluster, query):
+    spec = {"containers": [{"name": "c", "image": "i"}], "tolerations": [{"key": "gpu", "efect": "NoSchedule"}]}
+    with capture_logs() as logged:
+        for name in ("first", "second"):
+            pod = {"metadata": {"name": name}, "spec": spec}
+            await cluster.own.request("POST", f"/api/v1/namespaces/{cluster.namespace}/pods", body=pod, query=query)
+    assert [each["field"] for each in logged if "field" in each] == ["spec.tolerations[0].efect"]

@@ -12,9 +12,12 @@ from typing import Any
 
 import aiohttp
 import msgspec
+import structlog
 
 from wingbeat.kubernetes.credentials import Credentials, CredentialsError
 from wingbeat.kubernetes.direct import DirectPool, Response
+
+log = structlog.get_logger("wingbeat.kubernetes")
 
 MERGE = "application/merge-patch+json"
 JSON = "application/json"
@@ -28,6 +31,8 @@ BUSY_TRIES = 6
 _LEASES = "/apis/coordination.k8s.io/"
 _TOO_LARGE = re.compile(r"etcdserver: request is too large|ResourceExhausted desc = .*(send|received) message larger")
 """The API server passes these on from etcd and its client with status 500."""
+_UNKNOWN_FIELD = re.compile(r'unknown field \\"([^"\\]+)')
+_REPORTED_FIELDS = 1000
 _TCP_KEEPALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 """A stream whose connection was dropped silently fails after 30 seconds."""
 
@@ -99,6 +104,7 @@ class Client:
         self._headers = {"User-Agent": agent, "Accept": JSON}
         self._direct: DirectPool | None = None
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        self._dropped: set[str] = set()
         self.requests: dict[str, int] = {}
         """Requests sent, by method."""
 
@@ -197,11 +203,19 @@ class Client:
             try:
                 async with asyncio.timeout(timeout):
                     response = await self._exchange(method, path, query, data, headers)
+                self._report_dropped_fields(path, response)
                 return response.status, response.body, _seconds(response.retry_after)
             except TimeoutError as error:
                 raise Unreachable(f"the API server did not respond to {method} {path} within {timeout:g} s") from error
             except (aiohttp.ClientError, OSError) as error:
                 raise Unreachable(f"the API server {self.credentials.server} cannot be reached: {error}") from error
+
+    def _report_dropped_fields(self, path: str, response: Response) -> None:
+        """The API server accepts an object with misspelled keys, and names them only in a header."""
+        for field in _UNKNOWN_FIELD.findall(" ".join(response.warnings)):
+            if field not in self._dropped and len(self._dropped) < _REPORTED_FIELDS:
+                self._dropped.add(field)
+                log.warning("the API server dropped an unknown field; check its spelling", field=field, path=path)
 
     async def _exchange(
         self, method: str, path: str, query: Mapping[str, str] | None, data: bytes | None, headers: Mapping[str, str]
@@ -215,7 +229,8 @@ class Client:
         url, options = self.credentials.server + path, self.credentials.request_options
         session = self._open(lease=path.startswith(_LEASES))
         async with session.request(method, url, params=query, data=data, headers=headers, **options) as response:
-            return Response(response.status, await response.read(), response.headers.get("Retry-After", ""))
+            body, got = await response.read(), response.headers
+            return Response(response.status, body, got.get("Retry-After", ""), got.getall("Warning", []))
 
     async def lines(self, path: str, query: Mapping[str, str], *, silence: float) -> AsyncGenerator[bytes, None]:
         """The lines of an answer that comes bit by bit, until the server ends it. Raises ApiError, and Unreachable,

@@ -11,7 +11,7 @@ import ipaddress
 import re
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple, cast
 from urllib.parse import urlsplit
 
@@ -27,6 +27,7 @@ class Response(NamedTuple):
     status: int
     body: bytes
     retry_after: str
+    warnings: Sequence[str] = ()
 
 
 class _Connection(asyncio.Protocol):
@@ -39,6 +40,7 @@ class _Connection(asyncio.Protocol):
         self._response: asyncio.Future[Response] | None = None
         self._body: list[bytes] = []
         self._retry_after = ""
+        self._warnings: list[str] = []
         self.idle_since = 0.0
 
     def send(self, request: bytes) -> asyncio.Future[Response]:
@@ -59,13 +61,15 @@ class _Connection(asyncio.Protocol):
             self._fail(f"invalid HTTP response: {error}")
 
     def on_message_begin(self) -> None:
-        self._body, self._retry_after = [], ""
+        self._body, self._retry_after, self._warnings = [], "", []
         if self._response is None or self._response.done():  # It must not pass for the next request's response.
             self.transport.abort()
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if name.lower() == b"retry-after":
             self._retry_after = value.decode("latin-1")
+        elif name.lower() == b"warning":
+            self._warnings.append(value.decode(errors="replace"))
 
     def on_body(self, body: bytes) -> None:
         self._body.append(body)
@@ -74,7 +78,7 @@ class _Connection(asyncio.Protocol):
         status = self._parser.get_status_code()
         if status < 200 or self._response is None or self._response.done():
             return
-        self._response.set_result(Response(status, b"".join(self._body), self._retry_after))
+        self._response.set_result(Response(status, b"".join(self._body), self._retry_after, self._warnings))
         self._body = []
         if not self._parser.should_keep_alive():
             self.transport.abort()
