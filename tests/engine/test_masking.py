@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from admission_support import restart
+from admission_support import NOW, restart
 from engine_support import new_action
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from structlog.testing import capture_logs
@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from wingbeat.execution import Contract
 from wingbeat.plugins import PermanentPluginError, Transition
 from wingbeat.plugins.attempt import Attempts
-from wingbeat.resources import ActionPhase, ErrorInfo, PluginPhase
+from wingbeat.resources import ActionPhase, ErrorInfo, PluginPhase, Reason
 
 TEXT = "login opensesame failed"
 
@@ -26,6 +26,25 @@ class Secrets:
         return b"opensesame"
 
 
+async def start(world, reports, readable=True):
+    options = {"namespace": "flyte", "storage_access": {}, "log_limit": 0}
+    await restart(
+        world, None, mask=Attempts(Contract("http://server"), None, Secrets(readable), None, **options).masking
+    )
+    world.plugin.say["a0", 1] = reports
+    action = new_action("a0")
+    action.spec.task_template += TaskTemplate(security_context={"secrets": [{"key": "token"}]}).SerializeToString()
+    await world.create(action)
+
+
+async def test_they_are_masked_in_a_plugins_reasons(world):
+    event = Reason(f"event: {TEXT}", NOW)
+    await start(world, [Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=TEXT, reasons=(event,))])
+    record = await world.phase("a0", ActionPhase.WAITING_FOR_RESOURCES)
+    stored = repr((record, await world.records.attempts(record.id), await world.store.get(record.id)))
+    assert "opensesame" not in stored and "event: login *** failed" in stored
+
+
 @pytest.mark.parametrize(
     ("report", "readable", "shown"),
     [
@@ -37,15 +56,8 @@ class Secrets:
     ids=["exception", "permanent", "reported", "secrets unreadable"],
 )
 async def test_they_reach_neither_the_action_nor_the_servers_log(world, report, readable, shown):
-    options = {"namespace": "flyte", "storage_access": {}, "log_limit": 0}
-    await restart(
-        world, None, mask=Attempts(Contract("http://server"), None, Secrets(readable), None, **options).masking
-    )
-    world.plugin.say["a0", 1] = [report]
-    action = new_action("a0")
-    action.spec.task_template += TaskTemplate(security_context={"secrets": [{"key": "token"}]}).SerializeToString()
     with capture_logs() as logged:
-        await world.create(action)
+        await start(world, [report], readable)
         record = await world.phase("a0", ActionPhase.FAILED)
     assert shown in record.error.message
     assert "opensesame" not in repr((logged, await world.records.attempts(record.id), await world.store.get(record.id)))

@@ -103,8 +103,8 @@ class Workloads:
                 resume(context)
 
     async def handle(self, workload: Workload) -> Transition:
-        """The plugin's report, with the task's secrets masked in its error. An exception of the plugin is a failure
-        like any other."""
+        """The plugin's report, with the task's secrets masked in its error and reasons. An exception of the plugin is a
+        failure like any other."""
         plugin, context = workload.plugin, workload.context
         try:
             transition = validated(plugin.id, await self._with_timeout(plugin.handle(context)))
@@ -121,10 +121,10 @@ class Workloads:
                 message = f"plugin {plugin.id} timed out after {self._timeout.seconds:g} s"
             info = ErrorInfo(message, code="PluginError", kind=ErrorKind.SYSTEM)
             return Transition(phase=PluginPhase.RETRYABLE_FAILURE, error=info)
-        if (said := transition.error) is None or (hide := await self._masking(context)) is None:
+        if transition.error is None and not ((transition.reason or transition.reasons) and _has_foreign_text(plugin)):
             return transition
-        info = msgspec.structs.replace(said, message=hide(said.message), traceback=hide(said.traceback))
-        return msgspec.structs.replace(transition, error=info)
+        hide = await self._masking(context)
+        return transition if hide is None else _masked(transition, hide)
 
     async def _masking(self, context: TaskExecutionContext) -> Callable[[str], str] | None:
         """None if the task's secrets cannot be read."""
@@ -162,3 +162,17 @@ class Workloads:
         task = asyncio.current_task()
         assert task is not None
         return self._timeout.wait(call, task)
+
+
+def _has_foreign_text(plugin: Plugin) -> bool:
+    """Our own reasons quote no secret, and reading a task's secrets can cost requests in each reconcile."""
+    wrapped = plugin.plugin if isinstance(plugin, Current) else plugin
+    return plugin.id == "connector" or not type(wrapped).__module__.startswith("wingbeat.")
+
+
+def _masked(transition: Transition, hide: Callable[[str], str]) -> Transition:
+    replace = msgspec.structs.replace
+    if (error := transition.error) is not None:
+        error = replace(error, message=hide(error.message), traceback=hide(error.traceback))
+    reasons = tuple(replace(each, message=hide(each.message)) for each in transition.reasons)
+    return replace(transition, error=error, reason=hide(transition.reason), reasons=reasons)
