@@ -205,7 +205,8 @@ class Soak:
         self.check(seen, "SUCCEEDED", {"main": 1, "look_up": 1, "load": int(not hit), "total": 2, **selects})
         rows = [[shop, sum(range(shop, 300, 3)) * day * factor] for shop in range(3)]
         self.ledger.expect(f"the data frame of {run}", user.read("opened", run=run), [rows])
-        self._cached.add((user.project, day))
+        if "load" not in _terminated(seen):
+            self._cached.add((user.project, day))
 
     def _approval(self, user: User, run: str, rng: random.Random, calm: threading.Event, suspended: bool) -> None:
         ticket, share = rng.randrange(1000), rng.randrange(100)
@@ -320,7 +321,7 @@ def _suspensions(seen: dict[str, Any]) -> int:
 
 
 def _terminated(seen: dict[str, Any]) -> list[str]:
-    """The tasks that stored their outputs while a stop terminated them. A recovery runs those again."""
+    """The tasks that stored their outputs while a stop terminated them. Those are neither cached nor recovered."""
     return [
         action["name"].rpartition(".")[2]
         for action in seen["actions"].values()
