@@ -79,6 +79,44 @@ def test_a_cache_hit_from_before_an_edit_is_pointed_out_and_can_be_replaced(proj
     assert project.run(*call, recover=hit, rerun="bill")["outputs"] == [100]
 
 
+def test_a_cache_hit_from_before_a_file_was_overwritten_is_pointed_out(project, tmp_path_factory):
+    project.use("fixed_paths.py")
+    (table := tmp_path_factory.mktemp("data") / "table.csv").write_text("old")
+    call, hashed = ("read", "--path", str(table)), ("read", "--path", str(table), "--version", "1")
+    project.run(*call), project.run(*hashed)
+    assert "was cached before" not in project.why(project.run(*call))
+    table.write_text("new")
+    hit = project.run(*call)
+    assert hit["outputs"] == ["old"] and "cached was cached before an input file changed" in project.why(hit)
+    (child,) = hit["actions"].keys() - {"a0"}
+    assert f"its input {table} changed" in project.server.wingbeat("why", f"{hit['run']}/{child}").out
+    assert "was cached before" not in project.why(project.run(*hashed))
+    assert project.run(*call, recover=hit, rerun="cached")["outputs"] == ["new"]
+    assert "was cached before" not in project.why(project.run(*call))
+
+
+def test_a_recovery_points_out_a_folder_outside_the_storage_that_has_changed(project, tmp_path_factory):
+    project.use("fixed_paths.py")
+    ((folder := tmp_path_factory.mktemp("data")) / "a").write_text("")
+    call = ("listing", "--path", str(folder))
+    first = project.run(*call)
+    assert "has changed" not in project.why(project.run(*call, recover=first))
+    (folder / "b").write_text("")
+    assert f"although its input {folder} has changed" in project.why(project.run(*call, recover=first))
+
+
+def test_a_rerun_points_out_an_uploaded_folder_that_has_lost_a_file(project):
+    project.use("fixed_paths.py")
+    (project.folder / "parts").mkdir()
+    for name in ("kept.txt", lost := f"{uuid.uuid4().hex}.txt"):
+        (project.folder / "parts" / name).write_text("rows")
+    first = project.run("names", "--folder", "parts")
+    (stored,) = project.server.data.rglob(lost)
+    stored.unlink()
+    project.server.flyte("rerun", "--name", name := f"r{uuid.uuid4().hex[:12]}", first["run"])
+    assert f"{lost} is missing" in project.why(project.server.finish(name))
+
+
 def test_a_hit_from_other_code_is_not_passed_on_as_a_reused_result(project):
     call = ("month", "--salt", uuid.uuid4().hex)
     project.run(*call)

@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import datetime as dt
 import os
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from flyteidl2.task.common_pb2 import Inputs
+from google.protobuf.message import DecodeError
+
+from wingbeat.catalog.fixed_paths import rewritten
 from wingbeat.catalog.inventory import DataLost, Expected, Inventories, inventory_uri
+from wingbeat.catalog.locations import in_literals, may_name_data
 from wingbeat.catalog.operations import Operations
 from wingbeat.engine import CatalogAnswer, parse_template
 from wingbeat.resources import CacheStatus, TaskAction
-from wingbeat.storage import FolderStorage, ObjectMissing, Storage, StorageUnavailable
-from wingbeat.storage.protocol import is_outage
+from wingbeat.sdk.walker import printable
+from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
+from wingbeat.storage.protocol import MAX_READ_BYTES, is_outage
 
 WAIT_SECONDS = 5.0
 """For the storage, within the engine's timeout for a catalog. The operation then continues in the background."""
+INPUT_SECONDS = 2.0
+"""A hit waits no longer for the times of its input files."""
 
 
 class Entry(NamedTuple):
@@ -25,6 +35,7 @@ class Entry(NamedTuple):
     report_uri: str
     source: str
     has_inventory: Expected
+    cached_at: dt.datetime
 
 
 class Hits:
@@ -55,8 +66,8 @@ class Hits:
 
     async def _copy(self, action: TaskAction, entry: Entry, prefix: str) -> CatalogAnswer:
         storage, outputs, report = self._storage, f"{prefix}/outputs.pb", f"{prefix}/report.html"
-        interface = parse_template(action.spec.task_template).interface
-        checked = await self._inventories.check(entry.outputs_uri, interface, entry.has_inventory)
+        template = parse_template(action.spec.task_template)
+        checked = await self._inventories.check(entry.outputs_uri, template.interface, entry.has_inventory)
         copy_report = partial(self._copy_report, entry.report_uri, report)
         writes = [
             partial(storage.put, outputs, checked.outputs)
@@ -72,7 +83,22 @@ class Hits:
             has_report = os.access(entry.report_uri.rpartition("://")[2], os.F_OK) and await copy_report()
         else:
             has_report, _ = await asyncio.gather(copy_report(), asyncio.gather(*(write() for write in writes)))
-        return CatalogAnswer(CacheStatus.HIT, prefix, report if has_report else "", entry.source)
+        changed = await self._changed_input(action, template, entry.cached_at)
+        return CatalogAnswer(CacheStatus.HIT, prefix, report if has_report else "", entry.source, changed_input=changed)
+
+    async def _changed_input(self, action: TaskAction, template: Any, cached_at: dt.datetime) -> str:
+        """The key has only the path of data without a hash."""
+        if not may_name_data(template.interface, "inputs"):
+            return ""
+        with contextlib.suppress(
+            TimeoutError, ValueError, DecodeError, ObjectMissing, OutsideStorage, StorageUnavailable
+        ):
+            async with asyncio.timeout(INPUT_SECONDS):
+                inputs = Inputs.FromString(await self._storage.get(action.spec.input_uri, limit=MAX_READ_BYTES))
+                counted = (x.value for x in inputs.literals if x.name not in template.metadata.cache_ignore_input_vars)
+                uris = await asyncio.to_thread(lambda: [each.uri for each in in_literals(counted, hashed=False)])
+                return printable(await rewritten(self._storage, uris, cached_at))
+        return ""
 
     async def _copy_report(self, source: str, target: str) -> bool:
         try:

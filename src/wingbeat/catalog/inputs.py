@@ -1,4 +1,4 @@
-"""Notices that stored data in a task's inputs has lost files since the task that wrote it succeeded."""
+"""Notices that stored data in a task's inputs has lost files since it was written."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ WAIT_SECONDS = 2.0
 class InputCheck:
     """Checks the inputs of a run, or of the children of one launch. It reads each inventory and each path once."""
 
-    def __init__(self, inventories: Inventories) -> None:
+    def __init__(self, inventories: Inventories, *, new_run: bool = False) -> None:
+        self._new_run = new_run
         self._inventories = inventories
         self._recorded: dict[Writer, Inventory] = {}
         self._checked: set[str] = set()
@@ -26,11 +27,13 @@ class InputCheck:
         with contextlib.suppress(TimeoutError, StorageUnavailable, OutsideStorage):
             async with asyncio.timeout(WAIT_SECONDS):
                 if problem := await self._inventories.difference(await self._expected(uri, inputs)):
-                    return [f"an input of `{task}` is incomplete: {problem}. Run the task that made it again"]
+                    return [
+                        f"an input of `{task}` is incomplete: {problem}. Upload it, or run the task that made it, again"
+                    ]
         return []
 
     async def _expected(self, uri: str, inputs: Any) -> Inventory:
-        expected: Inventory = {}
+        expected = await self._inventories.of_uploads(uri, inputs) if self._new_run else {}
         for path, writer in self._inventories.writers(uri, inputs).items():
             if path not in self._checked:
                 self._checked.add(path)

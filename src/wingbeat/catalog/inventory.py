@@ -24,12 +24,13 @@ from flyteidl2.core.literals_pb2 import Literal
 from flyteidl2.task.common_pb2 import Outputs
 from google.protobuf.message import DecodeError
 
+from wingbeat.catalog.fixed_paths import RANDOM_NAME
 from wingbeat.catalog.locations import Location, in_literals, in_pickle, may_name_data
 from wingbeat.database import Database
 from wingbeat.database.times import to_micros
 from wingbeat.sdk.walker import printable
 from wingbeat.storage import FolderStorage, ObjectMissing, OutsideStorage, Storage, StorageUnavailable
-from wingbeat.storage.layout import owner_of
+from wingbeat.storage.layout import UPLOADED, owner_of
 from wingbeat.storage.protocol import MAX_READ_BYTES
 
 log = structlog.get_logger("wingbeat.catalog")
@@ -135,6 +136,19 @@ class Inventories:
             with contextlib.suppress(ObjectMissing, OutsideStorage, DataLost, ValueError):
                 stored = await self._storage.get(inventory_uri(theirs), limit=MAX_READ_BYTES)
                 return await asyncio.to_thread(self._decode, uri, stored, {})
+        return {}
+
+    async def of_uploads(self, uri: str, inputs: Any) -> Inventory:
+        """The files of the uploaded folders in a run's `inputs` at `uri`, as the first run with those inputs saw them.
+        That run records them, and gets nothing."""
+        named = self._checkable(uri, in_literals(each.value for each in inputs.literals))
+        folders = [x for x in named if x.partition("/")[0] in UPLOADED and RANDOM_NAME.fullmatch(x.rpartition("/")[2])]
+        if not folders:
+            return {}
+        with contextlib.suppress(ObjectMissing, DataLost, ValueError):
+            stored = await self._storage.get(inventory_uri(uri), limit=MAX_READ_BYTES)
+            return await asyncio.to_thread(self._decode, uri, stored, {})
+        await self._storage.put(inventory_uri(uri), await asyncio.to_thread(_encode, await self._sizes(folders)))
         return {}
 
     async def difference(self, recorded: Inventory) -> str:

@@ -42,11 +42,12 @@ def may_name_data(interface: Any, side: str = "outputs") -> bool:
     return False
 
 
-def in_literals(literals: Iterable[Any]) -> Iterator[Location]:
+def in_literals(literals: Iterable[Any], *, hashed: bool = True) -> Iterator[Location]:
+    """Without `hashed`, values that their author gave a hash are left out."""
     pending = list(literals)
     while pending:
         literal = pending.pop()
-        match literal.WhichOneof("value"):
+        match literal.WhichOneof("value") if hashed or not literal.hash else None:
             case "collection":
                 pending.extend(literal.collection.literals)
             case "map":

@@ -90,8 +90,10 @@ class OutputCatalog:
         output_uri, report_uri, source, updated_at = (str(value) for value in rows[0])
         if facts.cache_max_age and self._micros(-facts.cache_max_age) > int(updated_at):
             return CatalogAnswer(CacheStatus.MISS)
-        expected = partial(expects_inventory, self._database, from_micros(int(updated_at)))
-        return await self._hits.reuse(action, Entry(output_uri + "/outputs.pb", report_uri, source, expected), prefix)
+        cached_at = from_micros(int(updated_at))
+        expected = partial(expects_inventory, self._database, cached_at)
+        entry = Entry(output_uri + "/outputs.pb", report_uri, source, expected, cached_at)
+        return await self._hits.reuse(action, entry, prefix)
 
     async def _rekey(self, old: str, new: str, prefix: str) -> None:
         """Move the entries of scopes with that prefix to another key. Where both have one, the newer stays."""

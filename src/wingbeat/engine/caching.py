@@ -53,6 +53,8 @@ class CatalogAnswer(msgspec.Struct, frozen=True):
     """What is missing from an evicted entry, or why a check is pending."""
     pending: bool = False
     """There is an entry, but the storage has not yet shown whether its data is complete."""
+    changed_input: str = ""
+    """With a hit: data at a fixed path that was written after the entry."""
 
 
 class Catalog(Protocol):

@@ -26,9 +26,11 @@ class SystemFailure(_Kind, frozen=True, tag="system-failure"):
     delay: float = 0.0
 
 
-class CacheHit(_Kind, frozen=True, tag="cache-hit"):
+class CacheHit(_Kind, frozen=True, omit_defaults=True, tag="cache-hit"):
     source: str
     """PROJECT/DOMAIN/RUN/ACTION of the action that made the outputs. Other forms come from a remote catalog."""
+    changed_input: str = ""
+    """Data at a fixed path that was written after those outputs."""
 
 
 class CacheEviction(_Kind, frozen=True, tag="cache-eviction"):

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import datetime as dt
 import hashlib
-import re
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -15,11 +14,12 @@ from typing import Any
 import msgpack
 from flyteidl2.task.common_pb2 import Inputs
 
+from wingbeat.catalog.fixed_paths import RANDOM_NAME, is_fixed, rewritten
 from wingbeat.catalog.locations import in_literals
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.blobs import read_inputs
 from wingbeat.control.rpc.errors import ControlError
-from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, layout
+from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.protocol import EntryUnusable
 from wingbeat.storage.transfer import reading
 
@@ -27,9 +27,6 @@ CONTENT_BYTES = 2 << 30
 """A larger file, folder or frame counts by its URI."""
 _REMEMBERED = 20_000
 _READS_AT_ONCE = 4
-_DATED_FILES = 64
-"""Of a folder at a fixed path, whose times are looked at."""
-_RANDOM_NAME = re.compile(r"[0-9a-f]{32}")
 
 
 class InputDigests:
@@ -59,17 +56,8 @@ class InputDigests:
         return _digest(inputs, {uri: await self._content(uri, files) for uri, files in found.items()})
 
     async def rewritten(self, inputs: Any, since: dt.datetime) -> str:
-        """A file at a path of the user's choice that has been written after `since`, or empty."""
-        for uri, files in (await self._sizes([each for each in _uris(inputs) if self._is_fixed(each)])).items():
-            for name in sorted(files)[:_DATED_FILES]:
-                with contextlib.suppress(ObjectMissing, EntryUnusable):
-                    if (await self._storage.head(file := _file(uri, name))).modified_at > since:
-                        return file
-        return ""
-
-    def _is_fixed(self, uri: str) -> bool:
-        parts = (self._storage.relative(uri) or "").split("/")
-        return parts[0] not in ("", *layout.UPLOADED) and not any(map(_RANDOM_NAME.fullmatch, parts))
+        """Data at a path of the user's choice that has been written after `since`, or empty."""
+        return await rewritten(self._storage, _uris(inputs), since)
 
     async def _sizes(self, uris: list[str]) -> dict[str, dict[str, int]]:
         return dict(zip(uris, await self._storage.sizes(*uris), strict=True)) if uris else {}
@@ -80,7 +68,7 @@ class InputDigests:
 
     async def _content(self, uri: str, files: dict[str, int]) -> str:
         digest = self._contents.get(uri) or await self._hashing.run(uri, partial(self._hash_in_thread, uri, files))
-        if not self._is_fixed(uri):
+        if not is_fixed(self._storage, uri):
             self._contents[uri] = digest
             if len(self._contents) > _REMEMBERED:
                 self._contents.popitem(last=False)
@@ -122,7 +110,7 @@ def _file(uri: str, name: str) -> str:
 def _digest(inputs: Any, contents: dict[str, str]) -> bytes:
     def stand_in(uri: str) -> str:
         name = uri.rstrip("/").rpartition("/")[2]  # A task can read it, unless the SDK has made it up.
-        return f"{contents[uri]}/{'' if _RANDOM_NAME.fullmatch(name) else name}" if uri in contents else uri
+        return f"{contents[uri]}/{'' if RANDOM_NAME.fullmatch(name) else name}" if uri in contents else uri
 
     if contents:
         inputs = Inputs.FromString(inputs.SerializeToString())

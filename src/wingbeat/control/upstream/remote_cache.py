@@ -57,15 +57,15 @@ class RemoteCatalog:
             if error.code is Code.NOT_FOUND:
                 return CatalogAnswer(CacheStatus.MISS)
             raise
-        age = self._clock() - found.metadata.last_updated_at.ToDatetime(dt.UTC)
-        if facts.cache_max_age and age.total_seconds() > facts.cache_max_age:
+        cached_at = found.metadata.last_updated_at.ToDatetime(dt.UTC)
+        if facts.cache_max_age and (self._clock() - cached_at).total_seconds() > facts.cache_max_age:
             return CatalogAnswer(CacheStatus.MISS)
         about, report = found.metadata.key_map.values, f"{found.output_uri.rpartition('/')[0]}/report.html"
 
         async def has_inventory() -> bool:
             return HAS_INVENTORY in about
 
-        entry = Entry(found.output_uri, report, about.get(MADE_BY, ""), has_inventory)
+        entry = Entry(found.output_uri, report, about.get(MADE_BY, ""), has_inventory, cached_at)
         return await self._hits.reuse(action, entry, prefix)
 
     async def put(self, action: TaskAction, output_uri: str) -> None:

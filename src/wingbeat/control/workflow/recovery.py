@@ -51,6 +51,7 @@ from wingbeat.resources import (
 from wingbeat.resources.event_data import NotReused, ReuseWarning
 from wingbeat.resources.reuse import LABEL_RERUN
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_RECOVER_FROM
+from wingbeat.sdk.walker import printable
 from wingbeat.storage import OutsideStorage, Storage
 from wingbeat.storage.protocol import EntryUnusable
 
@@ -91,6 +92,7 @@ class Recovery:
         self.inventories = inventories or Inventories(storage)
         self._checks: Operations[Checked | None] = Operations()
         self._db = db
+        self._storage = storage
         self._specs = Specs(records)
         self._reported: OrderedDict[tuple[ActionId, Reason], None] = OrderedDict()
         self._counterparts = Counterparts(records, storage)
@@ -174,13 +176,15 @@ class Recovery:
             below = await self._staleness.descendants(root, origin)
             if named := plan.rerun & below.names:
                 return Taken(stale=f"it calls `{min(named)}`")
-            if match.rewritten:
+            if match.rewritten and self._storage.relative(match.rewritten) is not None:
                 return Taken(stale=f"its input {match.rewritten} has been written again")
             if plan.overwrites_cache and (below.cached or old.cache_status == CacheStatus.HIT):
                 return Taken(stale="its result came from the cache, which this run overwrites")
             stale = await self._staleness.of_task(root, origin, spec, below, pickled=match.pickled)
             if image := moving_image(spec, below):
                 doubt = f"`{record.name}` was reused, although the tag of the image {image} may have moved"
+            if match.rewritten:  # Outside the storage, it may also be a folder that later tasks write to.
+                doubt = f"`{record.name}` was reused, although its input {printable(match.rewritten)} has changed since"
         if stale and not plan.reuse & names_of(record):
             return Taken(stale=stale)
         if record.action_type == ActionType.TASK:

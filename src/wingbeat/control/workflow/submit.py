@@ -196,7 +196,7 @@ class Submission:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
         await self._recovery.explain(record, taken)
-        ignored += await InputCheck(self._recovery.inventories).warnings(record.name, input_uri, inputs)
+        ignored += await InputCheck(self._recovery.inventories, new_run=True).warnings(record.name, input_uri, inputs)
         ignored += unknown_queue(wanted.run_spec.queue, self._settings)
         ignored += self._notifier.missing(rules, self._settings.start_command)
         if reasons := (*events, *(Reason(message, at, warning=True) for message in ignored)):

@@ -1,4 +1,4 @@
-"""Reused results: what a recovery took from earlier runs, and cache hits that other code computed."""
+"""Reused results: what a recovery took from earlier runs, and cache hits that other code or data computed."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from wingbeat.control.data.code import CodeComparison
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.workflow.recovery_plan import plan_of
 from wingbeat.control.workflow.staleness import cache_source
-from wingbeat.database import Connection, Database, Records, get_record
+from wingbeat.database import Connection, Database, Records, get_record, list_attempts
 from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, CacheStatus
-from wingbeat.resources.event_data import NotReused, ReuseWarning
+from wingbeat.resources.event_data import CacheHit, NotReused, ReuseWarning
 from wingbeat.resources.reuse import Calls, RecoveryReport, StaleHits
 from wingbeat.server.console.query import ActionQuery
 
@@ -62,13 +62,15 @@ async def stale_hits(records: Records, code: CodeComparison, query: ActionQuery)
     record, specs = await records.get(query.action_id), Specs(records)
     changes: dict[tuple[str, str], str] = {}
     found: Counter[tuple[str, str]] = Counter()
-    for hit, source in await records.database.read(lambda c: _hits(c, record)):
+    for hit, source, changed_input in await records.database.read(lambda c: _hits(c, record)):
         if (key := (source.spec_digest, hit.spec_digest)) not in changes and len(changes) < MAX_VERSIONS:
             verdict = await code.verdict(await specs.of(source), await specs.of(hit))
             changes[key] = verdict.code if verdict.compared else ""
         if change := changes.get(key):
             shown = change if caller().may(Role.VIEWER, source.id.project) else "its code changed"
             found[hit.name, f"was cached before {shown}"] += 1
+        if changed_input:
+            found[hit.name, "was cached before an input file changed"] += 1
     if not found:
         return StaleHits()
     names = " ".join(f"--rerun {name}" for name in dict.fromkeys(name for name, _ in found))
@@ -79,8 +81,8 @@ async def stale_hits(records: Records, code: CodeComparison, query: ActionQuery)
     )
 
 
-def _hits(c: Connection, record: ActionRecord) -> list[tuple[ActionRecord, ActionRecord]]:
-    """Each with the action that computed its outputs, unless that has been pruned."""
+def _hits(c: Connection, record: ActionRecord) -> list[tuple[ActionRecord, ActionRecord, bool]]:
+    """Each with the action that computed its outputs, unless that has been pruned, and whether an input had changed."""
     id, seen, pairs = record.id, Counter[str](), []
     rows = [(id.action, record.name)] if record.parent else c.query(_HITS, (id.org, id.project, id.domain, id.run))
     for action, name in rows:
@@ -88,5 +90,6 @@ def _hits(c: Connection, record: ActionRecord) -> list[tuple[ActionRecord, Actio
         if seen[name] > MAX_HITS:
             continue
         if (hit := get_record(c, replace(id, action=action))) and (source := cache_source(c, hit)):
-            pairs.append((hit, source))
+            events = (each.data for attempt in list_attempts(c, hit.id) for each in attempt.reasons)
+            pairs.append((hit, source, any(isinstance(each, CacheHit) and each.changed_input for each in events)))
     return pairs
