@@ -115,10 +115,11 @@ async def test_a_shared_worker_that_crashes_costs_no_retry_and_after_a_memory_ki
     [
         ("OSError: [Errno 28] No space left on device: '/scratch/a'", True),
         ("cp: cannot create regular file '/home/a': Disk quota exceeded", True),
-        ("KeyError: 'space'", False),
+        ("ImportError: Unable to find a usable engine; tried using: 'pyarrow', 'fastparquet'.", True),
+        ("no space", False),
     ],
 )
-def test_the_first_line_of_an_error_names_a_full_file_system(line, named):
+def test_the_first_line_of_an_error_names_a_full_file_system_or_an_uncaught_exception(line, named):
     error = decide(Exit(code=1), outputs=False, reported=None, log=["working", line, ""]).error
     assert (error.code, line in error.message.splitlines()[0]) == ("ExitCode1", named)
 

@@ -7,6 +7,7 @@ when the task failed, so the files count for more than the exit status.
 from __future__ import annotations
 
 import datetime as dt
+import re
 import signal as signals
 from collections.abc import Sequence
 
@@ -224,7 +225,14 @@ def _by_status(exit: Exit, tail: Sequence[str]) -> Outcome:
         return Outcome(error=error)
     if any(_LATE_START in line for line in tail):
         return _system("StartTimeout", f"{subject} was too slow to start on a busy machine{shown}")
-    return _user(f"ExitCode{exit.code}", f"{subject} exited with code {exit.code}{_storage_hint(tail)}{shown}")
+    hint = _storage_hint(tail) or (_exception_hint(tail) if exit.code == 1 else "")
+    return _user(f"ExitCode{exit.code}", f"{subject} exited with code {exit.code}{hint}{shown}")
+
+
+def _exception_hint(tail: Sequence[str]) -> str:
+    """The SDK writes no error file for an exception in the conversion of inputs or outputs."""
+    line = next((line.strip() for line in reversed(tail) if re.match(r"[\w.]*(?:Error|Exception): ", line)), "")
+    return line and f" after {line[:300]}"
 
 
 def _storage_hint(tail: Sequence[str]) -> str:
