@@ -81,6 +81,14 @@ def test_both_ports_serve_tls_after_broken_handshakes(team):
     assert "Traceback" not in team.log_tail()
 
 
+def test_doctor_tells_a_member_that_the_server_is_checked_on_its_host(team, tmp_path):
+    (key := tmp_path / "key").write_text(team.user({"default": "runner"})[1])
+    member = {"WINGBEAT_ENDPOINT": f"https://127.0.0.1:{team.port}", "WINGBEAT_KEY_FILE": str(key)}
+    trusted = str(team.data / "auth" / "authority.pem")
+    shown = team.run("wingbeat", "doctor", check=False, SSL_CERT_FILE=trusted, **member).flat
+    assert "responds, but is checked on its own host" in shown and "retry as an admin" not in shown
+
+
 def test_the_owners_commands_need_no_set_up(team):
     status = team.wingbeat("status").flat
     assert f"https://127.0.0.1:{team.port}" in status and "run as the server's user" in status

@@ -66,6 +66,11 @@ def test_only_the_sdks_reports_of_a_failure_are_dropped_also_across_pages():
     assert shown == ["mine 1", "[r][a0] [flyte] WARNING mine 2", "  mine 3", *REPORT[-2:]]
 
 
+def test_the_sdks_routine_warnings_in_a_job_are_not_shown():
+    lines = [f"[flyte] WARNING Flyte runtime {what} for action a0 with run name r" for what in ("started", "completed")]
+    assert list(LogReader().read([(1, line, False, True) for line in lines])) == []
+
+
 def test_the_traceback_keeps_the_cause_that_the_view_drops():
     assert re.findall(r'File "(.*)", line (\d+)', last_traceback(REPORT[:-2])) == [("jobs.py", "8"), ("jobs.py", "25")]
 

@@ -298,7 +298,8 @@ def test_reset_removes_nothing_of_a_folder_that_is_not_ours(cli: Cli) -> None:
 
 
 def test_status_does_not_pass_for_that_of_the_team_server(cli: Cli) -> None:
-    assert "only a local server, not https://team.test" in cli("status", WINGBEAT_ENDPOINT="https://team.test").out
+    shown = cli("status", WINGBEAT_ENDPOINT="https://team.test").out
+    assert "only a local server, not https://team.test" in shown and "wingbeat up" not in shown
 
 
 def test_reset_without_a_folder_is_fine(cli: Cli) -> None:

@@ -102,3 +102,8 @@ def test_likely_mistakes_get_a_warning(config, monkeypatch):
     monkeypatch.setenv("WINGBEAT_SERVICE_HOST", "set by Kubernetes")
     typo, unit = load_settings({"keep_runs": "30", "keep_logs": "30d"}, config, "serve").warnings()
     assert "did you mean WINGBEAT_GC_TTL?" in typo and "keep_runs deletes after 30 seconds" in unit
+
+
+def test_the_one_address_that_the_sdk_rewrites_in_links_gets_a_warning(config):
+    assert "port 8080" in "".join(load_settings({"public_url": "http://localhost:8090"}, config, "up").warnings())
+    assert "port 8080" not in "".join(load_settings({"public_url": "http://127.0.0.1:8090"}, config, "up").warnings())

@@ -14,7 +14,7 @@ from wingbeat.cli.checks import Finding, Level, run_checks
 from wingbeat.cli.errors import EXIT_FAILED, CliError
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.served_settings import as_served
-from wingbeat.cli.server import Server
+from wingbeat.cli.server import NotFound, Server
 
 _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 
@@ -49,7 +49,11 @@ def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> 
             if endpoint:
                 raise
             detail = f"only this machine was checked, not {url}: {error.message}"
-            findings.append(Finding("cluster", Level.WARN, detail, "for `wingbeat serve`, retry as an admin"))
+            todo = "for `wingbeat serve`, retry as an admin"
+            if isinstance(error, NotFound):
+                detail = f"only this machine was checked; {url} responds, but is checked on its own host"
+                todo = "to test your login: flyte get project"
+            findings.append(Finding("cluster", Level.WARN, detail, todo))
         else:
             from wingbeat.cli.cluster_checks import ClusterChecks
 

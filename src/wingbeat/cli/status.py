@@ -39,7 +39,7 @@ def status(output: str, **values: Any) -> None:
     facts: dict[str, Any]
     if info is None and (other := server_elsewhere(folder, values)):
         facts = {"state": "elsewhere", "host": other.owner.host, "data_dir": other.owner.folder}
-        text = f"Wingbeat is not running here: {other.reason}.\nGo there:\n  {status_command(other.owner)}"
+        text = f"Wingbeat is not running here: {other.reason}.\nCheck it:\n  {status_command(other.owner)}"
         code = EXIT_NOT_RUNNING
     elif info is None:
         starting = folder.is_served()
@@ -50,7 +50,9 @@ def status(output: str, **values: Any) -> None:
             "" if starting else f"\nStart it:\n  {command('wingbeat', 'up', '--detach', *here)}"
         )
         if remote := os.environ.get("WINGBEAT_ENDPOINT"):
-            text = f"This command shows only a local server, not {remote}. To check that: flyte get project\n{text}"
+            text = f"This command shows only a local server, not {remote}. To check that: flyte get project" + (
+                f"\n{text}" if starting or folder.path.exists() else ""
+            )
         elif (option := configured_elsewhere(values)).startswith("--data-dir"):
             text += f"\nThis project uses another data folder: {command('wingbeat', 'status')} {option}"
         code = EXIT_FAILED if starting else EXIT_NOT_RUNNING

@@ -12,6 +12,8 @@ MAX_MESSAGE_LINES = 200
 _UNSAFE = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _STARTED = re.compile(r"attempt \d+ started, pid \d+")
 _SDK_RECORD = re.compile(r"(?:\[[\w.-]+\]\[[\w.-]+\] )?\[flyte\] [A-Z]+ (.*)")
+_ROUTINE = ("Flyte runtime started for action", "Flyte runtime completed for action")
+"""The SDK logs these as warnings in each job and pod."""
 _EXCEPTION = "Task failed with error: "
 _DUMP = re.compile(
     r"Action \S+ failed with error \(msg\): |Server reported failure |Task \S+ failed with error: Error\("
@@ -71,7 +73,7 @@ class LogReader:
         if record := _SDK_RECORD.match(line):
             self._within = "message" if record[1].startswith(_EXCEPTION) else "dump" if _DUMP.match(record[1]) else ""
             self._message = []
-            return not self._within
+            return not self._within and not record[1].startswith(_ROUTINE)
         if self._within == "dump":
             field = _DUMP_FIELD.match(line)
             self._within = "dump" if field else ""

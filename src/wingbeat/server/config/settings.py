@@ -102,6 +102,8 @@ class Settings(AllFields, BaseSettings):
                 yield f"{name} deletes after {age:g} seconds; write days as 30d, or omit it to keep forever"
         if self.keep_audit and self.keep_audit < 600:
             yield f"keep_audit deletes after {self.keep_audit:g} seconds; write days as 30d, or 0 to keep forever"
+        if urlsplit(self.links_url).netloc == "localhost:8090":
+            yield "for localhost:8090, the SDK prints links with port 8080; use 127.0.0.1 or another port in public_url"
 
     @cached_property
     def identity(self) -> str:
