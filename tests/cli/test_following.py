@@ -75,6 +75,11 @@ def test_the_traceback_keeps_the_cause_that_the_view_drops():
     assert re.findall(r'File "(.*)", line (\d+)', last_traceback(REPORT[:-2])) == [("jobs.py", "8"), ("jobs.py", "25")]
 
 
+def test_the_traceback_has_the_same_paths_in_a_sandbox():
+    sandboxed = [line.replace("/data/attempts/r/work", "/home/flyte") for line in REPORT[:-2]]
+    assert sandboxed != REPORT[:-2] and last_traceback(sandboxed) == last_traceback(REPORT[:-2])
+
+
 def test_the_traceback_of_an_exception_group_has_its_members():
     def run(file, source, **names):
         exec(compile(source, file, "exec"), names)

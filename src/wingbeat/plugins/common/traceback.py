@@ -10,7 +10,7 @@ SEARCHED_LINES = 400
 MAX_LINES = 80
 _SDK_FRAME = re.compile(r'\s+File "[^"]*(?:/site-packages/flyte/|wingbeat[/.]sdk[/.]replay[/.])[^"]*", line ')
 _FRAME = re.compile(r'\s+File "')
-_WORK = re.compile(r'(\s+File ")[^"]*/work/(?:\./)*')
+_WORK = re.compile(r'(\s+File ")(?:[^"]*/work|/home/flyte(?=/\./))/(?:\./)*')
 _GROUP_HEADER = f"  + Exception Group {HEADER}"
 _GROUP_MARGIN = re.compile(r" +[|+]")
 _CHAINS = ("The above exception was the direct cause of", "During handling of the above exception")
