@@ -97,3 +97,40 @@ async def test_pods_that_are_never_scheduled_delay_but_do_not_block_smaller_ones
     for number in range(3):
         await cluster.runs(f"r1-small{number}-0")
     assert [name for name in await cluster.pods() if "huge" in name] == ["r1-huge0-0", "r1-huge1-0"]
+
+
+async def passed_by_a_fan_out(cluster: World) -> None:
+    """Both pending pods of a fan-out get a node, and an urgent pod does not, as during the scheduler's backoff."""
+    cluster.capacity = Capacity(queues={"urgent": Queue(priority=10)}, pending=2)
+    await cluster.restart()
+    for number in range(8):
+        await cluster.create(f"n{number}", task="train")
+    await cluster.waits("n7", "pending_pods is 2")
+    await cluster.create("urgent", task="report", queue="urgent")
+    await cluster.pod("r1-urgent-0")
+    for number in range(2):
+        await cluster.runs(f"r1-n{number}-0")
+        await cluster.phase(ActionPhase.RUNNING, RUN.action(f"n{number}"))
+
+
+async def test_a_fan_out_that_passes_an_urgent_pod_waits_for_it(cluster: World, monkeypatch) -> None:
+    monkeypatch.setattr("wingbeat.plugins.pod.pending.YIELD_SECONDS", 600)
+    await passed_by_a_fan_out(cluster)
+    await cluster.create("other", task="other")
+    await cluster.pod("r1-other-0")
+    assert await cluster.pods() == ["r1-n0-0", "r1-n1-0", "r1-other-0", "r1-urgent-0"]
+    await cluster.runs("r1-urgent-0")
+    assert await cluster.pod("r1-n2-0") and await cluster.pod("r1-n3-0")
+
+
+@pytest.mark.parametrize("aborted", [False, True], ids=["unschedulable", "aborted"])
+async def test_an_urgent_pod_that_gets_no_node_delays_a_fan_out_once(cluster: World, monkeypatch, aborted) -> None:
+    monkeypatch.setattr("wingbeat.plugins.pod.pending.YIELD_SECONDS", 1)
+    await passed_by_a_fan_out(cluster)
+    if aborted:
+        await cluster.store.delete(RUN.action("urgent"))
+    await cluster.pod("r1-n3-0")
+    monkeypatch.setattr("wingbeat.plugins.pod.pending.YIELD_SECONDS", 600)
+    for number in range(2, 8):
+        await cluster.runs(f"r1-n{number}-0")
+    await cluster.phase(ActionPhase.RUNNING, RUN.action("n7"))
