@@ -11,12 +11,11 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from wingbeat.storage import FolderStorage, ObjectMissing, Storage, layout
-from wingbeat.storage.protocol import EntryUnusable
+from wingbeat.storage import FolderStorage, Storage, layout
 
 RANDOM_NAME = re.compile(r"[0-9a-f]{32}")
-DATED_FILES = 64
-"""How many files of a folder have their times compared."""
+DATED_FILES = 1000
+"""How many entries of a folder outside the storage have their times compared. It may be a dataset of millions."""
 
 
 def is_fixed(storage: Storage, uri: str) -> bool:
@@ -28,13 +27,9 @@ def is_fixed(storage: Storage, uri: str) -> bool:
 async def rewritten(storage: Storage, uris: Iterable[str], since: dt.datetime) -> str:
     """Data at one of `uris` that has been written after `since`, or empty. Raises StorageUnavailable."""
     ordered = sorted(set(uris))
-    if fixed := [uri for uri in ordered if is_fixed(storage, uri)]:
-        for uri, files in zip(fixed, await storage.sizes(*fixed), strict=True):
-            for name in sorted(files)[:DATED_FILES]:
-                file = f"{uri.rstrip('/')}/{name}" if name else uri
-                with contextlib.suppress(ObjectMissing, EntryUnusable):
-                    if (await storage.head(file)).modified_at > since:
-                        return file
+    for uri in ordered:
+        if is_fixed(storage, uri) and (file := await storage.written_after(uri, since)):
+            return file
     # Only these tasks see the server's files. A sandboxed one must not learn about them.
     if isinstance(storage, FolderStorage) and not storage.isolated_domains:
         paths = [uri.removeprefix("file://") for uri in ordered if storage.relative(uri) is None]

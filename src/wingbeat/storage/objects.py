@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
 import importlib
 import os
@@ -290,6 +291,20 @@ class ObjectStorage:
             raise self._problem(uri, error) from error
         below.pop(key, None)
         return below or itself
+
+    async def written_after(self, uri: str, since: dt.datetime) -> str:
+        with contextlib.suppress(ObjectMissing):
+            if (itself := await self.head(uri)).modified_at > since:
+                return uri
+            if itself.size:  # An empty object may stand for a folder.
+                return ""
+        try:
+            async for page in obstore.list(self.store, self.key(uri), chunk_size=1000):
+                if path := next((each["path"] for each in page if each["last_modified"] > since), ""):
+                    return f"{self.base_uri}/{path}"
+        except (BaseError, OSError) as error:
+            raise self._problem(uri, error) from error
+        return ""
 
     async def stored(self) -> dict[str, ObjectInfo]:
         try:

@@ -121,6 +121,9 @@ class Storage(Protocol):
         """For each file or folder, the bytes of its objects by relative name. A file's own name is empty. The result
         is empty for what is missing or outside the storage."""
 
+    async def written_after(self, uri: str, since: dt.datetime) -> str:
+        """The URI of something in this file or folder that was modified after `since`, or empty."""
+
     async def stored(self) -> dict[str, ObjectInfo]:
         """List all objects, by URI."""
 
