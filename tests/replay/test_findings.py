@@ -297,6 +297,11 @@ def test_the_working_folder_and_a_traceback_are_the_same_in_every_launch(run):
     assert_replayed(run, "fail", "alert")
 
 
+@runs("failed_upload", "stop")
+def test_a_child_whose_inputs_could_not_be_stored_gets_them_in_the_relaunch(run):
+    assert (run.result, run.executions("store")) == ("500000", 1)
+
+
 @runs("progress_bar", "suspension")
 def test_a_finished_progress_bar_does_not_prevent_suspension(run):
     assert_replayed(run)

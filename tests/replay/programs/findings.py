@@ -5,6 +5,7 @@ import datetime as dt
 import gzip
 import json
 import os
+import resource
 import time
 import traceback
 import uuid
@@ -358,6 +359,16 @@ async def order_of_answers(folder: str) -> str:
     begin(folder)
     answers = asyncio.as_completed([ask(f"{folder}/{name}", name) for name in "abcd"])
     return "".join([(await each)[-1] for each in answers])
+
+
+@env.task
+async def failed_upload(folder: str) -> str:
+    """The first launch cannot write its child's inputs, as on a full disk."""
+    if not (marker := Path(folder, "limited")).exists():
+        marker.touch()
+        resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, resource.RLIM_INFINITY))
+    begin(folder)
+    return await ship(folder, len(await echo(f"{folder}/store", "x" * 500_000)))
 
 
 @env.task

@@ -128,9 +128,18 @@ async def upload_inputs(original: Any, serialized_inputs: bytes, inputs_uri: str
     launch, (base, name, file) = call.launch, inputs_uri.rsplit("/", 2)
     await launch.paths.passing(serialized_inputs)
     await launch.identify(call, name, digest_of(serialized_inputs), inputs)
-    if launch.has_started(call):  # Its inputs stay what it has read.
+    uri = f"{base}/{call.name}/{file}"
+    # Its inputs stay what it has read. A call that only the journal knows may have ended because this upload failed.
+    if launch.is_known(call) or (launch.has_started(call) and await _exists(uri)):
         return None
-    return await original(serialized_inputs, f"{base}/{call.name}/{file}", max_bytes)
+    return await original(serialized_inputs, uri, max_bytes)
+
+
+async def _exists(uri: str) -> bool:
+    """False also if the storage fails, which the upload then reports as the SDK does."""
+    with contextlib.suppress(Exception):
+        return bool(await import_module("flyte.storage").exists(uri))
+    return False
 
 
 async def submit(original: Any, controller: Any, action: Any) -> Any:

@@ -194,10 +194,12 @@ class Launch:
 
     def has_started(self, call: Call) -> bool:
         """Whether the call has ended in an earlier launch, or needs no second start."""
-        earlier, name = call.earlier, call.name.removeprefix(QUESTION_PREFIX)
-        if earlier is None:
-            return False
-        return earlier.rank is not None or name in self.history.children or name in self.history.notes or "#" in name
+        return call.earlier is not None and (call.earlier.rank is not None or self.is_known(call))
+
+    def is_known(self, call: Call) -> bool:
+        """Whether more than its journaled end shows that an earlier launch has started it."""
+        history, name = self.history, call.name.removeprefix(QUESTION_PREFIX)
+        return call.earlier is not None and (name in history.children or name in history.notes or "#" in name)
 
     async def finish(self, call: Call) -> None:
         """Returns when the task may have the call's result or error."""
