@@ -64,6 +64,7 @@ async def test_an_urgent_action_behind_a_thousand_others_gets_one_of_the_next_po
 
     # The pods may not be in any status yet. A new leader counts them all the same, and replaces one that is scheduled.
     await cluster.restart()
+    await cluster.runs("r1-urgent-0")
     await cluster.runs(pending[0])
     await cluster.create("other", parent=parent, image="another/image:1")
     await cluster.pod("r1-other-0")
