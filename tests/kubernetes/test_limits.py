@@ -114,9 +114,19 @@ async def passed_by_a_fan_out(cluster: World) -> None:
         await cluster.phase(ActionPhase.RUNNING, RUN.action(f"n{number}"))
 
 
-async def test_a_fan_out_that_passes_an_urgent_pod_waits_for_it(cluster: World, monkeypatch) -> None:
+@pytest.mark.parametrize("aborted_sibling", [False, True])
+async def test_a_fan_out_that_passes_an_urgent_pod_waits_for_it(cluster: World, monkeypatch, aborted_sibling) -> None:
     monkeypatch.setattr("wingbeat.plugins.pod.pending.YIELD_SECONDS", 600)
     await passed_by_a_fan_out(cluster)
+    if aborted_sibling:
+        await cluster.create("sibling", task="report", queue="urgent")
+        await cluster.pod("r1-sibling-0")
+        await cluster.store.delete(RUN.action("sibling"))
+
+        async def is_gone() -> bool:
+            return "r1-sibling-0" not in await cluster.pods()
+
+        await cluster.until(is_gone, "the deletion of its pod")
     await cluster.create("other", task="other")
     await cluster.pod("r1-other-0")
     assert await cluster.pods() == ["r1-n0-0", "r1-n1-0", "r1-other-0", "r1-urgent-0"]

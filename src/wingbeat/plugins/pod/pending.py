@@ -65,21 +65,24 @@ class PendingPods:
         group.moved = True
         (group.pending.add if pending else group.pending.discard)(id)
         if not pending:
-            self._yield(name, group)
-        if not group.pending:
-            self._end_precedence(name, group)
+            # `pending` may still have aborted actions, and the budget still counts this one.
+            was_last = not group.pending or self._budget.in_use(name) <= 1
+            self._yield(name, group, YIELD_SECONDS if was_last else STALL_SECONDS)
+            if was_last:
+                self._end_precedence(name, group)
         if id in group.stuck:
             self._reset(name, group)
             self._slots.admit()
 
-    def _yield(self, name: Hashable, group: _Group) -> None:
+    def _yield(self, name: Hashable, group: _Group, timeout: float) -> None:
         if not self._budget.waiting_for(name):
             return
         for key, other in self._groups.items():
-            if other.priority > group.priority and name not in other.ignored_by and self._budget.in_use(key):
+            has_pending = other.pending and self._budget.in_use(key)
+            if has_pending and other.priority > group.priority and name not in other.ignored_by:
                 group.yields_to.add(key)
         if group.yields_to:
-            self._apply(name, group, STALL_SECONDS if group.pending else YIELD_SECONDS)
+            self._apply(name, group, timeout)
 
     def _end_precedence(self, name: Hashable, group: _Group) -> None:
         group.ignored_by.clear()
