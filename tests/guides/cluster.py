@@ -28,7 +28,8 @@ CHECKOUT = ("pyproject.toml", "requirements.lock", "README.md", "LICENSE", ".con
 FOLDERS = ("src", "console", "deploy", "examples")
 REMOVE = """
 for namespace in $(kubectl get namespaces -o name | sed -n 's,^namespace/wingbeat,wingbeat,p'); do
-    kubectl delete namespace "$namespace" --wait=false
+    # Helm may have begun to delete it.
+    kubectl delete namespace "$namespace" --wait=false --ignore-not-found
     for pod in $(kubectl get pods -n "$namespace" -o name); do
         kubectl patch -n "$namespace" "$pod" --type merge -p '{"metadata": {"finalizers": null}}' || true
     done
