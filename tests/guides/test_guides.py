@@ -216,9 +216,12 @@ def test_two_minutes_without_the_api_server(cluster, user):
 
 
 def test_a_node_that_never_returns(cluster, user):
+    # The chart only prefers different nodes, so both must accept pods when the replicas are scheduled.
+    until(lambda: not any(each["spec"].get("taints") for each in cluster.get("nodes")["items"]), 120, "no taints", 1)
     user.upgrade("--set pods.lost-node-timeout=10s")
     user.reconnect()
-    assert {each["spec"]["nodeName"] for each in cluster.get("pods -l app=wingbeat")["items"]} == {"node1", "node2"}
+    nodes = {each["spec"]["nodeName"] for each in cluster.get("pods -l app=wingbeat")["items"]}
+    assert nodes == {"node1", "node2"}, cluster.shell("kubectl describe nodes")
     with cluster.scheduling_on(cluster.nodes[1]):
         cluster.shell("RELEASE=3 flyte serve --root-dir programs programs/slow.py model")
         user.start("finished", "work --seconds 1")
