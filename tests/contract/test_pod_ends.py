@@ -46,7 +46,9 @@ class Pods:
                 return b"ready to end" in self.api.request("GET", path)
 
         def found():
-            pods = {pod["metadata"]["name"]: pod for pod in self.list(labels) if has_logged(pod)}
+            # A pod's status can lag behind its log.
+            running = (pod for pod in self.list(labels) if pod["status"]["phase"] == "Running")
+            pods = {pod["metadata"]["name"]: pod for pod in running if has_logged(pod)}
             return len(pods) == count and pods
 
         return until(found, 400, lambda: [pod["status"] for pod in self.list(labels)], interval=1)
