@@ -7,6 +7,7 @@ import uuid
 import pytest
 from tests.edits import running
 from tests.edits.programs import Program
+from tests.support.waiting import find
 
 
 class Project:
@@ -111,7 +112,7 @@ def test_a_rerun_points_out_an_uploaded_folder_that_has_lost_a_file(project):
     for name in ("kept.txt", lost := f"{uuid.uuid4().hex}.txt"):
         (project.folder / "parts" / name).write_text("rows")
     first = project.run("names", "--folder", "parts")
-    (stored,) = project.server.data.rglob(lost)
+    (stored,) = find(project.server.data, lost)
     stored.unlink()
     project.server.flyte("rerun", "--name", name := f"r{uuid.uuid4().hex[:12]}", first["run"])
     assert f"{lost} is missing" in project.why(project.server.finish(name))

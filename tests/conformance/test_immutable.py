@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from tests.conformance.conftest import Server
+from tests.support.waiting import find
 
 pytestmark = pytest.mark.slow
 
@@ -31,8 +32,8 @@ def test_outputs_and_uploads_are_read_only_until_they_are_deleted(tmp_path, requ
     assert server.run(*UNPRIVILEGED, *client, TMPDIR=str(tmp_path)).out.splitlines()[-1] == "[]"
 
     wingbeat("prune", "--yes", seen["run"])
-    left = list(server.data.rglob("rows.txt"))
+    left = find(server.data, "rows.txt")
     assert left and all("uploads" in path.parts for path in left)
     server.stop()
     wingbeat("reset", "--yes")
-    assert not list(server.data.rglob("rows.txt"))
+    assert not find(server.data, "rows.txt")

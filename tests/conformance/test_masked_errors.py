@@ -1,6 +1,7 @@
 """An attempt's secrets do not appear in its stored errors."""
 
 import pytest
+from tests.support.waiting import find
 
 VALUE = "hunter-7Qx-of-the-marsh"
 
@@ -17,7 +18,7 @@ def test_a_secret_in_an_exception_is_masked(server, secret, task):
     seen = server.go("leaky", task)
     for action in seen["actions"].values():
         assert action["error"]["message"].startswith("bad ***")
-    files = [path for path in server.data.rglob("error.pb") if seen["run"] in path.parts]
+    files = [path for path in find(server.data, "error.pb") if seen["run"] in path.parts]
     assert len(files) == len(seen["actions"])
     assert not [path for path in files if VALUE.encode() in path.read_bytes()]
     stored = [*server.data.glob("*.db*"), *server.data.glob("*.sqlite*"), *(server.data / "logs").rglob("*")]

@@ -1,7 +1,10 @@
-"""Polling with a deadline."""
+"""Polling with a deadline, and reading a folder that is still changing."""
 
+import fnmatch
+import os
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 
@@ -12,3 +15,9 @@ def until(condition: Callable[[], Any], seconds: float, what: str | Callable[[],
         assert time.monotonic() < deadline, f"not within {seconds} s: {what() if callable(what) else what}"
         time.sleep(interval)
     return found
+
+
+def find(folder: Path, pattern: str) -> list[Path]:
+    """Like `rglob`, for a running server's folder: a subfolder that is removed meanwhile is skipped."""
+    walked = os.walk(folder)
+    return [Path(root, name) for root, folders, files in walked for name in fnmatch.filter(folders + files, pattern)]

@@ -15,6 +15,7 @@ from flyte.app._parameter import SerializableParameterCollection
 from flyte.io import Dir, File
 from local_support import HELLO, House, phase, revision, until
 from test_fserve import ENDPOINT, bundle, fserve
+from tests.support.waiting import find
 
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.local.mounts import parameter_view
@@ -86,10 +87,10 @@ async def test_each_replica_sees_only_its_own_parameters(house: House, kind, mou
                 seen = json.loads(await house.plane.ask(app, folder))
                 assert seen == {"files": {own: f"weights of {app.name}"}, "on disk": True, "has TMPDIR": True}
                 assert not Path(folder, own).exists()
-                assert list((house.root / "attempts").rglob(own))
+                assert find(house.root / "attempts", own)
             for app in (HELLO, OTHER):
                 await backend.delete(app)
-            await until(lambda: not list((house.root / "attempts").rglob(name.format(app="*"))))
+            await until(lambda: not find(house.root / "attempts", name.format(app="*")))
     assert not Path("/", new).exists() and not Path("/tmp", new).exists()
 
 
