@@ -7,7 +7,7 @@ import sys
 
 import httpx
 import pytest
-from tests.support.waiting import find
+from tests.support.waiting import files_containing
 
 from wingbeat.apps.local.certificates import Authority
 from wingbeat.cli.running import wait_until
@@ -40,7 +40,7 @@ def test_a_task_credential_covers_its_project_survives_a_restart_and_ends_with_t
 
     assert (reads("default"), reads("other")) == (200, 403)
     assert sorted(report["sees"]) == ["attempts", "images", "storage"]
-    assert not [path for path in find(team.data, "*") if path.is_file() and token.encode() in path.read_bytes()]
+    assert not files_containing(team.data, token)
 
     team.wingbeat("stop", "--keep-tasks")
     team.up()

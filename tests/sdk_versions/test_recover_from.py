@@ -2,6 +2,7 @@
 
 import pytest
 from tests.sdk_versions.test_versions import PROGRAMS, Client, server  # noqa: F401
+from tests.support.waiting import find
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 SOURCE = (PROGRAMS / "edited.py").read_text()
@@ -43,7 +44,7 @@ def test_a_recovery_with_edited_code_has_the_result_of_a_fresh_run(client, name)
 
 def test_unchanged_code_in_a_new_archive_reuses_the_results(client):
     def uploads():
-        return len(list(client.server.data.glob("**/uploads/**/*.tar.gz")))
+        return sum("uploads" in path.parts for path in find(client.server.data, "*.tar.gz"))
 
     before = uploads()
     client.run(client.bin / "flyte", "--config", client.config, "delete", "local-cache")

@@ -9,6 +9,7 @@ from pathlib import Path
 import httpx
 import psutil
 import pytest
+from tests.support.waiting import find
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 BIRDS = ("wren", "lark", "kite")
@@ -57,7 +58,7 @@ async def test_a_replica_maps_the_stored_weights_and_an_idle_worker_gives_way(bi
     async with httpx.AsyncClient(timeout=300) as client:
         assert await stream(client, birds.app("wren"), 1) == ["wren"]
     assert not psutil.pid_exists(worker)
-    stored = [str(path) for path in birds.data.rglob("weights.gguf") if not path.is_symlink()]
+    stored = [str(path) for path in find(birds.data, "weights.gguf") if not path.is_symlink()]
     (server,) = model_servers(birds)
     assert len(stored) == 3 and {each.path for each in server.memory_maps()} & {*stored}
 

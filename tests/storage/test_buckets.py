@@ -14,6 +14,7 @@ from collections.abc import Callable
 import httpx
 import pytest
 from tests.storage.buckets import Bucket, Wingbeat
+from tests.support.waiting import find
 
 from wingbeat.logs.archive import JobLogs, format_line
 from wingbeat.logs.base import LogLine
@@ -170,7 +171,7 @@ def test_a_workflow_runs_on_a_bucket_and_its_outputs_open_in_a_client(
     # Everything is below the prefix, and nothing but the server's own files is on the disk.
     assert all(key.startswith(f"{server.prefix}/") for key in bucket.keys("data"))
     assert any(key.endswith("/outputs.pb") for key in bucket.keys(server.prefix))
-    assert not [*server.data.rglob("*.pb")] and not (server.data / "storage").exists()
+    assert not find(server.data, "*.pb") and not (server.data / "storage").exists()
 
 
 def resume(server: Wingbeat, letter: str) -> str:

@@ -13,6 +13,7 @@ import pytest
 from tests.storage.buckets import Wingbeat, amazon
 from tests.storage.s3_server import BUCKET, S3
 from tests.support.server import Server
+from tests.support.waiting import files_containing
 
 from wingbeat.storage import (
     OutsideStorage,
@@ -83,9 +84,7 @@ def test_keys_reach_tasks_and_are_written_nowhere(s3: S3, wingbeat: Callable[...
         "AWS_ACCESS_KEY_ID": s3.access_key,
         "AWS_SECRET_ACCESS_KEY": s3.secret_key,
     }
-    for file in server.data.rglob("*"):
-        if file.is_file() and s3.secret_key.encode() in file.read_bytes():
-            pytest.fail(f"the key is in {file}")
+    assert not files_containing(server.data, s3.secret_key)
 
 
 def test_a_folder_needs_no_keys_so_its_tasks_get_none(s3: S3, wingbeat: Callable[..., Wingbeat], tmp_path) -> None:

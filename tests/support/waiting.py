@@ -1,5 +1,6 @@
 """Polling with a deadline, and reading a folder that is still changing."""
 
+import contextlib
 import fnmatch
 import os
 import time
@@ -21,3 +22,13 @@ def find(folder: Path, pattern: str) -> list[Path]:
     """Like `rglob`, for a running server's folder: a subfolder that is removed meanwhile is skipped."""
     walked = os.walk(folder)
     return [Path(root, name) for root, folders, files in walked for name in fnmatch.filter(folders + files, pattern)]
+
+
+def files_containing(folder: Path, text: str) -> list[Path]:
+    """Searches a running server's folder. A file that is removed meanwhile is skipped."""
+    found = []
+    for path in find(folder, "*"):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_file() and text.encode() in path.read_bytes():
+                found.append(path)
+    return found
