@@ -135,6 +135,7 @@ def letter(tmp_path: pathlib.Path) -> tuple[str, str]:
 def test_a_workflow_runs_on_a_bucket_and_its_outputs_open_in_a_client(
     scheme: str, bucket: Bucket, wingbeat: Callable[..., Wingbeat], letter: tuple[str, str], tmp_path: pathlib.Path
 ) -> None:
+    earlier = set(bucket.keys("data"))  # Other tests use the same bucket.
     server = wingbeat()
     # The SDK reads an Arrow table with Arrow's own clients, which know no other store's variables.
     given = ("--letter", letter[0], *(["--arrow"] if scheme == "s3" else []))
@@ -169,7 +170,7 @@ def test_a_workflow_runs_on_a_bucket_and_its_outputs_open_in_a_client(
     assert server.read(run)["outputs"] == first["outputs"]
 
     # Everything is below the prefix, and nothing but the server's own files is on the disk.
-    assert all(key.startswith(f"{server.prefix}/") for key in bucket.keys("data"))
+    assert all(key.startswith(f"{server.prefix}/") for key in set(bucket.keys("data")) - earlier)
     assert any(key.endswith("/outputs.pb") for key in bucket.keys(server.prefix))
     assert not find(server.data, "*.pb") and not (server.data / "storage").exists()
 
