@@ -7,6 +7,7 @@ import pytest
 from flyteidl2.imagebuilder.definition_pb2 import Commands, Env, PipOptions, PipPackages
 from images_support import PYTHON, SDK, layer, run, spec
 
+from wingbeat.images import integrity
 from wingbeat.images.environments import place_of
 from wingbeat.images.failures import BuildFailed
 
@@ -31,6 +32,15 @@ def test_it_replaces_the_virtual_environment_and_gets_the_sdk_and_later_layers(b
     assert place_of(made, "").launch["view"][-1] == (str(directory), "/opt/conda")
     assert builds.store.remove(builds.build(spec(create, SELECT)).digest)
     assert SDK in subprocess.check_output([directory / "bin/flyte", "--version"], text=True)
+
+
+def test_its_files_may_have_the_names_of_the_virtual_environments(builds):
+    create = commands(
+        f"mkdir -p /opt/conda && cd /opt/conda && mkdir -p bin conda-meta {PACKAGES} && echo pixi > CACHEDIR.TAG",
+        "ln -s $(realpath /opt/venv/bin/python) /opt/conda/bin/python",
+    )
+    made = builds.build(spec(create, SELECT))
+    assert not integrity.inspect(builds.store, made).comparison.damage
 
 
 def test_one_without_python_fails_the_build(builds):

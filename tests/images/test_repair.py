@@ -13,7 +13,8 @@ from flyteidl2.imagebuilder.definition_pb2 import Env, Layer
 from images_support import PYTHON, commands, edit, installed, pip, run, spec, until, wheel
 from uv import find_uv_bin
 
-from wingbeat.images import trees
+from wingbeat.images import integrity, trees
+from wingbeat.images.builder import Builder
 from wingbeat.images.failures import BuildFailed
 from wingbeat.images.isolation import StepIsolation
 from wingbeat.images.store import EnvironmentStore
@@ -71,6 +72,32 @@ def test_a_damaged_parent_is_built_again_before_it_is_cloned(own_builds, index, 
     assert run(own_builds.build(spec(pip(index, "wren"), pip(index, "finch"))), VERSION) == "1.0"
     assert f"{installed(parent, 'wren.py')}" in own_builds.log
     assert run(own_builds.build(spec(pip(index, "wren"))), VERSION) == "1.0"
+
+
+def test_a_parent_that_is_damaged_after_every_build_fails_the_build(own_builds, index, monkeypatch):
+    commit = Builder._commit
+
+    def commit_and_edit(*arguments):
+        made = commit(*arguments)
+        if installed(made, "wren.py").exists():
+            edit(installed(made, "wren.py"), None)
+        return made
+
+    monkeypatch.setattr(Builder, "_commit", commit_and_edit)
+    with pytest.raises(BuildFailed, match=r"is damaged again after 2 rebuilds: its file \S+/wren.py is missing"):
+        own_builds.build(spec(pip(index, "wren"), pip(index, "finch")))
+
+
+@pytest.mark.needs("bubblewrap")
+@pytest.mark.parametrize(
+    ("move", "text"),
+    [("mv a b", "kite"), ("ln -f a b", "kite"), ("mv a c && mv b a && mv c b", "kite"), ("mv b c && mv c b", "heron")],
+)
+def test_a_command_may_move_an_earlier_layers_file_over_another(own_builds, index, move, text):
+    create = commands("mkdir -p /opt/birds && cd /opt/birds && printf kite > a && printf heron > b")
+    made = own_builds.build(spec(create, commands(f"cd /opt/birds && {move}")))
+    assert (own_builds.store.directory(made.digest) / "tree/opt/birds/b").read_text() == text
+    assert not integrity.inspect(own_builds.store, made).comparison.damage
 
 
 def test_a_file_that_a_task_added_is_not_inherited(own_builds, index):

@@ -9,6 +9,7 @@ import errno
 import platform
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -35,6 +36,8 @@ from wingbeat.sdk.removal import remove_tree
 from wingbeat.sdk.walker import printable
 
 _MACHINES = {"x86_64": "amd64", "aarch64": "arm64"}
+_MAX_REBUILDS = 2
+"""Of one damaged environment in one build. The first may be a concurrent build's, from before the damage."""
 
 
 def this_platform() -> str:
@@ -125,6 +128,7 @@ class Builder:
         self._limits = limits
         self._build_run = build_run
         self._deadline = time.monotonic() + limits.build_seconds
+        self._rebuilds: Counter[str] = Counter()
 
     def build(
         self,
@@ -324,11 +328,17 @@ class Builder:
         return site, inherited
 
     def _clone(self, parent: Environment, target: Path) -> intake.Parent | None:
-        """None if it is damaged."""
+        """None if it is damaged. Raises BuildFailed if rebuilding it has not helped."""
         if not self._isolation:
             self._store.protect(parent.digest)  # If an earlier release built it.
         found, source = integrity.inspect(self._store, parent), self._store.directory(parent.digest)
         if damage := found.comparison.damage:
+            if self._rebuilds[parent.digest] == _MAX_REBUILDS:
+                raise BuildFailed(
+                    f"environment {parent.digest[:12]} is damaged again after {_MAX_REBUILDS} rebuilds: its {damage}; "
+                    "stop the program that changes or removes it, and run again: flyte run ..."
+                )
+            self._rebuilds[parent.digest] += 1
             self._log.say(f"environment {parent.digest[:12]} is built again, because its {damage}")
             return None
         cloned = trees.clone(source, target, _is_not_inherited, only=found.manifest.has)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Mapping, Sequence
 from itertools import count
 from pathlib import Path
 
@@ -28,7 +28,7 @@ class Parent(msgspec.Struct, frozen=True):
 
     directory: Path
     manifest: Manifest
-    cloned: Set[Identity]
+    cloned: Mapping[str, Identity]
     steps: tuple[Step, ...]
     """Of its lock file."""
 
@@ -56,13 +56,16 @@ def take_in(
 ) -> Intake:
     """`by_uv` says that no command ran, which may edit packages on purpose. `cache` is uv's under sandboxes, where
     files keep their write permission. Raises BuildFailed."""
-    cloned = parent.cloned if parent else frozenset()
+    cloned = parent.cloned if parent else {}
     found = protection.scan(directory, cloned, read_only=cache is None, follow=by_uv, within=cache)
     if why := size_problem(found.size, limits):
         raise BuildFailed(why, "EnvironmentTooLarge")
     hashes: dict[str, str] = {}
     added = _store(directory, found.new, files, cache, hashes, log) if found.new else 0
-    listed = manifest.create(directory, hashes, parent.manifest if parent else None)
+    inherited = dict(parent.manifest.files) if parent else {}
+    for place in found.moved:
+        inherited.pop(os.fsencode(place), None)
+    listed = manifest.create(directory, hashes, inherited)
     installed = wheels.installed(directory)
     new = [wheel for wheel in installed if by_uv and wheel.installer == "uv" and f"{wheel.folder}RECORD" in hashes]
     if parent:

@@ -62,9 +62,10 @@ class Comparison(msgspec.Struct):
     removed_bytecode: bool = False
 
 
-def create(directory: Path, hashes: Mapping[str, str], parent: Manifest | None = None) -> Manifest:
-    """`hashes` are those of files that are not the `parent`'s. Files that neither has are read."""
-    made, inherited = Manifest(), parent.files if parent else {}
+def create(directory: Path, hashes: Mapping[str, str], inherited: Mapping[bytes, File] = {}) -> Manifest:
+    """`hashes` are those of new files, and `inherited` has the parent's entries for the paths that no file was moved
+    to. Files that neither has are read."""
+    made = Manifest()
     for folder, descriptor, entries in walk(directory, on_error=raise_errors):
         if not entries and folder not in ("", "tree/") and not folder.endswith("/__pycache__/"):
             made.empty_folders.append(os.fsencode(folder))

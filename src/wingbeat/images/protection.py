@@ -7,7 +7,7 @@ import contextlib
 import os
 import re
 import stat
-from collections.abc import Set
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -28,6 +28,8 @@ _NOT_INSTALLED = re.compile(r"bin/python[\d.]*t?|tree/.*", re.DOTALL)
 
 class Scan(msgspec.Struct):
     new: list[NewFile] = []
+    moved: list[str] = []
+    """Paths that hold an inherited file from another path."""
     size: int = 0
     """Bytes on the disk of all of its files and folders."""
     folder_size: int = 0
@@ -35,7 +37,7 @@ class Scan(msgspec.Struct):
 
 def scan(
     directory: Path,
-    inherited: Set[Identity] = frozenset(),
+    inherited: Mapping[str, Identity] = {},
     *,
     read_only: bool,
     follow: bool = False,
@@ -45,7 +47,7 @@ def scan(
     for those files, if they lead `within` that folder.
 
     Bytecode is removed, because it may be older than its source, and so is uv's lock, which must not be shared."""
-    found = Scan()
+    found, known = Scan(), set(inherited.values())
     grant(None, str(directory), stat.S_IRWXU)
     (directory / ".lock").unlink(missing_ok=True)
     for folder, descriptor, entries in walk(directory, access=stat.S_IRWXU, on_error=raise_errors):
@@ -58,7 +60,7 @@ def scan(
             elif is_bytecode(folder, entry.name):
                 os.unlink(entry.name, dir_fd=descriptor)
                 continue
-            elif identity(info) not in inherited:
+            elif (which := identity(info)) not in known:
                 target = _uv_target(directory, place, within) if follow and stat.S_ISLNK(info.st_mode) else ""
                 if target:
                     info = entry.stat()
@@ -67,6 +69,8 @@ def scan(
                     info = os.lstat(entry.name, dir_fd=descriptor)
                 if stat.S_ISREG(info.st_mode):
                     found.new.append(NewFile(place, info, info.st_mode & 0o777 & ~(WRITE * read_only), target))
+            elif inherited.get(place) != which:
+                found.moved.append(place)
             found.size += info.st_blocks * 512
     return found
 

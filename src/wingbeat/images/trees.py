@@ -25,10 +25,10 @@ def identity(info: os.stat_result) -> Identity:
 
 def clone(
     source: Path, target: Path, skip: Callable[[str, str], bool], only: Callable[[str], bool] = lambda place: True
-) -> set[Identity]:
-    """Fill the empty folder `target` with writable folders and hard links, and return the identities of its files.
-    `skip` gets a file's folder and name, and `only` its path."""
-    cloned = set()
+) -> dict[str, Identity]:
+    """Fill the empty folder `target` with writable folders and hard links, and return the identities of its files by
+    path. `skip` gets a file's folder and name, and `only` its path."""
+    cloned = {}
     for folder, descriptor, entries in walk(source, on_error=raise_errors):
         entries[:] = [entry for entry in entries if not skip(folder, entry.name)]
         if entries or not folder.endswith("/__pycache__/"):
@@ -41,9 +41,9 @@ def clone(
             info = entry.stat(follow_symlinks=False)
             if stat.S_ISLNK(info.st_mode):
                 os.symlink(os.readlink(old), path)
-                cloned.add(identity(os.lstat(path)))
+                cloned[folder + entry.name] = identity(os.lstat(path))
             elif try_link(old, path):
-                cloned.add(identity(info))
+                cloned[folder + entry.name] = identity(info)
             else:
                 copy_file(Path(old), Path(path))
     return cloned
