@@ -22,6 +22,7 @@ from wingbeat.plugins.pod import LABEL_ACTION, LABEL_ATTEMPT, LABEL_GENERATION, 
 from wingbeat.plugins.pod.build import FINALIZER
 from wingbeat.plugins.pod.settings import Json
 from wingbeat.plugins.pod.targets import PRIMARY
+from wingbeat.resources import PluginPhase
 
 if TYPE_CHECKING:
     from tests.simulation.world import Machine
@@ -150,6 +151,10 @@ class ApiServer:
 
     def process_of(self, pod: Pod) -> Process:
         return self._machine.processes[pod.metadata.annotations["token"]]
+
+    def saw_running(self, pod: Pod) -> None:
+        """A watch that lags makes a launch seem to last longer than it did, which counts as progress too."""
+        self._machine.saw_running(self.process_of(pod))
 
     def check_withdrawn(self, pod: Pod) -> None:
         token = pod.metadata.annotations["token"]
@@ -280,4 +285,6 @@ class ClusterPlugin(PodPlugin):
     ) -> Transition:
         if found is not None and found.finished:
             return self._result(context, self._server.process_of(found))
+        if found is not None and verdict.phase is PluginPhase.RUNNING:
+            self._server.saw_running(found)
         return await super()._transition(context, found, verdict, state)

@@ -148,6 +148,7 @@ class Simulation:
         self.database = InlineDatabase()
         self.jump = 0.0
         self.jumps = 0
+        self.timed_out_at: dict[tuple[ActionId, int], dt.datetime] = {}
         self._moment = 0.0, EPOCH
         """The time now: seconds of the loop and the jumps, and what a clock on the wall shows then."""
         self.store = SqlStore(self.database, now=self.now)
@@ -397,9 +398,13 @@ class Simulation:
             self.limits.ended(change.id)
 
     def _not_before(self, context: TaskExecutionContext) -> dt.datetime:
-        """After the end of the attempt before, plus its back-off."""
+        """After the end of the attempt before, plus its back-off. A timeout ends it even if the abort is slow."""
         mine = [p for p in self.machine.processes.values() if p.action == context.id and not p.terminating]
-        earlier = [p.ended_at for p in mine if p.ended_at and p.attempt < context.attempt]
+        earlier = [
+            min(p.ended_at, self.timed_out_at.get((p.action, p.attempt), p.ended_at))
+            for p in mine
+            if p.ended_at and p.attempt < context.attempt
+        ]
         if context.attempt == 1 or not earlier or self.jumps:
             return EPOCH - dt.timedelta(days=1)
         # Back-off is spread by some tenths, so that what failed together does not come back together.
@@ -525,8 +530,12 @@ class Simulation:
     def _told(self, events: list[ActionEvent], written: TaskAction | None = None) -> None:
         """Every event that reaches the records, in its order."""
         if written is not None and (plan := self.plans[written.id]).suspend_after is not None:
-            self.suspended.check_write(written, self.machine.processes.values(), 0 if self.jumps else plan.max_runtime)
+            withheld = any(reason.message.startswith("finished; ") for event in events for reason in event.reasons)
+            max_runtime = 0 if self.jumps or withheld else plan.max_runtime
+            self.suspended.check_write(written, self.machine.processes.values(), max_runtime)
         for event in events:
+            if event.phase is ActionPhase.TIMED_OUT:
+                self.timed_out_at[event.id, event.attempt] = event.occurred_at
             seen = self.events.setdefault(event.id, [])
             key = (event.attempt, int(event.phase), event.version, event.final and event.phase.terminal)
             if key in seen:

@@ -19,7 +19,8 @@ class Suspended:
         """Those that have been suspended."""
 
     def check_write(self, action: TaskAction, processes: Iterable[Process], max_runtime: float) -> None:
-        """For each status of a task that may suspend itself. `max_runtime` is 0 once the clock has been set."""
+        """For each status of a task that may suspend itself. `max_runtime` is 0 once the clock has been set, and for
+        an attempt that has finished and whose result is withheld."""
         must, id = self._must, action.id
         previous, self._last[id] = self._last.get(id), action
         if previous is None or previous.metadata.uid != action.metadata.uid:
@@ -43,7 +44,8 @@ class Suspended:
         if max_runtime and same_attempt and state.replay is not None and before.started_at and not failed:
             must(state.started_at == before.started_at, "the runtime of {} began again after a suspension", id)
             ran = (written_at(action) - before.started_at).total_seconds()
-            goes_on = ran >= max_runtime and not state.timed_out  # That write announces the abort.
+            withdrawn = state.generation > before.generation and state.suspended is None  # Its timeout comes next.
+            goes_on = ran >= max_runtime and not (state.timed_out or withdrawn)  # The former announces the abort.
             must(not goes_on, "{} goes on after {} s, with a maximum runtime of {} s", id, ran, max_runtime)
 
     def check_slots(self, controller: Controller) -> None:

@@ -180,6 +180,10 @@ class Machine:
                 process.result, process.error = "broken", ErrorInfo(launch.reason, code="MachineLost", kind="SYSTEM")
         self.changed(process)
 
+    def saw_running(self, process: Process) -> None:
+        if process.started_at and (self._clock() - process.started_at).total_seconds() >= PROGRESS:
+            process.lasted = True
+
     async def kill(self, token: str) -> None:
         process = self.processes.get(token)
         if process is not None and (process.live or process.alive):
