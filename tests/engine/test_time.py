@@ -13,9 +13,10 @@ from google.protobuf.duration_pb2 import Duration
 
 from wingbeat.engine import Clock, EngineState, Policy, TaskFacts, read_state, task_facts
 from wingbeat.engine.decide import decide_system_failure, decide_transition, decide_wait
-from wingbeat.engine.state import write_state
+from wingbeat.engine.state import Replay, write_state
 from wingbeat.engine.steps import Step, next_step
 from wingbeat.plugins import Transition
+from wingbeat.plugins.protocol import WITHDRAWN
 from wingbeat.resources import (
     ActionPhase,
     CacheStatus,
@@ -85,6 +86,14 @@ def test_what_failed_together_does_not_come_back_together():
     assert 0.5 <= min(delays) < max(delays) < 0.55
 
 
+def test_the_runtime_of_a_suspended_attempt_goes_on_when_a_pause_withdraws_its_relaunch():
+    action, state = TaskAction(metadata=ObjectMeta(uid="u1")), EngineState(started_at=NOW, replay=Replay())
+    error = ErrorInfo("withdrawn for a pause", code=WITHDRAWN, kind="SYSTEM")
+    action.status = decide_system_failure(action, state, error, policy=Policy(), now=NOW + seconds(100)).status
+    late = decide_wait(action, read_state(action), TaskFacts(max_runtime=100), now=NOW + seconds(100))
+    assert late.events[-1].error.code == "MAX_RUNTIME_EXCEEDED"
+
+
 # -- in the engine ---------------------------------------------------------------------------------------------------
 
 
@@ -105,6 +114,30 @@ async def test_a_limit_goes_on_while_no_server_runs(world):
     await world.controller.start()
     record = await world.phase("a0", ActionPhase.TIMED_OUT)
     assert record.error.code == "MAX_RUNTIME_EXCEEDED"
+
+
+@pytest.mark.parametrize(
+    ("timeout", "code"), [("deadline", "DEADLINE_EXCEEDED"), ("queued_timeout", "QUEUED_TIMEOUT_EXCEEDED")]
+)
+async def test_nothing_is_launched_for_an_action_whose_timeout_expired_while_no_server_ran(world, timeout, code):
+    launched, has_room = [], False
+
+    async def handle(context):
+        """Like the pod plugin, it launches before it has a state."""
+        if context.paused or not has_room:
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused or "no quota")
+        launched.append(context.id)
+        return Transition(phase=PluginPhase.QUEUED, state={"name": "pod"})
+
+    world.plugin.handle = handle
+    await world.create(new_action("a0", metadata={"timeouts": {timeout: {"seconds": 300}}}))
+    await world.phase("a0", ActionPhase.WAITING_FOR_RESOURCES)
+    await world.controller.stop()
+    has_room = True
+    world.controller = world.new_controller(clock=Clock(lambda: dt.datetime.now(dt.UTC) + seconds(301)))
+    await world.controller.start()
+    assert (await world.phase("a0", ActionPhase.TIMED_OUT)).error.code == code
+    assert not launched
 
 
 async def test_an_abort_that_never_works_is_given_up_and_says_what_is_left_r21_15(world):

@@ -311,6 +311,11 @@ class Controller:
         loop = asyncio.get_running_loop()
         began = loop.time()
         workload.context.paused = paused = self._admission.pause_reason(r.action)
+        if r.facts.limited and not r.state.plugin:
+            self._read_clock(r)
+            if expired := overdue(r.action, r.state, r.facts, PluginPhase.QUEUED, r.now):
+                # The plugin starts nothing, but still reports a launch that a crash left unrecorded.
+                workload.context.paused = expired.message
         transition = await self._workloads.handle(workload)
         took = loop.time() - began
         if self._admission.observe(r.action.id, workload.plugin, transition, paused):

@@ -21,9 +21,9 @@ from wingbeat.engine.status import LONGEST_PAST, action_phase, add_history, set_
 from wingbeat.engine.suspension import Progress, decide_resume, decide_suspend, resume_at
 from wingbeat.engine.timeouts import Timeout, next_limit, overdue
 from wingbeat.execution.credentials import redact
-from wingbeat.plugins import UNCHARGED, Transition
 from wingbeat.plugins.attempt.memory import memory_retry
 from wingbeat.plugins.attempt.outcome import OOM_KILLED
+from wingbeat.plugins.protocol import UNCHARGED, WITHDRAWN, Transition
 from wingbeat.resources import (
     ActionPhase,
     CacheStatus,
@@ -407,6 +407,8 @@ def decide_system_failure(
         generation=state.generation + 1,
         not_before=now + dt.timedelta(seconds=delay),
         queued_at=now + dt.timedelta(seconds=delay),
+        # The runtime of a suspended attempt goes on while its relaunch is withdrawn for a pause.
+        started_at=state.started_at if error.code == WITHDRAWN and state.replay is not None else None,
         first_queued_at=state.first_queued_at,
         total_system_failures=total,
         memory_raises=state.memory_raises,

@@ -42,8 +42,8 @@ class TaskExecutionContext(msgspec.Struct, kw_only=True):
     replay: bool = False
     """Whether one of them belongs to this attempt."""
     paused: str = ""
-    """The wait reason of a pause that covers the action. A plugin that has a state but has not started the work yet
-    starts nothing, and returns this reason with the phase WAITING_FOR_RESOURCES."""
+    """The wait reason of a pause that covers the action, or of a timeout that expired before its launch. A plugin that
+    has not started the work yet starts nothing, and returns this reason with the phase WAITING_FOR_RESOURCES."""
     timed_out: bool = False
     """During `abort`: whether the reason is the task's timeout."""
 
