@@ -172,9 +172,10 @@ class Session:
                 raise BadSpec(f"{recipe.spec} has lost layers")
             return self.of_spec(spec, recipe.context, self.given.name)
         except BadSpec as error:
+            files = " and ".join(str(path) for path in (recipe.spec, recipe.context) if path)
             raise BuildFailed(
-                f"its recipe in {recipe.spec.parent} is damaged or outdated ({error.message}); clear the client's "
-                "cache, then run or deploy again: flyte delete local-cache"
+                f"its recipe in {files} is damaged or outdated ({error.message}); clear the client's cache, then run "
+                "or deploy again: flyte delete local-cache"
             ) from error
 
     async def build(self) -> Environment:
