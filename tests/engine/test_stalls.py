@@ -86,6 +86,19 @@ async def test_a_paused_parent_delays_no_other_and_gets_its_slot_back_before_its
     await reaches(world, late, RUNNING)
 
 
+async def test_a_parent_does_not_take_over_the_slot_of_its_child_above_the_limit(world):
+    await restart(world, Backend(capacity=Capacity(queues={"one": Queue(limit=2)})))
+    parent = await submit(world, "a0", RUNNING)
+    child = await submit(world, "child", RUNNING, parent=parent)
+    other = await submit(world, "other", RUNNING, run="r2")
+    await restart(world, BACKEND)
+    report(world, child, SUCCESS)
+    await is_withheld(world, child)
+    await finish(world, other)
+    await reaches(world, child, SUCCEEDED)
+    await finish(world, parent)
+
+
 async def test_a_signal_is_delivered_when_the_task_that_awaits_it_has_its_slot_again(world):
     await restart(world, BACKEND)
     parent = await submit(world, "a0", RUNNING)

@@ -143,8 +143,9 @@ class Stalls:
                 elif not limit.has_lent(holder):
                     self._delaying.add(holder)
                 soonest = min(soonest, left) if left > 0 else soonest
-            for holder in waiting:
-                if limit.is_exceeded() and not limit.has_lent(holder):
+            # A lender frees nothing, but would otherwise work again above the limit when its borrower ends.
+            for holder in sorted(waiting, key=limit.has_lent):
+                if limit.is_exceeded():
                     freed |= self._give_up(holder, limit)
         self._examined, self._holders = limits + len(known), {}
         if freed:

@@ -66,7 +66,8 @@ class SlotLimit(Limit):
         return action in self._below
 
     def has_room_for(self, action: ActionId, ancestors: Iterable[ActionId]) -> bool:
-        return self.is_open or self.has_lent(action) or any(x in self._own and x not in self._below for x in ancestors)
+        inherits = self.has_lent(action) and not self.is_exceeded()
+        return self.is_open or inherits or any(x in self._own and x not in self._below for x in ancestors)
 
     def is_exceeded(self) -> bool:
         return self.size is not None and self.used > self.size
