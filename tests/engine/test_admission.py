@@ -1,5 +1,6 @@
 """The engine applies limits and pauses to every plugin, with no help from the plugin."""
 
+import asyncio
 import datetime as dt
 
 import pytest
@@ -130,6 +131,31 @@ async def test_a_pause_lets_attempts_finish_and_holds_launches_and_retries(world
     world.controller.set_pauses([])
     for action in (new, retried):
         await reaches(world, action, RUNNING)
+
+
+async def test_a_launch_after_a_pause_counts_although_the_server_dies_before_it_is_recorded(world):
+    handle, launched = world.plugin.handle, asyncio.Event()
+
+    async def withdraw_then_hang(context):
+        if context.paused:
+            return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
+        launched.set()
+        await asyncio.Event().wait()
+
+    await restart(world)
+    world.plugin.say["z", 1] = [UNSCHEDULED]
+    withdrawn = await submit(world, "z", WAITING)
+    world.plugin.handle = withdraw_then_hang
+    world.controller.set_pauses([Pause(run=RUN, since=NOW)])
+    await reaches(world, withdrawn, WAITING, "paused")
+    world.controller.set_pauses([])
+    await launched.wait()
+    await world.controller.stop()
+    world.plugin.handle, world.plugin.say = handle, {}
+    other = await submit(world, "a", run="r2")
+    await restart(world, pauses=[Pause(run=RUN, since=NOW)])
+    await reaches(world, withdrawn, RUNNING)
+    await reaches(world, other, WAITING, "waiting for a concurrency slot")
 
 
 async def test_a_paused_run_keeps_no_other_run_from_a_slot(world):

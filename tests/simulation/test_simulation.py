@@ -10,7 +10,8 @@ from tests.simulation.ledger import Block, Ledger
 from tests.simulation.mutants import MUTANTS
 from tests.simulation.simulator import ACTIONS, simulate
 
-ONCE_FAILED = [7, 53, 119, 125, 213, 963, 1844, 3517, 4036, 4740, 6083, 30835, 31555, 85154, 111825, 237423, 265850]
+ONCE_FAILED = [7, 53, 119, 125, 185, 213, 963, 1844, 3517, 4036, 4740, 6083]
+ONCE_FAILED += [30835, 31555, 85154, 111825, 237423, 265850]
 
 
 @pytest.mark.slow

@@ -217,8 +217,10 @@ class Admission:
         return reason == pending_reason(self._budget.settings.pending) and not self.is_limited(action)
 
     def must_record(self, action: TaskAction, state: EngineState) -> bool:
-        """Whether the slot that was just granted has to be persisted before the plugin is called."""
-        return self._backend.record_slots and self.is_limited(action) and not self._has_slot(action, state)
+        """Whether the slot that was just granted has to be persisted before the plugin is called, which may launch at
+        once. Any plugin may if it already has a state, as after a withdrawal for a pause."""
+        may_launch = self._backend.record_slots or state.plugin is not None
+        return may_launch and self.is_limited(action) and not self._has_slot(action, state)
 
     def observe(self, id: ActionId, plugin: Plugin, transition: Transition, paused: str) -> bool:
         """Take in a plugin's report. Returns whether the action gave up its slot: to wait for the pause `paused`, or
