@@ -91,7 +91,7 @@ def _report(total: Block, seconds: float) -> None:
     print("faults: " + ", ".join(f"{count:,} {kind}" for kind, count in Counter(total.faults).most_common()))
     for step in STEPS:
         print(f"{total.steps.get(step.name, 0):>9,}  {step.name}")
-    print(f"{len(total.steps)} of {len(STEPS)} steps of the table were taken")
+    print(f"{sum(step.name in total.steps for step in STEPS)} of {len(STEPS)} steps of the table were taken")
     for name in total.missing:
         print(f"never taken: {name}")
 
