@@ -140,7 +140,7 @@ async def test_a_launch_after_a_pause_counts_although_the_server_dies_before_it_
         if context.paused:
             return Transition(phase=PluginPhase.WAITING_FOR_RESOURCES, reason=context.paused)
         launched.set()
-        await asyncio.Event().wait()
+        return await asyncio.Future()
 
     await restart(world)
     world.plugin.say["z", 1] = [UNSCHEDULED]
