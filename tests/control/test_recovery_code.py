@@ -244,7 +244,7 @@ async def test_the_callers_of_a_task_that_was_deployed_again_run_again(plane, co
     await deploy(EDITED, "v2", "env.main")  # The run calls its own copy of this one.
     assert await play(plane, "second", own, "first") == ALL
     await deploy(EDITED, version)
-    assert await play(plane, "third", own, "second") == {"ask", "draw"}
+    assert await play(plane, "third", own, "second") == {"draw"}
     assert "shared.score" in await reasons(plane, "third")
 
 

@@ -394,6 +394,21 @@ def test_an_answer_does_not_count_for_a_changed_prompt(run):
     assert run.error["code"] == "ReplayMismatch"
 
 
+def reviews(run):
+    return [each["phase"] for each in run.questions() if each["name"] == "review"]
+
+
+@runs("random_input_then_answer random_input_before_the_wait", "stop")
+def test_an_answer_is_void_once_an_earlier_child_has_run_again(run):
+    assert (run.error, run.executions("store"), reviews(run)) == (None, 2, ["SUCCEEDED"] * 2)
+
+
+@runs("retried_trace_then_answer", "retry", "strict retry")
+def test_an_answer_is_void_once_a_retry_has_repeated_an_earlier_trace(run):
+    assert (run.error, run.executions("call_api"), reviews(run)) == (None, 2, ["SUCCEEDED"] * 2)
+    assert any("condition 'review' is asked again" in report for report in run.reports())
+
+
 @runs("files_of_a_trace", "suspension")
 def test_files_that_a_trace_wrote_prevent_suspension(run):
     assert (run.result, len(run.noted("launch", "main"))) == ("3", 1)

@@ -1,6 +1,7 @@
 """Parents that a relaunch once harmed. Each waits for the condition `approve`, where the test disturbs it."""
 
 import asyncio
+import contextlib
 import datetime as dt
 import gzip
 import json
@@ -424,6 +425,34 @@ async def nested_random_input(folder: str) -> str:
 async def random_prompt(folder: str) -> str:
     begin(folder)
     return await ship(folder, f"draft-{uuid.uuid4().hex[:8]}")
+
+
+@env.task
+async def random_input_then_answer(folder: str) -> str:
+    begin(folder)
+    draft = await echo(f"{folder}/store", uuid.uuid4().hex)
+    await ask(f"{folder}/review", "Is it good?")
+    return await ship(folder, draft)
+
+
+@env.task
+async def random_input_before_the_wait(folder: str) -> str:
+    begin(folder)
+    condition = await flyte.new_condition.aio("review", prompt="Is it good?", data_type=str)
+    note(f"{folder}/review", "asking", "Is it good?")
+    draft = await echo(f"{folder}/store", uuid.uuid4().hex)
+    await condition.wait.aio()
+    return await ship(folder, draft)
+
+
+@env.task(retries=1)
+async def retried_trace_then_answer(folder: str) -> str:
+    begin(folder)
+    with contextlib.suppress(QuotaError):
+        await call_api(f"{folder}/call_api")
+    await ask(f"{folder}/review", "Is it good?")
+    await may_fail(f"{folder}/approve")
+    return "reviewed"
 
 
 @env.task

@@ -156,6 +156,10 @@ class CodeComparison:
             return Verdict.of_all(verdict.code if reason == "the signature changed" and verdict.code else reason)
         return verdict
 
+    async def edit_of(self, entry: tuple[str, str], old: Code, new: Code) -> str:
+        """How the edits between the bundles of `old` and `new` affect the task `entry`. Raises StorageUnavailable."""
+        return "" if old.bundle == new.bundle else (await self._edits_between(old, new)).of(*entry).code
+
     async def isolated_traces(self, spec: bytes) -> frozenset[str]:
         """Those that see nothing of their task but their own inputs. Raises StorageUnavailable."""
         code = code_of(spec)

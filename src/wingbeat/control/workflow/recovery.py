@@ -1,8 +1,8 @@
 """Recovery: a run that reuses what succeeded in an earlier one, with the same or with edited code.
 
 A child is recorded as RECOVERED, and never runs, if it has a counterpart that succeeded (see `counterparts`), the edits
-cannot have affected it (`staleness`), and its data is complete (`catalog.inventory`). The root action always runs: it
-is what decides which children there are.
+cannot have affected it (`staleness`), and its data is complete (`catalog.inventory`). An answer to a condition also
+needs the same history (`answers`). The root action always runs: it is what decides which children there are.
 
 Where to look is an annotation of each parent: its counterparts, newest first, each as `RUN`, or `RUN/ACTION` if the
 name differs. An older one counts only for calls that the newer ones never made, as when a fix failed early. A
@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 import structlog
 from flyteidl2.common.run_pb2 import RelationType
+from flyteidl2.task.common_pb2 import Outputs
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 
@@ -32,6 +33,7 @@ from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.control.rpc.names import missing_run
+from wingbeat.control.workflow.answers import Answers
 from wingbeat.control.workflow.counterparts import Counterparts, Match, result_of
 from wingbeat.control.workflow.recovery_plan import check_names, names_of, plan_of
 from wingbeat.control.workflow.staleness import Staleness, moving_image, origin_of
@@ -62,6 +64,8 @@ CHECKS_AT_ONCE = 32
 """Looks into the storage at the same time, when the traces of an action are taken over."""
 EARLIER_RUNS = 5
 """Of a chain of recoveries, in which a call is looked for."""
+NONE_BYTES = 1024
+"""Outputs that are larger hold more than None."""
 ASKED = "you asked for it"
 
 
@@ -97,6 +101,7 @@ class Recovery:
         self._reported: OrderedDict[tuple[ActionId, Reason], None] = OrderedDict()
         self._counterparts = Counterparts(records, storage)
         self._staleness = Staleness(db, records, storage)
+        self._answers = Answers(records, self._staleness, self._would_run)
         self._records = records
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -171,7 +176,9 @@ class Recovery:
             return Taken(stale=ASKED)
         doubt = report = ""
         if record.action_type == ActionType.CONDITION:
-            stale = await self._staleness.of_condition(root, record, origin, spec)
+            if changed := await self._staleness.of_question(origin, spec):
+                return Taken(stale=changed)  # As with other inputs, the user cannot ask to reuse it.
+            stale = await self._answers.why_void(root, record, old)
         else:
             below = await self._staleness.descendants(root, origin)
             if named := plan.rerun & below.names:
@@ -181,6 +188,8 @@ class Recovery:
             if plan.overwrites_cache and (below.cached or old.cache_status == CacheStatus.HIT):
                 return Taken(stale="its result came from the cache, which this run overwrites")
             stale = await self._staleness.of_task(root, origin, spec, below, pickled=match.pickled)
+            if not stale and below.answered and (void := await self._answers.why_void(root, record, old)):
+                stale = f"it asks a question, and {void}"
             if image := moving_image(spec, below):
                 doubt = f"`{record.name}` was reused, although the tag of the image {image} may have moved"
             if match.rewritten:  # Outside the storage, it may also be a folder that later tasks write to.
@@ -208,6 +217,19 @@ class Recovery:
                 reasons=(Reason(f"recovered: reusing the result of {record.recovered_from}", at),),
             )
         )
+
+    async def _would_run(self, root: ActionRecord, call: ActionRecord, caller: ActionRecord) -> bool:
+        """Predicts `_judge` for a `call` of an earlier run, which the new `caller` has yet to repeat."""
+        plan, below = plan_of(root.run_spec), await self._staleness.descendants(root, origin_of(call))
+        if call.phase not in wire.SUCCESS_PHASES or call.id.action in plan.forced:
+            return True
+        if plan.rerun & (names_of(call) | below.names):
+            return True
+        if plan.overwrites_cache and (below.cached or call.cache_status == CacheStatus.HIT):
+            return True
+        if not plan.reuse & names_of(call) and await self._staleness.of_next_call(root, call, caller):
+            return True
+        return bool(await self._loss(call))
 
     async def traces(self, id: ActionId, where: str, run_spec: Any = None) -> list[ActionRecord]:
         """Records for the traces that succeeded below the namesakes of the action `id`. Their names derive from its
@@ -254,8 +276,11 @@ class Recovery:
         async def is_kept(trace: ActionRecord) -> bool:
             reason = "" if trace.name in plan.reuse else stale[origin_of(trace).run, trace.name, trace.spec_digest]
             async with slots:
-                if reason := ASKED if trace.name in plan.rerun else reason or await self._loss(trace):
-                    taken.traces[trace.name] = reason
+                reason = ASKED if trace.name in plan.rerun else reason or await self._loss(trace)
+                if not reason and await self._returned_none(trace):
+                    reason = "it returned None"
+            if reason:
+                taken.traces[trace.name] = reason
             return not reason
 
         return [each for each, kept in zip(traces, await asyncio.gather(*map(is_kept, traces)), strict=True) if kept]
@@ -302,6 +327,17 @@ class Recovery:
         except (DataLost, OutsideStorage, EntryUnusable) as error:
             return f"the outputs of run {origin_of(record).run} are incomplete: {error}"
         return ""
+
+    async def _returned_none(self, trace: ActionRecord) -> bool:
+        """The SDK takes that for a trace without a record, and runs it again."""
+        variables = TraceSpec.FromString(await self._specs.of(trace)).interface.outputs.variables
+        if len(variables) != 1 or not variables[0].value.type.HasField("union_type"):
+            return False
+        try:
+            literals = Outputs.FromString(await self._storage.get(trace.output_uri, limit=NONE_BYTES)).literals
+        except ValueError:
+            return False
+        return all(each.value.scalar.union.value.scalar.HasField("none_type") for each in literals)
 
     async def _has_inventory(self, record: ActionRecord) -> bool:
         try:

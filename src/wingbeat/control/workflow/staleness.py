@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime as dt
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from functools import partial
@@ -29,9 +30,12 @@ from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery,
 from wingbeat.pacing import paced
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
 from wingbeat.resources.event_data import CacheHit, IncompleteOutputs
+from wingbeat.sdk.replay.contract import question_of
+from wingbeat.sdk.walker import printable
 from wingbeat.storage import Storage
 
 _REMEMBERED = 64
+_OTHER_INPUTS = "an input of the run changed"
 
 
 @dataclass
@@ -45,10 +49,13 @@ class Descendants:
     moving_image: str = ""
     failed: bool = False
     cached: bool = False
+    answered: bool = False
+    """Whether one of them is a condition that got an answer."""
 
     def add(self, other: Descendants) -> None:
         self.stale, self.moving_image = self.stale or other.stale, self.moving_image or other.moving_image
         self.failed, self.cached = self.failed or other.failed, self.cached or other.cached
+        self.answered |= other.answered
         self.names |= other.names
         self.environments |= other.environments
 
@@ -124,31 +131,51 @@ class Staleness:
         old = code_of(old_spec)
         return "" if trace.name in verdict.traces else changed_image(old, code_of(task_spec), old.images)
 
-    async def of_condition(self, root: ActionRecord, record: ActionRecord, origin: ActionId, spec: bytes) -> str:
-        """An answer is about what came before the question."""
+    async def of_question(self, origin: ActionId, spec: bytes) -> str:
+        """`spec` is the new ConditionAction."""
         old, new = (ConditionAction.FromString(each) for each in (await self._spec_of(origin), spec))
-        if (old.prompt, old.type) != (new.prompt, new.type):
-            return "the question changed"
-        old_spec, new_spec = await self._spec_of_parent(origin), await self._spec_of(_parent_of(record))
-        verdict = await self._verdict(root, origin, old_spec, new_spec)
-        if verdict.own or (old_spec == new_spec and not await self._other_values(root, origin, record.parent)):
+        return "" if question_of(old) == question_of(new) else "the question changed"
+
+    async def of_caller(self, root: ActionRecord, old: ActionRecord, new: ActionRecord, since: dt.datetime) -> str:
+        """Why the task `new` may hold other values than `old` did at the time `since`, even if its calls return the
+        same. Only a root can have other inputs than its counterpart."""
+        verdict = await self._verdict(root, old.id, await self._specs.of(old), await self._specs.of(new))
+        if verdict.own:
             return verdict.own
-        siblings = await self._records.children(_parent_of(record))
-        ran = (each for each in siblings if not each.recovered_from and each.action_type != ActionType.CONDITION)
-        return next((f"`{each.name}` ran again before it" for each in ran), "")
+        if not new.parent and (same := await self._same_inputs(old, new)) is not True:
+            return _OTHER_INPUTS if same is False else f"the inputs of run {old.id.run} are no longer stored"
+        inputs = await self._digests.read(new.input_uri)
+        if inputs is not None and (path := await self._digests.rewritten(inputs, since)):
+            return f"the input {printable(path)} has changed"
+        return ""
+
+    async def of_next_call(self, root: ActionRecord, call: ActionRecord, caller: ActionRecord) -> str:
+        """Predicts `of_task` for a `call` of an earlier run, which the new `caller` has yet to repeat."""
+        if (old_caller := await self._get(_parent_of(call))) is None:
+            return "its caller is no longer recorded"
+        below = await self.descendants(root, origin_of(call))
+        old, new, own = [code_of(await self._specs.of(each)) for each in (old_caller, caller, call)]
+        if own.bundle == old.bundle and (reason := await self._code.edit_of(own.entry, old, new)):
+            return reason
+        if reason := changed_image(old, new, {call.environment, *below.environments}) or below.stale:
+            return reason
+        return await self._of_descendant(root, call, old_caller, below)
 
     async def _other_values(self, root: ActionRecord, origin: ActionId, task: str) -> str:
         """Why the variables of the action `task` may differ from those in the earlier run, even with the same code."""
         if rerun := plan_of(root.run_spec).rerun:
             return f"`{min(rerun)}` runs again"
         earlier = await self._get(replace(origin, action=ROOT_ACTION)) if task == ROOT_ACTION else None
-        if earlier is None or earlier.input_uri == root.input_uri:
-            return ""
-        old, new = await self._digests.read(earlier.input_uri), await self._digests.read(root.input_uri)
-        if old is None or new is None or exact(old) == exact(new):
-            return ""
-        is_same = await self._digests.content(old) == await self._digests.content(new)
-        return "" if is_same else "an input of the run changed"
+        return _OTHER_INPUTS if earlier and await self._same_inputs(earlier, root) is False else ""
+
+    async def _same_inputs(self, earlier: ActionRecord, record: ActionRecord) -> bool | None:
+        """None if they cannot be read."""
+        if earlier.input_uri == record.input_uri:
+            return True
+        old, new = await self._digests.read(earlier.input_uri), await self._digests.read(record.input_uri)
+        if old is None or new is None:
+            return None
+        return exact(old) == exact(new) or await self._digests.content(old) == await self._digests.content(new)
 
     async def _verdict(self, root: ActionRecord, origin: ActionId, old_spec: bytes, spec: bytes) -> Verdict:
         verdict = await self._code.verdict(old_spec, spec)
@@ -203,6 +230,7 @@ class Staleness:
             moving_image=moving_image(spec, Descendants()),
             failed=record.phase not in wire.SUCCESS_PHASES,
             cached=record.cache_status == CacheStatus.HIT,
+            answered=record.action_type == ActionType.CONDITION and record.phase in wire.SUCCESS_PHASES,
         )
 
     async def _of_descendant(

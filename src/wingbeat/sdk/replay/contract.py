@@ -1,4 +1,7 @@
-"""The variable, file and message through which the server and a task's replay hooks communicate."""
+"""What the server and a task's replay hooks share: a variable, a file, a message, and what makes a question."""
+
+from importlib import import_module
+from typing import Any
 
 LAUNCH_VARIABLE = "_WINGBEAT_LAUNCH"
 """Turns the hooks on. A JSON object with the fields of `Options` in past.py."""
@@ -8,3 +11,11 @@ MAX_WAITS = 5000
 """A task that waits for more actions is not suspended, because their names are stored in its TaskAction."""
 DIFFERENCE_KEY = "wingbeat.dev/replay-difference"
 """In the JSON state of `StateService.Put`: an object with the `attempt` and the `message` for an event."""
+
+
+def question_of(condition: Any) -> dict[str, Any]:
+    """The content of a `ConditionAction`. In a replay and in a recovery, an answer counts only for equal content.
+
+    The timeout and the format of the prompt are no part of it."""
+    fields = import_module("google.protobuf.json_format").MessageToDict(condition)
+    return {name: fields.get(name, "") for name in ("prompt", "description", "type", "webhook")}

@@ -6,7 +6,8 @@ The journal is a list of JSON objects, whose kinds are a stored format:
     call      the task made a call; the other fields are those of `Record`
     end       the task received a call's result, a timer fired, or an asyncio task ended after I/O of its own
     timer     a timer was pending while a call was open
-    note      a value that a relaunch needs, by name: a trace's result, a run, a task's version, a stored path
+    note      a value that a relaunch needs, by name: a trace's result, a run, a task's version, a stored path,
+              a question whose answer is void
     drop      calls and ends that a relaunch did not repeat, and that later ones do not expect
     replayed  a relaunch has finished its replay
 """
@@ -23,6 +24,8 @@ Event = tuple[str, str]
 """CALL or END, and the name of a call or timer."""
 CALL, END = "call", "end"
 TIMER_PREFIX, BRANCH_PREFIX, QUESTION_PREFIX = "timer/", "branch/", "new/"
+VOID_PREFIX = "void/"
+"""Of the note on a question that no launch may repeat, because a call before its answer has run again."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -92,6 +95,10 @@ class History:
         self._by_branch: dict[str, deque[Record]] = defaultdict(deque)
         self._by_position: dict[tuple[str, str, str, int], Record] = {}
         self._index()
+        self.questions = {name: each for name, each in self.records.items() if name.startswith(QUESTION_PREFIX)}
+        """The journaled ones that are not void, and that this launch has not waited for."""
+        for name in [name for name in self.questions if self.is_void(name)]:
+            self.void(name)
 
     def _read(self, entries: Iterable[Entry]) -> None:
         launch: Entry = {}
@@ -149,6 +156,24 @@ class History:
         """The untaken call that had the same position."""
         record = self._by_position.get((call.label, call.target, call.branch, call.index))
         return record if record is not None and record.name in self.untaken else None
+
+    def is_void(self, question: str) -> bool:
+        return VOID_PREFIX + question in self.notes
+
+    def void(self, question: str) -> None:
+        """No call matches it from now on, and no wait for it is expected."""
+        self.notes.setdefault(VOID_PREFIX + question, {})
+        del self.questions[question]
+        self.untaken.pop(question, None)
+        self.untaken.pop(question.removeprefix(QUESTION_PREFIX), None)
+
+    def replaced_by(self, question: Record, name: str) -> Record | None:
+        """The earlier question, untaken or void, that had the position of a new one or the SDK's `name` for it."""
+        position = question.label, question.target, question.branch, question.index
+        for record in (self._by_position.get(position), self.records.get(name)):
+            if record is not None and (record.name in self.untaken or self.is_void(record.name)):
+                return record
+        return None
 
     def equal(self, call: Record) -> Record | None:
         """An untaken call with the same serialized inputs. Among equal calls, each branch gets its own."""

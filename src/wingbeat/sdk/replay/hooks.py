@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import copy
 import dataclasses
 import functools
 import json
@@ -25,14 +26,13 @@ from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover
 from .branches import install as install_branches
 from .comparison import decode
-from .contract import LAUNCH_VARIABLE
+from .contract import LAUNCH_VARIABLE, question_of
 from .differences import action_id
 from .generators import is_generator
 from .history import QUESTION_PREFIX
 from .idleness import adopt_orphans
 from .journal import say
 from .launch import CALL_IN_PROGRESS, Launch, digest_of
-from .matching import question_of
 from .past import Options, Past, read_past
 from .paths import NEED as PATHS_NEED
 from .paths import install as install_paths
@@ -244,7 +244,7 @@ async def create_condition(original: Any, controller: Any, action: Any) -> Any:
         call.set_busy(True)
         action.action_id.name = call.name.removeprefix(QUESTION_PREFIX)
         await launch.journal.commit()
-        if not call.earlier and (earlier := launch.history.at(call.record) or launch.history.untaken.get(name)):
+        if not call.earlier and (earlier := launch.history.replaced_by(call.record, name)):
             await _withdraw(launch, action, earlier.name.removeprefix(QUESTION_PREFIX))
         return await original(controller, action)
 
@@ -256,10 +256,23 @@ async def _withdraw(launch: Launch, condition: Any, name: str) -> None:
         await launch.controller.cancel_action(old)
 
 
+def _unanswered(condition: Any) -> Any:
+    """A copy of the SDK's action, without what it has learnt from the server."""
+    asked = ("action_id", "parent_action_name", "type", "friendly_name", "group", "condition")
+    fields = {name: copy.deepcopy(getattr(condition, name)) for name in (*asked, "inputs_uri", "run_output_base")}
+    return type(condition)(**fields)
+
+
 async def wait_for_condition(original: Any, controller: Any, action: Any) -> Any:
     refuse_leftover()
     if action.type != "condition" or (branch := current()) is None:
         return await original(controller, action)
+    if branch.launch.history.is_void(QUESTION_PREFIX + action.name):
+        await _withdraw(branch.launch, action, action.name)
+        action = _unanswered(action)
+        await controller.start_action(action)
+    with branch.launch.sequencer.lock:
+        branch.launch.history.questions.pop(QUESTION_PREFIX + action.name, None)
     async with branch.launch.enter(branch, f"wait() of condition {action.condition.name!r}") as call:
         await branch.launch.identify(call, action.name, action.name)
         await branch.launch.journal.commit()

@@ -15,13 +15,15 @@ from typing import Any
 
 from .branches import Branch, hide, restore
 from .differences import Differences
-from .history import BRANCH_PREFIX, CALL, END, QUESTION_PREFIX, Entry, History, Record
+from .history import BRANCH_PREFIX, CALL, END, QUESTION_PREFIX, VOID_PREFIX, Entry, History, Record
 from .matching import Inputs, Matcher
 from .past import Options, Past, journal_of
 from .sequencer import Sequencer, Wait
 from .timers import Timers
 
 _JOURNALED = ("name", "label", "target", "digest", "branch", "index", "first", "seconds", "inputs", "options")
+_WORK = ("task ", "trace ", "flyte.run ", "condition ")
+"""How the labels of calls begin that produce a result. The others only wait."""
 
 
 def digest_of(data: bytes) -> str:
@@ -186,6 +188,10 @@ class Launch:
             # If the task had cancelled the call, it is about to do so again.
             await sequencer.hold(None if history.next_of(record.branch) and not expected else call.branch)
         self._check_failed()
+        replaces = earlier is None and history.at(record) is not None
+        # A new call can overtake the replay of another branch, and is then no earlier than that one's questions.
+        if record.label.startswith(_WORK) and not self.has_started(call) and (replaces or not sequencer.replaying):
+            self._void_answers(call, repeated=replaces)
         if not expected:
             with sequencer.lock:
                 self.timers.on_call()
@@ -219,6 +225,22 @@ class Launch:
         with self.sequencer.lock:
             self.sequencer.redone.add(call.name)
             self.sequencer.work(0)
+        self._void_answers(call, repeated=True)
+
+    def _void_answers(self, call: Call, *, repeated: bool) -> None:
+        """`call` starts, so the answers that the task has yet to reach were given without its result. If it is
+        `repeated`, so were those to questions that the task has asked again, but not yet waited for."""
+        history = self.history
+        with self.sequencer.lock:
+            questions = [each for each in history.questions.values() if repeated or each.name in history.untaken]
+            for question in questions:
+                history.void(question.name)
+                self.journal.append("note", name=VOID_PREFIX + question.name)
+            if questions:
+                self.sequencer.stop_replay()
+        for question in questions:
+            if question.label != call.record.label:
+                self.differences.warn(f"{question.label} is asked again, because {call.record.label} ran before it")
 
     def unused(self, name: str) -> str:
         while name in self.history.records:

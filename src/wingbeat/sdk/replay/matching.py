@@ -12,13 +12,13 @@ from importlib import import_module
 from typing import Any
 
 from .comparison import Comparison, Decoded, decode, describe, view_digest
+from .contract import question_of
 from .differences import action_id
 from .history import QUESTION_PREFIX, History, Record
 from .journal import in_background, read
 
 Values = dict[str, Any]
 Inputs = Callable[[], Awaitable[Values]]
-_QUESTION = ("prompt", "description", "type", "webhook")
 
 
 def client() -> Any:
@@ -28,12 +28,6 @@ def client() -> Any:
 def has_code(error: BaseException, code: str) -> bool:
     """For the error of an RPC."""
     return getattr(getattr(error, "code", None), "name", "") == code
-
-
-def question_of(condition: Any) -> Values:
-    """The content of a `ConditionAction`. Its timeout is no part of the question."""
-    fields = import_module("google.protobuf.json_format").MessageToDict(condition)
-    return {name: fields.get(name, "") for name in _QUESTION}
 
 
 class Matcher:
