@@ -169,3 +169,21 @@ def test_each_key_of_a_queue_has_its_own_limit(site):
 def test_a_queue_starts_no_more_than_its_rate(site):
     delays = site.run("rated", "--count", "8")
     assert len(delays) == 8 and all(delay >= number - 0.1 for number, delay in enumerate(delays)), delays
+
+
+@pytest.mark.parametrize("way", ["calls", "runs"])
+def test_a_deployed_task_stays_within_its_queues_limit_however_it_is_started(site, way):
+    mode = {"CONTRACT_REUSABLE": "1" * site.reusable}
+    site.server.flyte("deploy", "queued.py", "device", **mode)
+    spans = site.finish(site.server.start("queued", way, **mode))
+    assert len(spans) == 4 and overlaps(spans) == []
+
+
+def test_the_queue_of_a_run_does_not_lift_the_limit_of_its_task(site):
+    mode = {"CONTRACT_REUSABLE": "1" * site.reusable}
+    site.wingbeat("pause", "--server")
+    try:
+        runs = [site.server.start("queued", "exclusive", options=("--queue", x), **mode) for x in ("low", "high")]
+    finally:
+        site.wingbeat("resume", "--server")
+    assert overlaps([site.finish(run) for run in runs]) == []

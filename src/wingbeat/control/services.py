@@ -58,6 +58,7 @@ from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.run_logs import RunLogsApi
 from wingbeat.control.workflow.runs import RunApi
 from wingbeat.control.workflow.submit import Submission
+from wingbeat.control.workflow.task_queues import LostQueues
 from wingbeat.control.workflow.tracked import TrackedRunApi, TrackedRuns
 from wingbeat.control.workflow.waiting import SetWaiting, Waiting
 from wingbeat.control.workflow.warnings import ChildWarnings
@@ -131,7 +132,8 @@ class ControlPlane:
             settings,
             user,
         )
-        enqueuer = Enqueuer(store, db, records, storage, recovery, ChildWarnings(db, records, settings))
+        warnings = ChildWarnings(db, records, settings, LostQueues(db, storage, settings))
+        enqueuer = Enqueuer(store, db, records, storage, recovery, warnings)
         abort = partial(self.aborts.run, by="")
         ticks = Ticks(db, abort, settings.overlap_by_queue)
         self.scheduler = Scheduler(db, self.submission, catch_up=settings.catch_up, ticks=ticks)

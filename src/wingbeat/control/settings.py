@@ -29,6 +29,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How many runs of each schedule that were missed (no server ran) are made up for, the newest."""
     queues: tuple[str, ...] = ()
     """The named queues that there are."""
+    limited_queues: frozenset[str] = frozenset()
+    """Those of them that limit the concurrency or the rate of actions."""
     overlap_by_queue: dict[str, str] = {}
     """The overlap policy of triggers that use the queue and name none."""
     log_links: dict[str, str] = {}

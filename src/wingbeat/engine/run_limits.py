@@ -13,7 +13,12 @@ import msgspec
 
 from wingbeat.engine.state import read_state
 from wingbeat.resources import ActionId, RunId, TaskAction
-from wingbeat.resources.taskaction import ANNOTATION_QUEUE, ANNOTATION_RUN_START_TIME, ANNOTATION_SERIAL_TRIGGER
+from wingbeat.resources.taskaction import (
+    ANNOTATION_QUEUE,
+    ANNOTATION_RUN_QUEUE,
+    ANNOTATION_RUN_START_TIME,
+    ANNOTATION_SERIAL_TRIGGER,
+)
 from wingbeat.scheduling.budget import Budget, Capacity, Claim
 from wingbeat.scheduling.queues import ANY_KEY, NO_QUEUE
 
@@ -84,7 +89,8 @@ class RunLimits:
 
     def _join(self, root: TaskAction) -> None:
         id, annotations = root.id, root.metadata.annotations
-        queue, trigger = annotations.get(ANNOTATION_QUEUE, ""), annotations.get(ANNOTATION_SERIAL_TRIGGER, "")
+        queue = annotations.get(ANNOTATION_RUN_QUEUE) or annotations.get(ANNOTATION_QUEUE, "")
+        trigger = annotations.get(ANNOTATION_SERIAL_TRIGGER, "")
         if id.run_id in self._runs or not (limits := self._limits(id, queue, trigger)):
             return
         token = f"{id.org}/{id.run_id}"

@@ -29,6 +29,10 @@ class Queue(msgspec.Struct, frozen=True):
     rate: Rate | None = None
     key_rate: Rate | None = None
 
+    @property
+    def is_limited(self) -> bool:
+        return bool(self.limit or self.key_limit or self.rate or self.key_rate)
+
 
 NO_QUEUE = Queue()
 

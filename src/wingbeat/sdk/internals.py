@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from . import launcher, links, unpickling
+from . import launcher, links, queues, unpickling
 from .client.internals import FEATURES as CLIENT_FEATURES
 from .client.internals import LOGIN
 from .masking import NEEDS as MASKING_NEEDS
@@ -75,6 +75,7 @@ FEATURES = {
     "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
     "replay": Feature(REPLAY_NEEDS, "a task that is relaunched may repeat finished work, and does not say so"),
     "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),
+    queues.FEATURE: Feature(queues.NEEDS, "a deployed task loses its `queue`, and an `override(queue=...)` of one"),
     "container task errors": Feature(
         ("async flyte._internal.runtime.io:upload_error(err,output_prefix,recoverable)",),
         "a failed container task reports an exit code instead of its error",

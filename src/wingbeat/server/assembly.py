@@ -351,6 +351,7 @@ class Assembly(ABC):
             catch_up=settings.catch_up,
             keep_trigger_state=settings.trigger_state == "keep",
             queues=tuple(settings.limits_by_queue),
+            limited_queues=frozenset(name for name, queue in settings.queue_settings.items() if queue.is_limited),
             overlap_by_queue=settings.overlap_by_queue,
             log_links=settings.links_by_name,
             deliveries=parse_deliveries(settings.deliveries),

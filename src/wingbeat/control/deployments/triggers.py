@@ -45,6 +45,7 @@ from wingbeat.database.paging import SortKey
 from wingbeat.database.times import from_micros, optional_time, to_micros
 from wingbeat.execution.fields import Mode, carry_over
 from wingbeat.resources import normalize_org
+from wingbeat.sdk.queues import own_queue
 
 log = structlog.get_logger("wingbeat.control")
 
@@ -82,6 +83,8 @@ def put_trigger(
     The stored `spec` has the declared state, and the column `active` the actual one. With `keep_state`, the actual
     state changes only if the declared one does."""
     at = now_micros()
+    if not spec.run_spec.queue and (queue := own_queue(_task_spec(c, key, spec.task_version).task_template)):
+        spec.run_spec.queue = queue  # It also chooses the overlap policy.
     rows = c.query(f"SELECT revision, active, updated_at FROM triggers WHERE {KEY}", key)
     revision = rows[0][0] if rows else 0
     if expected and expected != revision:

@@ -35,6 +35,7 @@ from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
 from wingbeat.control.workflow.recovery import Recovery, Taken
 from wingbeat.control.workflow.recovery_plan import take_labels
+from wingbeat.control.workflow.task_queues import LostQueues, queue_of_root
 from wingbeat.control.workflow.taskactions import root_action, run_annotations
 from wingbeat.control.workflow.warnings import unknown_queue
 from wingbeat.database import Database, RecordNotFound, Records, pending
@@ -52,7 +53,8 @@ from wingbeat.resources import (
     normalize_org,
 )
 from wingbeat.resources.grants import DataGrant
-from wingbeat.resources.taskaction import ANNOTATION_SERIAL_TRIGGER
+from wingbeat.resources.taskaction import ANNOTATION_QUEUE, ANNOTATION_RUN_QUEUE, ANNOTATION_SERIAL_TRIGGER
+from wingbeat.sdk.queues import own_queue
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, frames_for_tasks
 from wingbeat.stores import AlreadyExists, Store
 
@@ -98,6 +100,7 @@ class Submission:
         self._storage = storage
         self._bundles = Bundles(storage)
         self._grants = Grants(storage, records)
+        self._lost_queues = LostQueues(db, storage, settings)
         self._projects = projects
         self._environments = environments
         self._builder = builder
@@ -127,6 +130,10 @@ class Submission:
         stored = await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project))
         ignored = admit(request, self._settings.mode, *wanted.stored)
         ignored += [each.warning for each in review(stored, self._settings.mode)]
+        own = own_queue(wanted.spec.task_template)
+        wanted.run_spec.queue = wanted.run_spec.queue or own
+        if not wanted.run_spec.queue:
+            ignored += await self._lost_queues.warnings(wanted.task, wanted.spec.task_template)
         take_over(wanted.run_spec, stored)
         if images.is_build(wanted.spec.task_template):
             stored.ClearField("task_resource")  # The builder has its own limits.
@@ -170,6 +177,13 @@ class Submission:
         if wanted.trigger_name and overlap_policy(wanted.run_spec, self._settings.overlap_by_queue) in SERIAL:
             annotations[ANNOTATION_SERIAL_TRIGGER] = f"{wanted.task.name}/{wanted.trigger_name}"
         events = add_defaults(annotations, stored, at, pods=self._settings.runs_pods)
+        if (queue := queue_of_root(own, run_queue := wanted.run_spec.queue, self._settings)) != run_queue:
+            annotations |= {ANNOTATION_QUEUE: queue, ANNOTATION_RUN_QUEUE: run_queue}
+            message = (
+                f"task {wanted.task.name} stays in its own queue {queue!r}, which has a limit; the run's queue "
+                f"{run_queue!r} applies to the run and its children. To move the task, use override(queue=...)"
+            )
+            events.append(Reason(message, at, warning=not wanted.trigger_name))
         action = root_action(
             id,
             template=template,

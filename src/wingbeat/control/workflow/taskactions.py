@@ -39,6 +39,7 @@ from wingbeat.resources.taskaction import (
     ANNOTATION_RECOVER_FROM,
     ANNOTATION_RESOURCE_QUEUE,
     ANNOTATION_RUN_LIMIT,
+    ANNOTATION_RUN_QUEUE,
     ANNOTATION_RUN_START_TIME,
     ANNOTATION_SERIAL_TRIGGER,
     ANNOTATION_SERVICE_ACCOUNT,
@@ -55,6 +56,7 @@ from wingbeat.resources.taskaction import (
     LABEL_RUN,
     LABEL_TERMINATION_STATUS,
 )
+from wingbeat.sdk.queues import own_queue
 
 WAITING_TO_BE_SCHEDULED = "waiting to be scheduled"
 SCOPE_GLOBAL = "GLOBAL"
@@ -95,6 +97,7 @@ def run_annotations(
         ANNOTATION_SHARD_KEY,
         ANNOTATION_AWAITS,
         ANNOTATION_RESOURCE_QUEUE,
+        ANNOTATION_RUN_QUEUE,
         ANNOTATION_RECOVER_FROM,
     ):
         annotations.pop(name, None)  # set only by the server
@@ -146,6 +149,11 @@ def _with_queue(annotations: dict[str, str], template: Any, named: str = "") -> 
     return {k: v for k, v in annotations.items() if k != ANNOTATION_QUEUE}
 
 
+def named_queue(request: Any) -> str:
+    """The queue that an `actions.Action` names for its task, if any."""
+    return request.task.queue or own_queue(request.task.spec.task_template)
+
+
 def root_action(
     id: ActionId,
     *,
@@ -192,6 +200,8 @@ def child_action(id: ActionId, parent: TaskAction, request: Any, *, recover_from
     annotations[ANNOTATION_DEPTH] = str(int(annotations.get(ANNOTATION_DEPTH, "0")) + 1)
     if recover_from:
         annotations[ANNOTATION_RECOVER_FROM] = recover_from
+    if run_queue := annotations.pop(ANNOTATION_RUN_QUEUE, ""):
+        annotations[ANNOTATION_QUEUE] = run_queue
     owner = OwnerReference(
         name=parent.metadata.name, uid=parent.metadata.uid, controller=True, block_owner_deletion=True
     )
@@ -213,7 +223,7 @@ def child_action(id: ActionId, parent: TaskAction, request: Any, *, recover_from
         spec.short_name = request.condition.name
     else:
         task_spec = request.task.spec
-        annotations = _with_queue(annotations, task_spec.task_template, request.task.queue)
+        annotations = _with_queue(annotations, task_spec.task_template, named_queue(request))
         spec.cache_key = request.task.cache_key.value
         spec.task_type = task_spec.task_template.type
         spec.short_name = task_spec.short_name or task_spec.task_template.id.name.rpartition(".")[2]

@@ -6,15 +6,20 @@ import contextlib
 from collections.abc import Sequence
 
 from flyteidl2.actions.actions_service_pb2 import Action
+from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.deployments.tasks import find_spec
 from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.settings import ControlSettings
+from wingbeat.control.workflow.task_queues import LostQueues
+from wingbeat.control.workflow.taskactions import named_queue
 from wingbeat.database import Database, RecordNotFound, Records
+from wingbeat.plugins.attempt.replay import MODE, OFF, replay_mode
 from wingbeat.resources import ROOT_ACTION, ActionEvent, ActionPhase, Reason, TaskAction, TaskId
 from wingbeat.scheduling.queues import configured_name
+from wingbeat.sdk.queues import QUEUE_KEY
 
 _REMEMBERED = 4096
 
@@ -36,10 +41,21 @@ def unknown_queue(queue: str, settings: ControlSettings) -> list[str]:
     ]
 
 
+def _is_deployed_and_unpatched(parent: TaskAction, child: TaskTemplate) -> bool:
+    """Whether a pod without the replay hooks, which carry the patch for queues, calls a deployed task."""
+    template = parent.spec.task_template
+    if replay_mode(template, parent.spec.env_vars) != OFF:
+        return False
+    return QUEUE_KEY in child.config or TaskTemplate.FromString(template).id.version != child.id.version
+
+
 class ChildWarnings:
     """Records each warning once, on the run's root action, however many children cause it."""
 
-    def __init__(self, db: Database, records: Records, settings: ControlSettings) -> None:
+    def __init__(
+        self, db: Database, records: Records, settings: ControlSettings, lost: LostQueues | None = None
+    ) -> None:
+        self._lost = lost
         self._db = db
         self._records = records
         self._settings = settings
@@ -56,12 +72,26 @@ class ChildWarnings:
             if deployed is None:
                 raise
             warnings = admit(request, mode, TaskSpec.FromString(deployed))
-        warnings += unknown_queue(request.task.queue, self._settings)
+        warnings += await self._of_queue(parent, request, task)
         if warnings and (key := (parent.metadata.uid, tuple(warnings))) not in self._recorded:
             await self.record(parent, warnings)
             if len(self._recorded) >= _REMEMBERED:
                 self._recorded.clear()
             self._recorded.add(key)
+
+    async def _of_queue(self, parent: TaskAction, request: Action, task: TaskId | None) -> list[str]:
+        warnings = unknown_queue(queue := named_queue(request), self._settings)
+        if task is None or request.task.queue or not self._settings.queues:
+            return warnings
+        template = request.task.spec.task_template
+        if self._settings.runs_pods and _is_deployed_and_unpatched(parent, template):
+            warnings.append(
+                f"an override(queue=...) of the deployed task {task.name} may not apply, because its caller has "
+                f"{MODE}={OFF}; remove that"
+            )
+        if not queue and self._lost is not None:
+            warnings += await self._lost.warnings(task, template)
+        return warnings
 
     async def record(self, parent: TaskAction, warnings: Sequence[str]) -> None:
         """On the root of the parent's run."""

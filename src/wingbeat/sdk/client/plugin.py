@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import Callable
 
-from .. import internals
+from .. import internals, queues
 
 
 def register() -> None:
@@ -20,6 +20,7 @@ def register() -> None:
     if os.name == "posix":  # Elsewhere, no path is a server's storage folder.
         _apply("client storage folder", "downloads from the storage folder may be read-only", _installer("..storage"))
     _patch("client data frame reading", _installer(".frames"))
+    _patch(queues.FEATURE, queues.install)
     _patch("client storage detection", _installer(".session"))
     _patch("client directory uploads", _installer(".uploads"))
     _patch("client debugger link", _installer(".debug_link"))

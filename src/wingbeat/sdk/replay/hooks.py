@@ -20,7 +20,10 @@ from importlib import import_module
 from typing import Any
 
 from ..masking import install as install_masking
-from ..needs import replace, unmet
+from ..needs import installed, replace, unmet
+from ..queues import FEATURE as QUEUES
+from ..queues import NEEDS as QUEUE_NEEDS
+from ..queues import install as install_queues
 from ..secret_values import SOURCES_VARIABLE
 from .bodies import original_of
 from .branches import current, current_launch, hidden, refuse_leftover
@@ -383,6 +386,9 @@ def install() -> str:
     if not (state := _state()):
         if not unmet((PATHS_NEED,)):
             install_paths()
+        if QUEUES not in installed() and not unmet(QUEUE_NEEDS):
+            installed().add(QUEUES)
+            install_queues()
         state.update(problem=unmet(NEEDS), options=_options)
         if not state["problem"]:
             for need, hook in _HOOKS.items():
