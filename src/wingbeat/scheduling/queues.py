@@ -8,6 +8,8 @@ import msgspec
 
 ANY_KEY = "/*"
 """Ends the name in a setting that applies to each key of a queue."""
+MAX_QUEUE_BYTES = 500
+"""Of a name with its key, in UTF-8. Earlier releases, and Flyte's control plane, may have stored longer ones."""
 
 
 class Rate(msgspec.Struct, frozen=True):
@@ -40,6 +42,8 @@ NO_QUEUE = Queue()
 def configured_name(queue: str, names: Container[str]) -> str:
     """The configured queue that `queue` belongs to: itself, or the longest NAME of `NAME/KEY`. Otherwise `queue`."""
     name = queue
+    if len(queue) > MAX_QUEUE_BYTES and queue not in names:
+        name = queue[: MAX_QUEUE_BYTES + 1].rpartition("/")[0]
     while name and name not in names:
         name = name.rpartition("/")[0]
     return name or queue

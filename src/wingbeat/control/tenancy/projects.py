@@ -22,6 +22,7 @@ from flyteidl2.project.project_service_pb2 import (
 from wingbeat.auth import Role, caller
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, NotNow
+from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.control.rpc.listing import restrict
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.stored_settings import Check
@@ -128,9 +129,10 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
         project = request.project
         # A role in this ID is not enough, because the request may name another organization.
         caller().require(Role.ADMIN, "", "CreateProject")
+        check_lengths(request)
         if not _ID.fullmatch(project.id):
             raise InvalidRequest(
-                f"the project id {project.id!r} is not valid: use letters, digits, '-', '_' and '.', at most 63 "
+                f"the project id {project.id[:100]!r} is not valid: use letters, digits, '-', '_' and '.', at most 63 "
                 "characters"
             )
         if not await self._db.write(lambda c: _insert(c, normalize_org(project.org), project)):
@@ -142,6 +144,7 @@ class ProjectApi(ProjectService):  # type: ignore[misc]
         project = request.project
         if not project.id:
             raise InvalidRequest("the project has no id")
+        check_lengths(request)
         values = (
             project.name,
             project.description,

@@ -28,6 +28,7 @@ from wingbeat.auth import caller
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now_micros
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing
+from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.database import Database
 from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.database.times import from_micros
@@ -164,6 +165,7 @@ class SecretApi(SecretService):  # type: ignore[misc]
         self._keeper = keeper
 
     async def create_secret(self, request: Any, ctx: Any) -> Any:
+        check_lengths(request)
         key, value = _key(request.id), _value(request.secret_spec)
         if not await self._keeper.create(key, value, request.secret_spec.type):
             raise Exists(f"secret {key[3]!r} already exists; delete it first: flyte delete secret {_arguments(key)}")

@@ -19,6 +19,7 @@ from flyteidl2.settings.settings_service_pb2 import (
 
 from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import Exists, InvalidRequest, Missing, Stale
+from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.control.tenancy.setting_values import problems, values_of
 from wingbeat.database import Connection, Database
 from wingbeat.execution.fields import Mode, carry_over
@@ -69,6 +70,7 @@ class SettingsApi(SettingsService):  # type: ignore[misc]
         return GetSettingsForEditResponse(requestedKey=request.key, levels=levels)
 
     async def create_settings(self, request: Any, ctx: Any) -> Any:
+        check_lengths(request.key)
         scope, body = _scope(request.key), request.settings.SerializeToString(deterministic=True)
 
         def job(c: Connection) -> Any:

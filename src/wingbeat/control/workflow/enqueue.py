@@ -22,6 +22,7 @@ from wingbeat.control.data.cachekeys import nested_inputs, normalize_key
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import ControlError, Gone, InvalidRequest, NotNow
+from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.control.rpc.names import check_action_name
 from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.recovery import Recovery, is_recovering
@@ -227,6 +228,7 @@ class Enqueuer:
     async def _trace(self, id: ActionId, request: Any) -> None:
         """A trace is over when it is told of; only its record is kept. One that failed may come again, with a better
         end: the SDK runs what failed for a passing reason again in the next attempt."""
+        check_lengths(request)
         trace = request.trace
         # Nothing checks that its run exists, and these names become the path of its log.
         if any("/" in part or part in (".", "..") for part in (id.org, id.project, id.domain, id.run)):

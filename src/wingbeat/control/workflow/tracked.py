@@ -25,6 +25,7 @@ from wingbeat.control.data.blobs import INPUTS
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
 from wingbeat.control.rpc.errors import Gone, InvalidRequest, NotNow
+from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.control.rpc.names import check_action_name, missing_run
 from wingbeat.control.workflow.runs import RunApi
 from wingbeat.control.workflow.submit import Submission, exists
@@ -87,6 +88,7 @@ class TrackedRuns:
         """Raises ControlError; nothing is stored then."""
         run = await self._submission.identity(request)
         wanted = await self._submission.task(request)
+        check_lengths(request, *wanted.stored)
         record = self._submission.record(run.action(ROOT_ACTION), wanted, TRACKED, now())
         record.labels |= request.labels
         record.input_uri = request.offloaded_input_data.uri
@@ -135,6 +137,7 @@ class TrackedRuns:
 
     def _read(self, run: RunId, update: Any) -> Report:
         """Raises InvalidRequest."""
+        check_lengths(update)
         event = update.event
         id = wire.action_id(event.id)
         check_action_name(id.action)
