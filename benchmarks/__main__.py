@@ -44,6 +44,7 @@ PROGRAMS = (
     "fairness",
     "soak",
     "folder",
+    "upload",
     "console",
     "images",
     "journey",

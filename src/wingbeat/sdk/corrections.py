@@ -13,6 +13,8 @@ from . import internals
 from .roots import local_path, root_of
 from .visibility import NOT_GIVEN, is_hidden
 
+_BLOCK = 1 << 20
+
 
 def _survive_forks() -> None:
     """Synchronous transfers run on the SDK's background thread, which a forked process does not have."""
@@ -43,7 +45,27 @@ def _keep_frame_errors() -> None:
     engine.get_credentials_error = get_credentials_error
 
 
+def _hash_in_blocks() -> None:
+    """With a `hash_method`, `File.from_local` iterates over the file, which reads each line in a thread."""
+    files: Any = import_module("flyte.io._file")
+
+    class BlockReader(files.AsyncHashingReader):  # type: ignore[misc]
+        """Yields blocks. Each is hashed once, by `read`."""
+
+        async def __anext__(self) -> Any:
+            if block := await self.read(_BLOCK):
+                return block
+            raise StopAsyncIteration
+
+    files.AsyncHashingReader = BlockReader
+
+
 def install() -> None:
-    for feature, patch in (("storage in forked processes", _survive_forks), ("data frame errors", _keep_frame_errors)):
+    patches = {
+        "storage in forked processes": _survive_forks,
+        "data frame errors": _keep_frame_errors,
+        "hashed files in blocks": _hash_in_blocks,
+    }
+    for feature, patch in patches.items():
         if not internals.problem(feature):
             patch()

@@ -68,6 +68,10 @@ FEATURES = {
         ("def flyte.io._dataframe.dataframe:get_credentials_error(uri,protocol)",),
         "the error for a missing data frame may not name it",
     ),
+    "hashed files in blocks": Feature(
+        ("async flyte.io._file:AsyncHashingReader.read(size)", "async flyte.io._file:AsyncHashingReader.__anext__"),
+        "`File.from_local` with a `hash_method` may be very slow",
+    ),
     "unpickling errors": Feature(
         tuple(unpickling.NEEDS.values()), "the error of a notebook's task or app that does not load names no versions"
     ),

@@ -10,6 +10,7 @@ from importlib import import_module
 from importlib.metadata import entry_points
 
 from . import editor, internals, links, masking, passthrough, storage, unpickling
+from .client import plugin
 from .replay import hooks as replay
 from .roots import STORAGE_VARIABLE
 
@@ -29,6 +30,7 @@ def _patch(*, main: bool) -> dict[str, str]:
     problems = {feature.FEATURE: feature.install() for feature in (storage, masking)}
     if main:
         replay.install()
+    plugin.register_shared()
     return {feature: problem for feature, problem in problems.items() if problem}
 
 

@@ -82,6 +82,15 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("def flyte.cli._proxy:_build_authenticator(cfg)!", *LOGIN),
         "`flyte proxy app` works only with single sign-on",
     ),
+    "client uploads in blocks": (
+        (
+            "async flyte.remote._data:_upload_with_retry(fp,signed_url,extra_headers,verify)",
+            "flyte.remote._data:aiofiles.open",
+            "def flyte.remote._data:hash_file(file_path)!",
+            "def flyte._code_bundle.bundle:hash_file(file_path)!",
+        ),
+        "uploads may be very slow, and show no progress",
+    ),
     "client directory uploads": (
         (
             "def flyte._initialize:ensure_client",

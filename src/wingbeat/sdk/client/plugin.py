@@ -9,12 +9,14 @@ import sys
 from collections.abc import Callable
 
 from .. import internals, queues
+from .deferred import after_import
 
 
 def register() -> None:
     """Apply each patch that fits the SDK, once per process, and warn of the others."""
     _patch("client data frame type", _installer(".frame_type"))
     _patch("client reading through the server", _register_file_system)
+    register_shared()
     if "task" in internals.installed():
         return  # A task gets plain paths, and its storage is already set up.
     if os.name == "posix":  # Elsewhere, no path is a server's storage folder.
@@ -36,6 +38,11 @@ def register() -> None:
         _patch("client app proxy", _installer(".app_proxy"))
 
 
+def register_shared() -> None:
+    """The patches that a task or app needs as well when it starts runs, even in an environment without the plugin."""
+    _patch_after_import("flyte.remote._data", "client uploads in blocks", _installer(".blocks"))
+
+
 def _installer(module: str, function: str = "install") -> Callable[[], str | None]:
     """Importing a patch imports the internals that it uses, so that must wait for the probe."""
     return lambda: getattr(importlib.import_module(module, __package__), function)()
@@ -49,6 +56,12 @@ def _register_file_system() -> None:
 
 def _patch(feature: str, install: Callable[[], str | None]) -> None:
     _apply(feature, internals.FEATURES[feature].without, lambda: internals.problem(feature) or install())
+
+
+def _patch_after_import(module: str, feature: str, install: Callable[[], str | None]) -> None:
+    if (mark := f"{feature}, deferred") not in internals.installed():
+        internals.installed().add(mark)
+        after_import(module, lambda: _patch(feature, install))
 
 
 def _apply(feature: str, without: str, install: Callable[[], str | None]) -> None:

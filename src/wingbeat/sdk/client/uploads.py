@@ -13,6 +13,8 @@ from flyte._initialize import ensure_client, get_init_config
 from flyte.remote import _data
 from flyte.syncify import syncify
 
+from .blocks import reporting
+
 AT_ONCE = 32
 
 
@@ -24,7 +26,7 @@ def install() -> None:
         files = [path for path in dir_path.rglob("*") if path.is_file()]
         if not files and dir_path.is_dir():
             raise ValueError(f"{dir_path} has no files to upload; to pass an empty directory, use Dir.empty()")
-        if all(path.parent == dir_path for path in files):
+        if not files:  # It is not a directory, which the SDK reports.
             return str(await original.aio(dir_path=dir_path, verify=verify, prefix=prefix, **options))
         ensure_client()  # type: ignore[no-untyped-call]
         root, slots = prefix or uuid.uuid4().hex, asyncio.Semaphore(AT_ONCE)
@@ -37,7 +39,8 @@ def install() -> None:
                 )
             return str(uri).rsplit("/", len(parts))[0]
 
-        return (await asyncio.gather(*map(upload, files)))[0]
+        with reporting(dir_path.name, sum(path.stat().st_size for path in files)):
+            return (await asyncio.gather(*map(upload, files)))[0]
 
     for module in (_data, flyte.remote):
         vars(module)["upload_dir"] = syncify(upload_dir)
