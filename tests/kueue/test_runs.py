@@ -26,7 +26,7 @@ async def test_a_preempted_task_without_retries_resumes_from_its_checkpoint(flyt
         while not any(x.is_file() and x.read_bytes() == b"resumed" for x in tmp_path.glob("storage/**/*")):
             await asyncio.sleep(1)
         await flyte("run", "--name", "high", "training.py", "report")
-        while "o0=None" in (printed := await flyte("get", "io", "low")):
+        while "not yet available" in (printed := await flyte("get", "io", "low")):
             await asyncio.sleep(5)
     assert "resumed in attempt 0" in printed
     assert "reported" in await flyte("get", "io", "high")

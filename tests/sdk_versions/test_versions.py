@@ -79,6 +79,11 @@ def test_a_remote_client_runs_the_workflow_and_reads_through_the_server(client):
     assert path.startswith("wingbeat:///")
 
 
+def test_the_outputs_of_runs_that_have_not_succeeded_raise(client):
+    failed = client.run(client.bin / "python", ROOT / "tests/remote/programs/endings.py", client.config).split()[-1]
+    assert client.server.details(failed)["phase"] == "FAILED"
+
+
 def test_an_app_gets_the_outputs_as_parameters(client, local_run):
     name, _ = local_run
     client.run(client.bin / "flyte", "--config", client.config, "serve", "display.py", "env", cwd=PROGRAMS, RUN=name)

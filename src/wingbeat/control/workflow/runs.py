@@ -55,6 +55,7 @@ from wingbeat.resources import (
     TaskId,
     normalize_org,
 )
+from wingbeat.sdk.client.protocol import SERVER_HEADER
 
 RUN_ORDER = (Order("created_at", True),)
 ACTION_ORDER = (Order("created_at", False),)
@@ -128,6 +129,7 @@ class RunApi(RunService):  # type: ignore[misc]
 
     async def get_action_details(self, request: Any, ctx: Any) -> Any:
         record = await self._get(wire.action_id(request.action_id))
+        ctx.response_headers()[SERVER_HEADER] = "1"
         return GetActionDetailsResponse(details=await self._watches.details_of(record))
 
     async def get_action_data(self, request: Any, ctx: Any) -> Any:

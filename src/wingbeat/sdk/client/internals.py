@@ -82,6 +82,20 @@ FEATURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("def flyte.cli._proxy:_build_authenticator(cfg)!", *LOGIN),
         "`flyte proxy app` works only with single sign-on",
     ),
+    "client outputs of failed runs": (
+        (
+            *(f"async flyte.remote._action:ActionDetails.{name}(self)!" for name in ("outputs", "output_literals")),
+            *(f"attribute flyte.remote._action:ActionDetails.{name}" for name in ("pb2", "_outputs", "_action_data")),
+            "def flyte.remote._action:Action.watch(self,cache_data_on_done,wait_for)!",
+            *_session("endpoint", "http_client"),
+            f"def {_SESSION}.connect_kwargs",
+            "def,attribute connectrpc.client:ResponseMetadata.headers",
+            "def,attribute connectrpc.request:RequestContext.request_headers",
+            "def flyte._internal.runtime.convert:convert_error_to_native(err)",
+            *(f"def flyte.errors:{name}(message)" for name in ("ActionAbortedError", "TaskTimeoutError")),
+        ),
+        "`outputs()` of a run that has not succeeded may return None instead of raising",
+    ),
     "client uploads in blocks": (
         (
             "async flyte.remote._data:_upload_with_retry(fp,signed_url,extra_headers,verify)",

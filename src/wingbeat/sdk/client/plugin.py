@@ -41,6 +41,7 @@ def register() -> None:
 def register_shared() -> None:
     """The patches that a task or app needs as well when it starts runs, even in an environment without the plugin."""
     _patch_after_import("flyte.remote._data", "client uploads in blocks", _installer(".blocks"))
+    _patch_after_import("flyte.remote._action", "client outputs of failed runs", _installer(".outputs"))
 
 
 def _installer(module: str, function: str = "install") -> Callable[[], str | None]:

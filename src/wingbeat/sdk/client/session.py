@@ -14,19 +14,19 @@ from connectrpc.client import ResponseMetadata
 from .protocol import RETURNS_URIS, STORAGE_HEADER, use_server_uris
 
 
-def _read(accessor: Any) -> Any:
+def accessed(accessor: Any) -> Any:
     """connectrpc's accessors are methods up to 0.10, and properties from 0.11."""
     return accessor() if callable(accessor) else accessor
 
 
 class _Interceptor:
     async def intercept_unary(self, call_next: Callable[[Any, Any], Awaitable[Any]], request: Any, ctx: Any) -> Any:
-        method = _read(ctx.method).name
+        method = accessed(ctx.method).name
         if method not in RETURNS_URIS:
             return await call_next(request, ctx)
         with ResponseMetadata() as metadata:
             response = await call_next(request, ctx)
-        inode, _, storage = unquote(_read(metadata.headers).get(STORAGE_HEADER, "")).partition(" ")
+        inode, _, storage = unquote(accessed(metadata.headers).get(STORAGE_HEADER, "")).partition(" ")
         # This machine may have a storage folder of its own at the same path.
         if storage and not (os.access(storage, os.R_OK | os.X_OK) and str(Path(storage).stat().st_ino) == inode):
             use_server_uris(method, request, response, storage)
