@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from tests.support.cli import Cli
 from tests.support.result import Result
+from tests.support.server import Server
 
 from wingbeat.apps.local.ports import free_port
 
@@ -52,3 +53,17 @@ def golden() -> Callable[[str, Result, dict[str, object]], None]:
         assert text == path.read_text()
 
     return check
+
+
+@pytest.fixture(scope="module", params=[(), ("--auth",)], ids=["open", "auth"])
+def either_server(request, tmp_path_factory, starts_processes) -> Iterator[Server]:
+    """A running server, without and with authentication. Commands run in the folder of the test programs."""
+    root = tmp_path_factory.mktemp("server")
+    server = Server(root / "data", root / "home", *request.param)
+    server.programs = Path(__file__).with_name("programs")
+    server.env["WINGBEAT_DATA_DIR"] = str(server.data)
+    try:
+        server.up()
+        yield server
+    finally:
+        server.stop()

@@ -383,16 +383,18 @@ export interface Offboarded {
   continuing: string[];
 }
 
-/** `failures` has the task that failed first. If its parent then failed with an error of its own, that follows. `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the run, with those words in place of what is not known. `created` is in microseconds since 1970. */
+/** `failures` has the task that failed first. If its parent then failed with an error of its own, that follows. `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the run, with those words in place of what is not known. `created` is in microseconds since 1970. The run's secrets are masked in all but `outputs`, which programs read. `masked_outputs` is there if they contain one. `secret_options` are those options of the command that did, such as `--url` or `--env TOKEN`. */
 export interface Outcome {
   arguments: string[];
   created: number;
   failed: number;
   failures: FailedTask[];
+  masked_outputs?: Data;
   outputs: Data | null;
   phase: "unknown" | "queued" | "waiting" | "starting" | "running" | "succeeded" | "failed" | "aborted" | "timed-out" | "paused" | "recovered";
   reason: string;
   seconds: number;
+  secret_options?: string[];
 }
 
 /** A line is its time in microseconds, its text, whether it is the server's own, and whether it is complete. `next` is the position at which to continue. */

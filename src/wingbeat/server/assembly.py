@@ -26,11 +26,12 @@ from wingbeat.control.pruning.retention import RunLogs
 from wingbeat.control.pruning.usage import UsageReport
 from wingbeat.control.rpc.errors import NotNow
 from wingbeat.control.tenancy.organizations import accept_any_organization
-from wingbeat.control.tenancy.secrets import SecretKeeper
+from wingbeat.control.tenancy.secrets import KeyUnusable, SecretKeeper
 from wingbeat.control.workflow.pause_feed import PauseFeed
 from wingbeat.control.workflow.pauses import PauseService
 from wingbeat.database import open_database
 from wingbeat.engine import Controller, utc_now
+from wingbeat.resources import ROOT_ACTION, RunId
 from wingbeat.scheduling.budget import Budget
 from wingbeat.server.access.offboarding import offboard
 from wingbeat.server.access.remote_clients import with_remote_data
@@ -71,6 +72,7 @@ from wingbeat.server.web.gate import Gate
 from wingbeat.server.web.health import Check, health_pages
 from wingbeat.server.web.http import HttpServer
 from wingbeat.server.web.metrics import DISK_FREE, publish
+from wingbeat.server.wiring import TaskSecrets
 from wingbeat.storage import DataServer, FolderStorage, open_storage
 from wingbeat.storage.leftovers import ObserveLaunches, keep_sweeping
 from wingbeat.stores import Store
@@ -369,6 +371,14 @@ class Assembly(ABC):
         self._links = self.access.links(self.data_server) if self.access else self.data_server.signer
         return ControlPlane(self.store, self.database, self.storage, self._links, chosen, **options)
 
+    async def secret_values(self, run: RunId, group: str, key: str) -> list[bytes]:
+        """What to mask in reports on a run whose task declares this secret. Raises SecretsUnavailable."""
+        try:
+            value = await TaskSecrets(self.control.vault).value(run.action(ROOT_ACTION), group, key)
+        except KeyUnusable:  # Tasks fail with this error, and the report has to show it.
+            return []
+        return [value] if value else []
+
     async def _start_control_plane(self) -> tuple[list[Any], list[Any]]:
         """Start the services, retention and apps. Returns the RPC services and the other routes."""
         settings, control = self.settings, self.control
@@ -424,6 +434,7 @@ class Assembly(ABC):
             server,
             self.slurm_jobs,
             control.feed,
+            self.secret_values,
         )
         routes = [*PAGES.bind(pages), *V1.bind(console), *APPS.bind(self.apps), *PRUNE.bind(retention)]
         routes += DEBUGGER.bind(Debugger(self.editors, self.apps, self.expose_editor))

@@ -13,6 +13,7 @@ from wingbeat.cli.following.history import continuation
 from wingbeat.cli.following.output import safe, safe_lines
 from wingbeat.cli.following.tree import ROOT, words_for
 from wingbeat.cli.recovery import cache_lines, fetch_recovery, recovery_lines
+from wingbeat.sdk.secret_values import MASK
 from wingbeat.server.console.words import plural, span_words
 
 if TYPE_CHECKING:
@@ -41,10 +42,12 @@ def headline(run: Run, outcome: Outcome) -> str:
 
 def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[str]]:
     """Paragraphs: the outputs, or the failures and the command to continue."""
-    paragraphs = [list(data_lines("Outputs", outcome["outputs"]))] if outcome["outputs"] else []
+    outputs = outcome.get("masked_outputs") or outcome["outputs"]
+    paragraphs = [list(data_lines("Outputs", outputs))] if outputs else []
     paragraphs += failures(run, outcome)
     if line := _continuation(run, outcome, own):
-        advice = "Fix the code, and continue with:" if outcome["failures"] else "Continue with:"
+        advice = "Fix the code, and continue with" if outcome["failures"] else "Continue with"
+        advice += f" (replace {MASK} by the secret):" if outcome.get("secret_options") and MASK in line else ":"
         paragraphs.append([click.style(advice, bold=True), f"  {line}"])
     return [each for each in paragraphs if each]
 
@@ -75,7 +78,9 @@ def data_lines(title: str, data: Data) -> Iterator[str]:
 
 
 def _continuation(run: Run, outcome: Outcome, own: Sequence[str]) -> str:
-    return continuation(run, outcome["created"], outcome["arguments"], own) if outcome["arguments"] else ""
+    if not outcome["arguments"]:
+        return ""
+    return continuation(run, outcome["created"], outcome["arguments"], own, outcome.get("secret_options", ()))
 
 
 def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, Any]:

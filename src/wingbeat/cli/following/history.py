@@ -11,10 +11,12 @@ import json
 import os
 import shlex
 from collections.abc import Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from wingbeat.cli.errors import command
 from wingbeat.cli.following.connection import Run
+from wingbeat.sdk.secret_values import MASK
 
 KEPT = 500
 
@@ -35,7 +37,9 @@ def remember(run: Run, created: int, arguments: Sequence[str]) -> None:
                 old.unlink()
 
 
-def continuation(run: Run, created: int, reconstructed: Sequence[str], own: Sequence[str] = ()) -> str:
+def continuation(
+    run: Run, created: int, reconstructed: Sequence[str], own: Sequence[str] = (), secret_options: Sequence[str] = ()
+) -> str:
     """The command that continues a run. `own` are the arguments if this process started it."""
     folder, arguments = Path.cwd(), list(own)
     if not own:
@@ -44,8 +48,27 @@ def continuation(run: Run, created: int, reconstructed: Sequence[str], own: Sequ
             folder = Path(where)
         except (OSError, RuntimeError, ValueError, TypeError):
             arguments = [*run.connection.options, *reconstructed]
+    arguments = _without_secrets(arguments, secret_options)
     line = f"{command('wingbeat', 'run', '--recover', run.name)} {' '.join(map(_quoted, arguments))}"
     return line if folder == Path.cwd() else f"cd {_quoted(str(folder))} && {line}"
+
+
+def _without_secrets(arguments: Sequence[str], secret_options: Sequence[str]) -> list[str]:
+    """Masks the values of options that the server names, such as `--url` or `--env TOKEN`. Only it has the secrets."""
+
+    def spelling(option: str) -> str:
+        return option.replace("_", "-").lower()
+
+    secret, shown = set(map(spelling, secret_options)), []
+    for previous, word in pairwise(["", *arguments]):
+        name, equals, _ = word.partition("=")
+        if spelling(previous) in secret:
+            shown.append(MASK)
+        elif equals and not secret.isdisjoint([spelling(name), spelling(f"{previous} {name}")]):
+            shown.append(f"{name}={MASK}")
+        else:
+            shown.append(word)
+    return shown
 
 
 def _quoted(word: str) -> str:

@@ -39,11 +39,12 @@ class Masker:
                 at = data.find(secret[0], at + 1, cut)
             cut = at if at >= 0 else cut
         # Never cut through a whole occurrence.
-        while (start := min(self._across(data, cut), default=cut)) < cut:
+        while (start := min(self.across(data, cut), default=cut)) < cut:
             cut = start
         return self.mask(data[:cut]), data[cut:]
 
-    def _across(self, data: bytes, cut: int) -> list[int]:
+    def across(self, data: bytes, cut: int) -> list[int]:
+        """Where the secrets start that a cut at this offset would divide."""
         starts = (data.find(each, max(0, cut - len(each) + 1), cut + len(each) - 1) for each in self._secrets)
         return [start for start in starts if start >= 0]
 

@@ -15,6 +15,7 @@ from wingbeat.kubernetes.secrets import SECRETS, data_key, lookups, object_name
 from wingbeat.machine.forkserver.masking import Masker
 from wingbeat.plugins.attempt.results import has_messages, masked
 from wingbeat.plugins.protocol import Transition
+from wingbeat.resources import RunId
 
 VALUES_PER_SECRET = 8
 READ_SECONDS = 0.5
@@ -59,6 +60,11 @@ class SecretMasks:
         id, asked = context.id, context.template.security_context.secrets
         places = (place for each in asked for place in lookups(id.project, id.domain, each.key, each.group))
         return await self.masker(namespace, {data_key(*place) for place in places})
+
+    async def values(self, namespace: str, run: RunId, group: str, key: str) -> list[bytes]:
+        """The known values of a secret that a task of the run declares. Raises ApiError and Unreachable."""
+        places = lookups(run.project, run.domain, key, group)
+        return [value for place in places for value in await self._read(namespace, data_key(*place))]
 
     async def transition(self, namespace: str, context: TaskExecutionContext, transition: Transition) -> Transition:
         """With the task's secrets masked in its error and its warnings."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, TypedDict
 
@@ -22,6 +22,7 @@ from wingbeat.resources import ActionId, ActionRecord, ActionType, PodRecord
 from wingbeat.resources.event_data import CacheHit, Usage
 from wingbeat.server.console import literals
 from wingbeat.server.console.jobs import Job
+from wingbeat.server.console.masking import NO_MASK, Mask, RunMasks
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.stored_values import MAX_LITERALS as MAX_LITERALS
 from wingbeat.server.console.stored_values import Loader, Unreadable, load_inputs, load_outputs
@@ -102,8 +103,23 @@ async def _history(records: Records, record: ActionRecord, holds: FindHolds | No
     return History(record, await records.attempts(record.id), await holds(record) if holds else Holds())
 
 
+async def _masked(masks: RunMasks | None, histories: Sequence[History]) -> list[History]:
+    """`histories` are of one run."""
+    mask = await masks.of(histories[0].record.id.run_id) if masks else NO_MASK
+    return await asyncio.to_thread(lambda: [_mask_history(mask, each) for each in histories])
+
+
+def _mask_history(mask: Mask, history: History) -> History:
+    holds = replace(history.holds, suspension_blocker=mask.text(history.holds.suspension_blocker))
+    return History(mask.record(history.record), [mask.attempt(each) for each in history.attempts], holds)
+
+
 async def story(
-    records: Records, query: ActionQuery, holds: FindHolds | None = None, jobs: Mapping[str, Job] | None = None
+    records: Records,
+    query: ActionQuery,
+    holds: FindHolds | None = None,
+    jobs: Mapping[str, Job] | None = None,
+    masks: RunMasks | None = None,
 ) -> Story:
     """`jobs` are by `RUN/ACTION`."""
     id = query.action_id
@@ -113,7 +129,8 @@ async def story(
         chosen = Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, phases)))
         for child in await records.list(replace(below, filters=(chosen,), limit=SHOWN_CHILDREN)):
             children[child.id] = await _history(records, child, holds) if child.phase in WAITING else History(child)
-    return build_story(action, await records.phase_counts(below), list(children.values()), now(), jobs)
+    action, *shown = await _masked(masks, [action, *children.values()])
+    return build_story(action, await records.phase_counts(below), shown, now(), jobs)
 
 
 def _children_of(id: ActionId) -> RecordQuery:
@@ -121,9 +138,11 @@ def _children_of(id: ActionId) -> RecordQuery:
     return RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run, parent=id.action, order_by=oldest)
 
 
-async def explain(records: Records, query: ActionQuery, holds: FindHolds | None = None) -> Why:
+async def explain(
+    records: Records, query: ActionQuery, holds: FindHolds | None = None, masks: RunMasks | None = None
+) -> Why:
     id = query.action_id
-    action = await _history(records, await records.get(id), holds)
+    (action,) = await _masked(masks, [await _history(records, await records.get(id), holds)])
     record, attempts = action.record, action.attempts
     counts = {} if record.phase.terminal else await records.phase_counts(_children_of(id))
     story = build_story(action, counts, (), now())

@@ -15,6 +15,7 @@ from wingbeat.database.times import to_micros
 from wingbeat.resources import ROOT_ACTION, ActionRecord, CacheStatus
 from wingbeat.resources.event_data import CacheEviction
 from wingbeat.server.console.compare import Difference, differences, template_of, value_differences
+from wingbeat.server.console.masking import RunMasks
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.runs import Summary, summary
 from wingbeat.server.console.stored_values import Unreadable, load_inputs
@@ -36,7 +37,14 @@ class CacheMiss(TypedDict):
     changes: list[Difference]
 
 
-async def explain_miss(db: Database, storage: Storage, query: ActionQuery) -> CacheMiss:
+async def explain_miss(db: Database, storage: Storage, masks: RunMasks, query: ActionQuery) -> CacheMiss:
+    """The reason names the keys of dictionaries, so it is masked. `changes` are stored values, for the console."""
+    miss = await _explain(db, storage, query)
+    mask = await masks.of(query.action_id.run_id)
+    return {**miss, "reason": mask.text(miss["reason"])}
+
+
+async def _explain(db: Database, storage: Storage, query: ActionQuery) -> CacheMiss:
     record = await Records(db).get(query.action_id)
     if record.task is None or record.cache_status in (CacheStatus.DISABLED, CacheStatus.HIT):
         return _only("")

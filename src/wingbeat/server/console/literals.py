@@ -15,6 +15,7 @@ from flyteidl2.core.literals_pb2 import Scalar
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.forms.values import iso_duration
+from wingbeat.server.console.masking import NO_MASK, Mask
 
 MAX_TEXT = 4_000
 """Characters of one text value."""
@@ -44,9 +45,9 @@ def describe(name: str, literal: Any) -> Value:
     return Value(name, kind, shown if isinstance(shown, str) else _json(shown))
 
 
-def plain(literal: Any) -> Any:
-    """As JSON types, within the limits above."""
-    return _Reader().literal(literal, 0)
+def plain(literal: Any, mask: Mask = NO_MASK) -> Any:
+    """As JSON types, within the limits above. Each part is masked before it is shortened."""
+    return _Reader(mask).literal(literal, 0)
 
 
 def duration_text(nanoseconds: int) -> str:
@@ -92,8 +93,9 @@ def _scalar_kind(scalar: Any) -> str:
 class _Reader:
     """Reads one value; counts what it has taken, over all levels."""
 
-    def __init__(self) -> None:
+    def __init__(self, mask: Mask) -> None:
         self.nodes = 0
+        self._mask = mask
 
     def literal(self, literal: Any, depth: int) -> Any:
         if depth > MAX_DEPTH:
@@ -143,11 +145,11 @@ class _Reader:
 
     def binary(self, data: bytes, tag: str, depth: int) -> Any:
         if tag != "msgpack":
-            return _bytes_words(data) + (f", format {tag}" if tag else "")
+            return self.bytes_words(data) + (f", format {tag}" if tag else "")
         try:
             return self.plain(msgspec.msgpack.decode(data), depth)
         except (msgspec.DecodeError, RecursionError, ValueError) as error:
-            return f"{_bytes_words(data)} of invalid msgpack: {error}"
+            return f"{self.bytes_words(data)} of invalid msgpack: {error}"
 
     def struct(self, message: Any, depth: int) -> Any:
         if depth > MAX_DEPTH:
@@ -173,21 +175,28 @@ class _Reader:
         if value is None or isinstance(value, bool):
             return value
         if isinstance(value, int):
-            return value if value.bit_length() < 1024 else "a very large integer"
+            return self._mask.value(value) if value.bit_length() < 1024 else "a very large integer"
         if isinstance(value, float):
-            return value if math.isfinite(value) else str(value)
+            return self._mask.value(value) if math.isfinite(value) else str(value)
         if isinstance(value, str):
+            value = self._mask.text(value)
             left_out = len(value) - MAX_TEXT
             return value if left_out <= 0 else f"{value[:MAX_TEXT]}… ({left_out:,} more characters)"
         if isinstance(value, bytes):
-            return _bytes_words(value)
+            return self.bytes_words(value)
         if isinstance(value, Mapping):
             return self.members(value.items(), len(value), lambda v: self.plain(v, depth + 1))
         if isinstance(value, (list, tuple, set, frozenset)):
             return self.items(value, len(value), lambda v: self.plain(v, depth + 1))
         if isinstance(value, dt.datetime):
             return value.isoformat()
-        return str(value)[:MAX_TEXT]
+        return self._mask.text(str(value))[:MAX_TEXT]
+
+    def bytes_words(self, data: bytes) -> str:
+        masked = self._mask.data(data)
+        start = base64.b16encode(masked[:24]).decode().lower()
+        number = f"{len(data):,} byte{'' if len(data) == 1 else 's'}"
+        return f"({number}: {start}{'…' if len(masked) > 24 else ''})" if data else "(no bytes)"
 
     def _room(self) -> int:
         return max(0, min(MAX_ITEMS, MAX_NODES - self.nodes))
@@ -203,16 +212,10 @@ class _Reader:
     def members(self, pairs: Iterable[tuple[Any, Any]], total: int, read: Any) -> dict[str, Any]:
         taken = list(islice(pairs, self._room()))
         self.nodes += len(taken)
-        shown = {str(key)[:MAX_TEXT]: read(each) for key, each in taken}
+        shown = {self._mask.text(str(key))[:MAX_TEXT]: read(each) for key, each in taken}
         if total > len(taken):
             shown["…"] = f"({total - len(taken):,} more)"
         return shown
-
-
-def _bytes_words(data: bytes) -> str:
-    start = base64.b16encode(data[:24]).decode().lower()
-    number = f"{len(data):,} byte{'' if len(data) == 1 else 's'}"
-    return f"({number}: {start}{'…' if len(data) > 24 else ''})" if data else "(no bytes)"
 
 
 forward_attributes(__name__)

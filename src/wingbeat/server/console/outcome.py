@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 import json
 from itertools import islice
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from flyteidl2.task.common_pb2 import Inputs, Outputs
+from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.data.specs import Specs
@@ -19,6 +20,7 @@ from wingbeat.database.times import to_micros
 from wingbeat.plugins.common.traceback import last_traceback
 from wingbeat.resources import LOG_TAIL, ActionPhase, ActionRecord, ActionType, ErrorInfo
 from wingbeat.server.console import literals, words
+from wingbeat.server.console.masking import Mask, RunMasks
 from wingbeat.server.console.query import ActionQuery
 from wingbeat.server.console.stored_values import Loader, Unreadable, load_inputs, load_outputs
 from wingbeat.server.console.story import History, build_story
@@ -55,50 +57,64 @@ class Outcome(TypedDict):
     """`failures` has the task that failed first. If its parent then failed with an error of its own, that follows.
 
     `failed` counts the failed actions of the run. `arguments` are FILE, TASK and INPUTS of a command that repeats the
-    run, with those words in place of what is not known. `created` is in microseconds since 1970."""
+    run, with those words in place of what is not known. `created` is in microseconds since 1970.
+
+    The run's secrets are masked in all but `outputs`, which programs read. `masked_outputs` is there if they contain
+    one. `secret_options` are those options of the command that did, such as `--url` or `--env TOKEN`."""
 
     phase: words.Phase
     created: int
     seconds: float
     reason: str
     outputs: Data | None
+    masked_outputs: NotRequired[Data]
     failures: list[FailedTask]
     failed: int
     arguments: list[str]
+    secret_options: NotRequired[list[str]]
 
 
-async def outcome(records: Records, storage: Storage, query: ActionQuery) -> Outcome:
-    record = await records.get(query.action_id)
+async def outcome(records: Records, storage: Storage, masks: RunMasks, query: ActionQuery) -> Outcome:
+    stored = await records.get(query.action_id)
+    mask = await masks.of(stored.id.run_id)
+    record = await asyncio.to_thread(mask.record, stored)
     failed, succeeded = record.phase in _FAILED, record.phase in _SUCCEEDED
-    causes = await _causes(records, record) if failed else []
+    causes = await _causes(records, record, mask) if failed else []
     id = record.id
     run = RecordQuery(org=id.org, project=id.project, domain=id.domain, run=id.run)
     counts = await records.phase_counts(run) if failed else {}
     can_continue = record.phase.terminal and not succeeded and not record.parent and not record.tracked
-    return {
+    outputs = await _data(load_outputs, storage, record, mask) if succeeded else None
+    found: Outcome = {
         "phase": words.phase_class(record.phase),
         "created": to_micros(record.created_at),
         "seconds": ((record.ended_at or now()) - record.created_at).total_seconds(),
         "reason": _why(record) if record.phase is ActionPhase.ABORTED else "",
-        "outputs": await _data(load_outputs, storage, record) if succeeded else None,
-        "failures": [await _failure(storage, cause) for cause in causes],
+        "outputs": outputs,
+        "failures": [await _failure(storage, cause, mask) for cause in causes],
         "failed": sum(counts.get(phase, 0) for phase in _FAILED),
-        "arguments": await _arguments(records, storage, record) if can_continue else [],
+        "arguments": await _arguments(records, storage, record, mask) if can_continue else [],
     }
+    if outputs and (masked := await asyncio.to_thread(mask.value, outputs["values"])) != outputs["values"]:
+        found["masked_outputs"] = {"values": masked, "problem": ""}
+    if can_continue and mask:
+        found["secret_options"] = await _secret_options(storage, record, mask)
+    return found
 
 
-async def _causes(records: Records, record: ActionRecord) -> list[ActionRecord]:
+async def _causes(records: Records, record: ActionRecord, mask: Mask) -> list[ActionRecord]:
     """Follows an error down through the parents that only passed it on. A failure that a parent caught is left out,
     unless the parent's own error may be its consequence."""
-    while children := await _failed_children(records, record):
+    while children := await _failed_children(records, record, mask):
         source = next((child for child in children if _passed_on(child, record)), None)
         if source is None:
-            return [(await _causes(records, children[0]))[0], record]
+            return [(await _causes(records, children[0], mask))[0], record]
         record = source
     return [record]
 
 
-async def _failed_children(records: Records, parent: ActionRecord) -> list[ActionRecord]:
+async def _failed_children(records: Records, parent: ActionRecord, mask: Mask) -> list[ActionRecord]:
+    """Masked, also so that an error equals its copy in a parent that has masked more of it."""
     id, failed = parent.id, Filter("phase", FilterFunction.VALUE_IN, tuple(map(int, _FAILED)))
     query = RecordQuery(
         org=id.org,
@@ -110,7 +126,8 @@ async def _failed_children(records: Records, parent: ActionRecord) -> list[Actio
         order_by=(Order("ended_at", False),),
         limit=SEARCHED_CHILDREN,
     )
-    return list(await records.list(query))
+    children = await records.list(query)
+    return await asyncio.to_thread(lambda: [mask.record(child) for child in children])
 
 
 def _passed_on(child: ActionRecord, parent: ActionRecord) -> bool:
@@ -127,13 +144,13 @@ def _why(record: ActionRecord) -> str:
     return build_story(History(record), {}, (), now()).why
 
 
-async def _failure(storage: Storage, record: ActionRecord) -> FailedTask:
+async def _failure(storage: Storage, record: ActionRecord, mask: Mask) -> FailedTask:
     why = _why(record)
     return {
         "action": record.id.action,
         "task": record.name,
         "attempts": record.attempts,
-        "inputs": await _data(load_inputs, storage, record),
+        "inputs": await _data(load_inputs, storage, record, mask),
         "error": why,
         "traceback": _traceback(record.error, why) if record.error else why,
     }
@@ -152,16 +169,17 @@ def _traceback(error: ErrorInfo, why: str) -> str:
     return f"{text}\n\n{why}" if error.code == "ModuleNotFoundError" and why not in text else text
 
 
-async def _data(load: Loader, storage: Storage, record: ActionRecord) -> Data:
+async def _data(load: Loader, storage: Storage, record: ActionRecord, mask: Mask) -> Data:
     try:
-        return {"values": await asyncio.to_thread(_values, await load(storage, record)), "problem": ""}
+        return {"values": await asyncio.to_thread(_values, await load(storage, record), mask), "problem": ""}
     except (Unreadable, StorageUnavailable, ValueError) as error:
-        return {"values": {}, "problem": str(error)}
+        return {"values": {}, "problem": mask.text(str(error))}
 
 
-def _values(message: Inputs | Outputs) -> dict[str, Any]:
+def _values(message: Inputs | Outputs, mask: Mask) -> dict[str, Any]:
     if isinstance(message, Inputs):
-        return {each.name: literals.plain(each.value) for each in islice(message.literals, literals.MAX_VALUES)}
+        shown = islice(message.literals, literals.MAX_VALUES)
+        return {each.name: literals.plain(each.value, mask) for each in shown}
     return {each.name: _complete(each.value) for each in message.literals}
 
 
@@ -172,7 +190,7 @@ def _complete(literal: Any) -> Any:
         return literals.plain(literal)
 
 
-async def _arguments(records: Records, storage: Storage, root: ActionRecord) -> list[str]:
+async def _arguments(records: Records, storage: Storage, root: ActionRecord, mask: Mask) -> list[str]:
     spec = TaskSpec.FromString(await Specs(records).of(root) if root.action_type == ActionType.TASK else b"")
     match list(spec.task_template.container.args)[-4:]:
         case ["mod", module, "instance", name]:
@@ -181,8 +199,25 @@ async def _arguments(records: Records, storage: Storage, root: ActionRecord) -> 
             task = ["FILE", "TASK"]
     with contextlib.suppress(Unreadable, StorageUnavailable, ValueError):
         inputs = await load_inputs(storage, root)
-        return task + [word for each in inputs.literals for word in _option(each.name, to_json(each.value))]
+        values = await asyncio.to_thread(lambda: {x.name: mask.value(to_json(x.value)) for x in inputs.literals})
+        return task + [word for name, value in values.items() for word in _option(name, value)]
     return [*task, "INPUTS"]
+
+
+async def _secret_options(storage: Storage, root: ActionRecord, mask: Mask) -> list[str]:
+    """For a client that has the original command line, but not the secrets."""
+    spec = RunSpec.FromString(root.run_spec)
+    values: dict[str, Any] = {f"--env {pair.key}": pair.value for pair in spec.envs.values}
+    values |= {f"--label {key}": value for key, value in spec.labels.values.items()}
+    inputs = Inputs()
+    with contextlib.suppress(Unreadable, StorageUnavailable, ValueError):
+        inputs = await load_inputs(storage, root)
+
+    def find() -> list[str]:
+        options = values | {f"--{each.name}": _complete(each.value) for each in inputs.literals}
+        return [option for option, value in options.items() if mask.value(value) != value]
+
+    return await asyncio.to_thread(find)
 
 
 def _option(name: str, value: Any) -> list[str]:

@@ -15,6 +15,7 @@ from wingbeat.database import Connection, Database, Records, get_record, list_at
 from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, CacheStatus
 from wingbeat.resources.event_data import CacheHit, NotReused, ReuseWarning
 from wingbeat.resources.reuse import Calls, RecoveryReport, StaleHits
+from wingbeat.server.console.masking import NO_MASK, Mask, RunMasks
 from wingbeat.server.console.query import ActionQuery
 
 MAX_REASONS = 3
@@ -32,7 +33,7 @@ _COUNTS = (
 _HITS = f"SELECT name, display_name FROM actions WHERE {_IN_RUN} AND cache_status = {int(CacheStatus.HIT)}"
 
 
-async def recovery_report(db: Database, query: ActionQuery) -> RecoveryReport:
+async def recovery_report(db: Database, query: ActionQuery, masks: RunMasks | None = None) -> RecoveryReport:
     root = await Records(db).get(replace(query.action_id, action=ROOT_ACTION))
     if not (source := plan_of(root.run_spec).earlier):
         return RecoveryReport()
@@ -49,15 +50,23 @@ async def recovery_report(db: Database, query: ActionQuery) -> RecoveryReport:
 
     # Otherwise the report would claim that an edited task ran.
     cached = (f"`{name}` was not reused ({why(name)}), but had a cache hit" for name in hits)
+    warnings = (*(each.message for each in events if isinstance(each.data, ReuseWarning)), *cached)
+    mask = await masks.of(root.id.run_id) if masks else NO_MASK
     return RecoveryReport(
         source=source,
-        reused=tuple(Calls(name, count) for name, count in reused.items()),
-        ran=tuple(Calls(name, count, why(name)) for name, count in ran.items()),
-        warnings=(*(each.message for each in events if isinstance(each.data, ReuseWarning)), *cached),
+        reused=tuple(_calls(mask, name, count) for name, count in reused.items()),
+        ran=tuple(_calls(mask, name, count, why(name)) for name, count in ran.items()),
+        warnings=tuple(map(mask.text, warnings)),
     )
 
 
-async def stale_hits(records: Records, code: CodeComparison, query: ActionQuery) -> StaleHits:
+def _calls(mask: Mask, name: str, count: int, reason: str = "") -> Calls:
+    return Calls(mask.text(name), count, mask.text(reason))
+
+
+async def stale_hits(
+    records: Records, code: CodeComparison, query: ActionQuery, masks: RunMasks | None = None
+) -> StaleHits:
     """For the root, those of its whole run."""
     record, specs = await records.get(query.action_id), Specs(records)
     changes: dict[tuple[str, str], str] = {}
@@ -73,9 +82,10 @@ async def stale_hits(records: Records, code: CodeComparison, query: ActionQuery)
             found[hit.name, "was cached before an input file changed"] += 1
     if not found:
         return StaleHits()
-    names = " ".join(f"--rerun {name}" for name in dict.fromkeys(name for name, _ in found))
+    mask = await masks.of(record.id.run_id) if masks else NO_MASK
+    names = " ".join(f"--rerun {mask.text(name)}" for name in dict.fromkeys(name for name, _ in found))
     return StaleHits(
-        tuple(Calls(name, count, reason) for (name, reason), count in found.items()),
+        tuple(_calls(mask, name, count, reason) for (name, reason), count in found.items()),
         f"To replace the cached outputs, add `--recover {query.run} {names}` to `wingbeat run`, or use "
         "flyte.with_runcontext(overwrite_cache=True).",
     )

@@ -51,6 +51,7 @@ from wingbeat.server.console.debugger import Debugger
 from wingbeat.server.console.failures import RunFailures, run_failures
 from wingbeat.server.console.input_index import InputMatches, Summaries
 from wingbeat.server.console.jobs import Job, JobList, job_list
+from wingbeat.server.console.masking import FindSecret, RunMasks
 from wingbeat.server.console.outcome import Outcome, outcome
 from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.progress import Output, Progress, output, progress
@@ -123,6 +124,11 @@ class Console:
     server: ServerMonitor | None = None
     slurm_jobs: Callable[[], list[Job]] = list
     feed: Feed | None = None
+    find_secret: FindSecret | None = None
+
+    @cached_property
+    def masks(self) -> RunMasks:
+        return RunMasks(self.records, self.find_secret)
 
     @cached_property
     def code(self) -> CodeComparison:
@@ -139,7 +145,20 @@ class Console:
     async def story(self, query: q.ActionQuery) -> Story:
         started = (job for job in self.slurm_jobs() if job.state != "pending")
         ours = [job for job in started if (job.project, job.domain) == (query.project, query.domain)]
-        return await action.story(self.records, query, self.holds, {name: job for job in ours for name in job.actions})
+        jobs = {name: job for job in ours for name in job.actions}
+        return await action.story(self.records, query, self.holds, jobs, self.masks)
+
+    async def why(self, query: q.ActionQuery) -> action.Why:
+        return await action.explain(self.records, query, self.holds, self.masks)
+
+    async def progress(self, query: q.ProgressQuery) -> Progress:
+        return await progress(self.db, self.records, self.feed, self.masks, query)
+
+    async def cache_miss(self, query: q.ActionQuery) -> CacheMiss:
+        return await explain_miss(self.db, self.storage, self.masks, query)
+
+    async def stale_hits(self, query: q.ActionQuery) -> StaleHits:
+        return await stale_hits(self.records, self.code, query, self.masks)
 
     async def holds(self, record: ActionRecord) -> Holds:
         blocker = await suspension_blocker(self.store, self.storage, self.settings.namespace, record)
@@ -196,10 +215,10 @@ V1.json(GET, "/overview", filtered(), q.OverviewQuery, Overview, Console.overvie
 V1.json(GET, "/jobs", filtered(), q.JobsQuery, JobList, Console.jobs)
 V1.json(GET, "/pauses", filtered(), q.NoQuery, list[Pause], lambda c, r: visible_pauses(c.db))
 V1.json(GET, f"{IN}/actions", viewer(), q.TimelineQuery, ActionPage, lambda c, r: actions(c.db, r))
-V1.json(GET, f"{IN}/progress", viewer(), q.ProgressQuery, Progress, lambda c, r: progress(c.db, c.records, c.feed, r))
-V1.json(GET, f"{IN}/output", viewer(), q.OutputQuery, list[Output], lambda c, r: output(c.db, c.logs, r))
-V1.json(GET, f"{IN}/outcome", viewer(), q.ActionQuery, Outcome, lambda c, r: outcome(c.records, c.storage, r))
-V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, lambda c, r: action.explain(c.records, r, c.holds))
+V1.json(GET, f"{IN}/progress", viewer(), q.ProgressQuery, Progress, Console.progress)
+V1.json(GET, f"{IN}/output", viewer(), q.OutputQuery, list[Output], lambda c, r: output(c.db, c.logs, c.masks, r))
+V1.json(GET, f"{IN}/outcome", viewer(), q.ActionQuery, Outcome, lambda c, r: outcome(c.records, c.storage, c.masks, r))
+V1.json(GET, f"{IN}/why", viewer(), q.ActionQuery, action.Why, Console.why)
 V1.json(GET, f"{IN}/story", viewer(), q.ActionQuery, Story, Console.story)
 V1.json(GET, f"{IN}/values", viewer(), q.ActionQuery, action.Io, lambda c, r: action.values(c.records, c.storage, r))
 V1.json(GET, f"{IN}/log", viewer(), q.LogQuery, logs.LogPage, lambda c, r: logs.log_page(c.records, c.logs, r))
@@ -217,9 +236,9 @@ V1.json(GET, f"{IN}/input-search", viewer(), q.InputSearchQuery, InputMatches, C
 V1.json(GET, f"{IN}/failures", viewer(), q.ActionQuery, RunFailures, lambda c, r: run_failures(c.db, r))
 V1.json(GET, f"{IN}/samples", viewer(), q.AttemptQuery, UsageHistory, lambda c, r: usage_history(c.db, r))
 V1.json(GET, f"{IN}/compare", viewer(), q.CompareQuery, Comparison, lambda c, r: compare(c.db, c.storage, r))
-V1.json(GET, f"{IN}/cache-miss", viewer(), q.ActionQuery, CacheMiss, lambda c, r: explain_miss(c.db, c.storage, r))
-V1.json(GET, f"{IN}/recovery", viewer(), q.ActionQuery, RecoveryReport, lambda c, r: recovery_report(c.db, r))
-V1.json(GET, f"{IN}/stale-hits", viewer(), q.ActionQuery, StaleHits, lambda c, r: stale_hits(c.records, c.code, r))
+V1.json(GET, f"{IN}/cache-miss", viewer(), q.ActionQuery, CacheMiss, Console.cache_miss)
+V1.json(GET, f"{IN}/recovery", viewer(), q.ActionQuery, RecoveryReport, lambda c, r: recovery_report(c.db, r, c.masks))
+V1.json(GET, f"{IN}/stale-hits", viewer(), q.ActionQuery, StaleHits, Console.stale_hits)
 V1.fallback(GET, IN + "/{resource}", viewer())
 V1.fallback(GET, "/{path}", None)
 

@@ -18,12 +18,14 @@ from wingbeat.control.upstream.remote_cache import RemoteCatalog
 from wingbeat.control.upstream.reporting import EventsReceiver
 from wingbeat.database import Records
 from wingbeat.engine import utc_now
-from wingbeat.kubernetes import Client, ClusterSecrets, Unreachable, load_credentials
+from wingbeat.kubernetes import ApiError, Client, ClusterSecrets, Unreachable, load_credentials
 from wingbeat.logs.archive import JobLogs
 from wingbeat.plugins.pod import Cluster
+from wingbeat.resources import RunId
 from wingbeat.server.assembly import Assembly
 from wingbeat.server.assembly import log as log
 from wingbeat.server.config.settings import Settings
+from wingbeat.server.console.masking import SecretsUnavailable
 from wingbeat.server.kubernetes.cluster import ClusterEngine, NotInstalled, bucket_of, unless_stopped
 from wingbeat.server.kubernetes.cluster_actions import ClusterStore, DatabaseActions
 from wingbeat.server.kubernetes.cluster_apps import app_listeners, cluster_apps
@@ -175,6 +177,16 @@ class ClusterServer(_OnKubernetes):
         else:
             self.store = in_cluster = KubernetesStore(self.client, RecordReceiver(self.database), namespace=namespace)
             self._stack.push_async_callback(in_cluster.close)
+
+    async def secret_values(self, run: RunId, group: str, key: str) -> list[bytes]:
+        """A project's namespace may have a Secret of its own in place of the copy."""
+        namespaces = [self.settings.namespace]
+        if self.projects:
+            namespaces.append(self.projects.name(run.project))
+        try:
+            return [value for each in namespaces for value in await self.logs.masks.values(each, run, group, key)]
+        except (ApiError, Unreachable) as error:
+            raise SecretsUnavailable(str(error)) from None
 
     async def open_ownership(self) -> None:
         await self.own()
