@@ -8,10 +8,11 @@ import pytest
 from rich.console import Console
 
 from wingbeat.cli.following.live import LiveView, render
-from wingbeat.cli.following.output import LogReader, safe
+from wingbeat.cli.following.output import LogReader
 from wingbeat.cli.following.plain import PlainView
 from wingbeat.cli.following.tree import Line, Tree
 from wingbeat.plugins.common.traceback import last_traceback
+from wingbeat.text import safe
 
 REPORT = """\
 [r][a0] [flyte] ERROR Action abc failed with error (msg): [code: "ValueError"

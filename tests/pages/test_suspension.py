@@ -68,7 +68,7 @@ async def test_a_paused_action_that_the_engine_has_not_reached_has_a_reason(serv
     ("task_type", "blocker", "note"),
     [
         ("python", "", ""),
-        ("python", "a thread\x1b[2J\nruns", "; not suspended: a thread [2J runs"),
+        ("python", "a thread\x1b[2J\nruns", "; not suspended: a thread runs"),
         ("python", "x" * 5000, f"; not suspended: {'x' * 199}…"),
         ("spark", "", "; not suspended: only plain Python tasks can be suspended, and its type is 'spark'"),
     ],

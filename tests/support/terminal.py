@@ -23,6 +23,8 @@ signal.signal(signal.SIGINT, signal.SIG_DFL); os.login_tty(0); os.execv(sys.argv
 class Terminal:
     def __init__(self, command: Sequence[str], env: Mapping[str, str], cwd: Path, columns: int = 80, rows: int = 24):
         self.screen = pyte.HistoryScreen(columns, rows, history=10_000)
+        self.written = b""
+        """All that the command has written, with its codes."""
         self._stream = pyte.ByteStream(self.screen)
         self._ours, theirs = pty.openpty()
         fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
@@ -46,9 +48,11 @@ class Terminal:
         """Takes in what has been written. False once the command has closed the terminal."""
         while select.select([self._ours], [], [], 0.01)[0]:
             try:
-                self._stream.feed(os.read(self._ours, 65536))
+                data = os.read(self._ours, 65536)
             except OSError:
                 return False
+            self.written += data
+            self._stream.feed(data)
         return True
 
     @property

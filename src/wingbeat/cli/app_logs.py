@@ -5,10 +5,9 @@ from __future__ import annotations
 import datetime as dt
 import re
 
-import click
-
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.server import Server
+from wingbeat.cli.terminal import echo, style
 from wingbeat.plugins.common.quantities import parse_seconds
 
 
@@ -66,9 +65,10 @@ def print_logs(
             for batch in response.batches.logs:
                 before = f"{batch.replica_id.name} | " if len(names) > 1 else ""
                 for line in batch.structured_lines:
-                    text = click.style(line.message, dim=True) if line.originator == SYSTEM else line.message
+                    # A carriage return hides nothing here: a visitor could use one to erase the start of a line.
+                    text = style(line.message, dim=True) if line.originator == SYSTEM else line.message
                     at = _stamp(line.timestamp.ToDatetime(dt.UTC)) if timestamps else ""
-                    click.echo(f"{at}{click.style(before, fg='cyan')}{text}")
+                    echo(f"{at}{style(before, fg='cyan')}{text}")
     except ConnectError as error:
         raise CliError(error.message, "") from None
     except KeyboardInterrupt:
@@ -77,4 +77,4 @@ def print_logs(
 
 def _stamp(at: dt.datetime) -> str:
     """In a form that `--since` accepts."""
-    return click.style(at.astimezone().isoformat(timespec="milliseconds"), dim=True) + " "
+    return style(at.astimezone().isoformat(timespec="milliseconds"), dim=True) + " "

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from wingbeat.cli.tables import printable, table, utc_time
+from wingbeat.cli.tables import table, utc_time
 from wingbeat.server.config.quantities import format_size
+from wingbeat.text import safe
 
 _HEAD = ("REVISION", "TRAFFIC", "RESPONSES", "P50", "P95", "P99", "COLD STARTS", "MEMORY", "RESTARTS")
 UNKNOWN = "n/a"
@@ -21,7 +22,7 @@ def statistics_text(app: dict[str, Any]) -> str:
     for each in revisions:
         if last := each["last_restart"]:
             when = f"revision {each['revision']}, {utc_time(last['at'])}"
-            lines.append(printable(f"Last restart of {when}: {last['cause']}: {last['message']}"))
+            lines.append(safe(f"Last restart of {when}: {last['cause']}: {last['message']}"))
     if any(each["revision"] == 0 for each in revisions):
         lines.append("While traffic is split, only requests to a tag's URL have a known revision.")
     return "\n".join(filter(None, [*lines, statistics["coverage"]]))

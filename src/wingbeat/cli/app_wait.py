@@ -7,11 +7,9 @@ import sys
 import time
 from typing import TypedDict
 
-import click
-
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.server import TIMEOUT_SECONDS, Json, Server, Unreachable, full_name
-from wingbeat.cli.tables import printable
+from wingbeat.cli.terminal import echo
 from wingbeat.server.config.quantities import describe_duration
 
 POLL_SECONDS = 0.2
@@ -61,7 +59,7 @@ class Wait:
     def _show(self, status: str) -> None:
         if status != self._shown:
             self._shown = status
-            click.echo(f"{full_name(self._identity)}: {_safe(status)}", err=True)
+            echo(f"{full_name(self._identity)}: {status}", err=True)
 
 
 def is_changing(app: Json) -> bool:
@@ -73,18 +71,13 @@ def _status(app: Json) -> str:
     return f"revision {app['revision']} is {state}" + (f": {app['note']}" if app["note"] else "")
 
 
-def _safe(text: str) -> str:
-    """A note may end with lines of the app's log."""
-    return "\n".join(map(printable, text.splitlines()))
-
-
 def deployment_result(server: Server, app: dict[str, str], seconds: float | None) -> Result:
     """Of the revision that is the newest now."""
     wait, name = Wait(server, app, seconds=seconds), full_name(app)
     try:
         found = wait.until_settled(patient=True)
     except KeyboardInterrupt:
-        click.echo(f"\nThe deployment of {name} continues.", err=True)
+        echo(f"\nThe deployment of {name} continues.", err=True)
         sys.exit(130)
     revision, error = wait.first["revision"], ""
     if found["revision"] != revision:
@@ -106,5 +99,5 @@ def deployment_result(server: Server, app: dict[str, str], seconds: float | None
         "serving": found["serving"],
         "url": found["url"],
         "browser_url": found["browser_url"],
-        "error": _safe(error),
+        "error": error,
     }

@@ -25,6 +25,7 @@ from wingbeat.cli.server import Server as Server
 from wingbeat.cli.server import Unreachable as Unreachable
 from wingbeat.cli.server import on_server as on_server
 from wingbeat.cli.server import server_options as server_options
+from wingbeat.cli.terminal import echo, style
 from wingbeat.server.config.quantities import parse_seconds
 
 _COLOURS = {"running": "green", "idle": "green", "waking": "green", "failed": "red", "stopped": "bright_black"}
@@ -66,7 +67,7 @@ def _list(server: Server, output: str) -> None:
             "version",
             server.stop,
         ) from None
-    click.echo(text)
+    echo(text)
 
 
 def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
@@ -93,7 +94,7 @@ def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
         )
         if warning:
             see = f"; see: wingbeat apps show {row[0]}" if hint else ""
-            lines.append(click.style(f"  {warning} in the last hour{see}", fg="yellow"))
+            lines.append(style(f"  {warning} in the last hour{see}", fg="yellow"))
         if app["browser_url"] != app["url"]:
             lines.append(f"  in a browser: {app['browser_url']}")
         lines += [f"  {line}" for line in app["note"].splitlines()]
@@ -109,8 +110,8 @@ def _table(server: Server, found: list[Json], *, hint: bool = True) -> str:
 def _line(cells: tuple[str, ...], widths: list[int], *, bold: bool = False, fg: str | None = None) -> str:
     texts = [f"{cell:<{width}}" for cell, width in zip(cells, widths, strict=True)]
     if bold:
-        return click.style("  ".join(texts).rstrip(), bold=True)
-    texts[1] = click.style(texts[1], fg=fg)
+        return style("  ".join(texts).rstrip(), bold=True)
+    texts[1] = style(texts[1], fg=fg)
     return "  ".join(texts).rstrip()
 
 
@@ -146,7 +147,7 @@ def _say(server: Server, app: Json) -> None:
     more = f": {app['note']}" if app["note"] else ""
     failed = app["state"] == "failed"
     state = "has failed" if failed else f"is {app['state']}"
-    click.echo(f"{full_name(app['app'])} {state} at revision {app['revision']}{more}")
+    echo(f"{full_name(app['app'])} {state} at revision {app['revision']}{more}")
     if failed:
         raise SystemExit(1)
 
@@ -168,9 +169,9 @@ def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:
     result = deployment_result(server, server.identity(app), seconds or None)
     name = result["app"]
     if as_json:
-        click.echo(json.dumps(result, indent=2))
+        echo(json.dumps(result, indent=2))
     elif result["succeeded"]:
-        click.echo(f"{name} is {result['state']} at revision {result['revision']}: {result['url']}")
+        echo(f"{name} is {result['state']} at revision {result['revision']}: {result['url']}")
     if not result["succeeded"]:
         raise CliError(result["error"], command("wingbeat", "apps", "logs", name, *server.options), EXIT_FAILED)
 
@@ -204,7 +205,7 @@ def restart(server: Server, app: str) -> None:
         logs = command("wingbeat", "apps", "logs", name, *server.options)
         raise CliError(f"the new replicas of {name} did not start{kept}: {failure}", logs)
     if found["state"] == "failed" and found["replicas"]:
-        click.echo(f"{name} was restarted at revision {found['serving']}; revision {found['revision']} has failed")
+        echo(f"{name} was restarted at revision {found['serving']}; revision {found['revision']} has failed")
     else:
         _say(server, found)
 
@@ -246,13 +247,13 @@ def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, .
                 *({"revision": revision, "tag": tag} for tag, revision, _ in named),
             ],
         )
-        click.echo(f"Changed the traffic of {full_name(found['app'])}.", err=True)
+        echo(f"Changed the traffic of {full_name(found['app'])}.", err=True)
     for part in found["traffic"]:
-        click.echo(f"revision {part['revision']}  {part['percent']:>3} %")
+        echo(f"revision {part['revision']}  {part['percent']:>3} %")
         for tag, url in part["tags"].items():
-            click.echo(f"  {tag}  {url or 'has no URL on this server'}")
+            echo(f"  {tag}  {url or 'has no URL on this server'}")
     if found["state"] == "failed":
-        click.echo(f"Warning: revision {found['revision']} has failed; see: wingbeat apps logs {app}", err=True)
+        echo(f"Warning: revision {found['revision']} has failed; see: wingbeat apps logs {app}", err=True)
 
 
 def _numbers(text: str, form: str) -> tuple[int, int]:
@@ -270,9 +271,9 @@ def show(server: Server, app: str, output: str) -> None:
     """Show an app's status codes, latency, cold starts, memory and restarts in the last hour, by revision."""
     found = server.ask("show", **server.identity(app))
     if output == "json":
-        click.echo(json.dumps(found, indent=2))
+        echo(json.dumps(found, indent=2))
     else:
-        click.echo(f"{_table(server, [found], hint=False)}\n\n{statistics_text(found)}")
+        echo(f"{_table(server, [found], hint=False)}\n\n{statistics_text(found)}")
 
 
 @apps.command("open")
@@ -281,7 +282,7 @@ def show(server: Server, app: str, output: str) -> None:
 def open_app(server: Server, app: str) -> None:
     """Open an app in the browser."""
     url = server.ask("show", **server.identity(app))["browser_url"]
-    click.echo(url)
+    echo(url)
     webbrowser.open(url)
 
 
@@ -319,10 +320,10 @@ def keys(server: Server) -> None:
     """List, add or remove API keys for apps that require authentication."""
     found = server.ask("keys")
     if not found:
-        click.echo("No API keys yet. Create one for all apps:\n  wingbeat apps keys add NAME")
+        echo("No API keys yet. Create one for all apps:\n  wingbeat apps keys add NAME")
     for key in found:
         opens = server.name({**key, "name": key["app"]}) if key["app"] else "every app"
-        click.echo(f"{key['name']}  valid for {opens}, created by {key['created_by']}, {_ago(key['created_at'])}")
+        echo(f"{key['name']}  valid for {opens}, created by {key['created_by']}, {_ago(key['created_at'])}")
 
 
 for_app = click.option("--app", default="", help="Restrict the key to this app. Default: all apps.")
@@ -335,10 +336,10 @@ for_app = click.option("--app", default="", help="Restrict the key to this app. 
 def add(server: Server, name: str, app: str) -> None:
     """Create an API key and print it. It is shown only once."""
     key = server.ask("add-key", key=name, **(server.identity(app) if app else {}))["key"]
-    click.echo(key)
+    echo(key)
     server.announce()
-    click.echo(f"Created the API key {name} for {_scope(server, app)}.", err=True)
-    click.echo(f"Use it: curl -H 'Authorization: Bearer {key}' URL", err=True)
+    echo(f"Created the API key {name} for {_scope(server, app)}.", err=True)
+    echo(f"Use it: curl -H 'Authorization: Bearer {key}' URL", err=True)
 
 
 @keys.command()
@@ -349,7 +350,7 @@ def remove(server: Server, name: str, app: str) -> None:
     """Revoke an API key."""
     server.announce()
     server.ask("remove-key", key=name, **(server.identity(app) if app else {}))
-    click.echo(f"Revoked the API key {name} for {_scope(server, app)}.")
+    echo(f"Revoked the API key {name} for {_scope(server, app)}.")
 
 
 def _scope(server: Server, app: str) -> str:

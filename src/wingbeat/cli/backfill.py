@@ -13,7 +13,9 @@ import click
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Json, Server, Unreachable, chosen_server, domain_option, server_options
-from wingbeat.cli.tables import printable, table, zoned_time
+from wingbeat.cli.tables import table, zoned_time
+from wingbeat.cli.terminal import echo
+from wingbeat.text import safe
 
 POLL_SECONDS = 1.0
 RECONNECT_SECONDS = 300.0
@@ -78,15 +80,15 @@ def backfill(
         found = ask("show", id=watch) if cancel is None else ask("cancel", id=cancel)
     else:
         everything = ask("list")
-        click.echo(json.dumps(everything, indent=2) if output == "json" else _listing(everything))
+        echo(json.dumps(everything, indent=2) if output == "json" else _listing(everything))
         return
-    say: Callable[[str], None] = click.echo if output == "text" else lambda text: None
+    say: Callable[[str], None] = echo if output == "text" else lambda text: None
     say(_plan(found) if dry_run else _heading(found, server))
     if not dry_run and not detach:
         found = _follow(found, lambda: ask("show", id=found["id"]), say)
         say(_result(found, server))
     if output == "json":
-        click.echo(json.dumps(found, indent=2))
+        echo(json.dumps(found, indent=2))
     if not (dry_run or detach or cancel) and (found["state"] != "finished" or found["counts"].get("failed")):
         sys.exit(EXIT_FAILED)
 
@@ -102,12 +104,12 @@ def _follow(found: Json, refresh: Callable[[], Json], say: Callable[[str], None]
                 found, deadline = refresh(), 0.0
             except Unreachable:
                 if not deadline:
-                    click.echo("The server does not respond; waiting for it.", err=True)
+                    echo("The server does not respond; waiting for it.", err=True)
                     deadline = time.monotonic() + RECONNECT_SECONDS
                 if time.monotonic() > deadline:
                     raise
     except KeyboardInterrupt:
-        click.echo(f"\nThe backfill continues. Use --watch {found['id']} or --cancel {found['id']}.", err=True)
+        echo(f"\nThe backfill continues. Use --watch {found['id']} or --cancel {found['id']}.", err=True)
         sys.exit(130)
     return found
 
@@ -122,7 +124,7 @@ def _time(backfill: Json, at: str) -> str:
 
 def _heading(found: Json, server: Server) -> str:
     count = sum(found["counts"].values())
-    return printable(
+    return safe(
         f"Backfill {found['id']} of {found['task']}/{found['trigger']} in {server.project}/{server.domain}: "
         f"{count} time{'s' * (count > 1)} from {_time(found, found['first'])} to {_time(found, found['last'])}, "
         f"{found['concurrency']} at a time."
@@ -137,7 +139,7 @@ def _plan(found: Json) -> str:
 
 
 def _result(found: Json, server: Server) -> str:
-    lines = [f"{found['state'].capitalize()}: {_progress(found)}.", printable(found["error"])]
+    lines = [f"{found['state'].capitalize()}: {_progress(found)}.", safe(found["error"])]
     lines += [f"  {_time(found, each['due'])} failed in run {each['run']}" for each in found["times"]]
     if found["times"] or found["error"]:
         lines.append("To retry the times that have not succeeded, repeat the backfill with --skip-succeeded.")

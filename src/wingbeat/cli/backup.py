@@ -16,6 +16,7 @@ from wingbeat.backup.locations import last_used
 from wingbeat.cli.errors import CliError, check_database_driver, explained
 from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.cli.terminal import echo
 from wingbeat.sdk.walker import printable
 from wingbeat.server.config.quantities import format_size
 
@@ -39,7 +40,7 @@ def backup(file: Path, force: bool, compression: int, without_storage: bool = Fa
     def leave_out(path: str, error: OSError) -> None:
         unreadable.append(error.errno)
         if len(unreadable) <= _MAX_LISTED:
-            click.echo(f"Warning: cannot read {printable(path)}: {error.strerror}", err=True)
+            echo(f"Warning: cannot read {printable(path)}: {error.strerror}", err=True)
 
     with reported("backup", f"cannot back up to {file}", settings.data_dir):
         if file.exists() and not (force and file.is_file()):
@@ -49,11 +50,11 @@ def backup(file: Path, force: bool, compression: int, without_storage: bool = Fa
         manifest = create_backup(
             settings, file.resolve(), compression=compression, on_unreadable=leave_out, with_storage=not without_storage
         )
-    click.echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
-    click.echo("The backup holds the server's keys: keep it private.")
+    echo(f"Backed up {settings.data_dir} to {file} ({format_size(file.stat().st_size)}).")
+    echo("The backup holds the server's keys: keep it private.")
     warn_of_keys(file, "Copy it to another machine, then delete it here.")
     if not manifest.has_storage:
-        click.echo(f"Warning: the objects in {manifest.storage} are not included. Back them up separately.", err=True)
+        echo(f"Warning: the objects in {manifest.storage} are not included. Back them up separately.", err=True)
     if unreadable:
         raise CliError(
             f"the backup lacks the files and folders that could not be read ({len(unreadable)}). Give them to the "

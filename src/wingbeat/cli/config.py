@@ -10,6 +10,7 @@ import click
 from wingbeat.cli.errors import explained
 from wingbeat.cli.option_groups import GroupedOptions
 from wingbeat.cli.options import output_option, setting_options, settings_of
+from wingbeat.cli.terminal import echo
 from wingbeat.server.config.fields import NAMES
 from wingbeat.server.config.quantities import describe_duration
 from wingbeat.server.config.settings import Settings
@@ -35,12 +36,12 @@ def config(output: str, server: str = "up", **values: Any) -> None:
             effective |= parsed_settings(site)
             warnings += site.warnings
         for warning in (*settings.warnings(), *warnings):
-            click.echo(f"Warning: {warning}", err=True)
+            echo(f"Warning: {warning}", err=True)
     shown = {name: value for name, value in effective.items() if name in NAMES[server]}
     origins = settings.origins
     if output == "json":
         facts = {name: {"value": value, "origin": origins[name]} for name, value in shown.items()}
-        click.echo(json.dumps(facts, indent=2))
+        echo(json.dumps(facts, indent=2))
         return
     shown |= {name: "; ".join(shown[name]) for name in _OPTIONS if isinstance(shown.get(name), list)}
     texts = {
@@ -49,7 +50,7 @@ def config(output: str, server: str = "up", **values: Any) -> None:
     }
     wide, long = max(map(len, texts)), max(len(text) for name, text in texts.items() if name not in _OPTIONS)
     for name, text in texts.items():
-        click.echo(f"{name:<{wide}}  {text:<{long}}  {origins[name]}")
+        echo(f"{name:<{wide}}  {text:<{long}}  {origins[name]}")
 
 
 def _age(seconds: float) -> str:

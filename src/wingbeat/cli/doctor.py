@@ -15,6 +15,7 @@ from wingbeat.cli.errors import EXIT_FAILED, CliError
 from wingbeat.cli.options import output_option, setting_options, settings_of
 from wingbeat.cli.served_settings import as_served
 from wingbeat.cli.server import NotFound, Server
+from wingbeat.cli.terminal import echo, style
 
 _COLORS = {Level.OK: "green", Level.WARN: "yellow", Level.FAIL: "red"}
 
@@ -63,7 +64,7 @@ def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> 
         from wingbeat.server.local.slurm_doctor import check_slurm
 
         if sys.stderr.isatty():
-            click.echo(f"Waiting for Slurm's probe jobs, up to {timeout:g} s each (--timeout) ...", err=True)
+            echo(f"Waiting for Slurm's probe jobs, up to {timeout:g} s each (--timeout) ...", err=True)
         findings += [Finding(x.check, Level(x.level), x.detail, x.todo) for x in check_slurm(served, timeout)]
     return report([*run_checks(settings), *findings], output)
 
@@ -71,12 +72,12 @@ def doctor(output: str, endpoint: str | None, timeout: float, **values: Any) -> 
 def report(findings: list[Finding], output: str) -> None:
     """Print the findings and exit."""
     if output == "json":
-        click.echo(json.dumps([asdict(finding) for finding in findings], indent=2))
+        echo(json.dumps([asdict(finding) for finding in findings], indent=2))
     else:
         wide = max(len(finding.check) for finding in findings)
         for finding in findings:
-            level = click.style(f"{finding.level:<4}", fg=_COLORS[finding.level], bold=finding.level is not Level.OK)
-            click.echo(f"{level}  {finding.check:<{wide}}  {finding.detail}")
+            level = style(f"{finding.level:<4}", fg=_COLORS[finding.level], bold=finding.level is not Level.OK)
+            echo(f"{level}  {finding.check:<{wide}}  {finding.detail}")
             if finding.todo:
-                click.echo(f"{'':<{wide + 6}}  -> {finding.todo}")
+                echo(f"{'':<{wide + 6}}  -> {finding.todo}")
     sys.exit(EXIT_FAILED if any(finding.level is Level.FAIL for finding in findings) else 0)

@@ -11,8 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import click
-
+from wingbeat.cli.terminal import echo, style
 from wingbeat.server.local.programs import program
 
 if TYPE_CHECKING:
@@ -37,9 +36,9 @@ class CliError(Exception):
         self.exit_code = exit_code
 
     def show(self) -> None:
-        click.echo(f"{click.style('Error:', fg='red', bold=True)} {self.message}", err=True)
+        echo(f"{style('Error:', fg='red', bold=True)} {self.message}", err=True)
         if self.next_command:
-            click.echo(f"{click.style('Next: ', bold=True)} {pasted(self.next_command)}", err=True)
+            echo(f"{style('Next: ', bold=True)} {pasted(self.next_command)}", err=True)
 
 
 def command(*words: str | Path) -> str:

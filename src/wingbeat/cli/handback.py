@@ -9,6 +9,7 @@ import click
 from wingbeat.cli.cluster import check_packages, with_client
 from wingbeat.cli.errors import CliError
 from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.cli.terminal import echo
 
 
 @click.command()
@@ -20,6 +21,6 @@ def handback(**values: Any) -> None:
     from wingbeat.server.kubernetes.handback import NotHandedBack, hand_back
 
     try:
-        with_client(settings, lambda client: hand_back(client, settings.namespace, click.echo))
+        with_client(settings, lambda client: hand_back(client, settings.namespace, echo))
     except NotHandedBack as error:
         raise CliError(str(error), f"kubectl get lease,pods -n {settings.namespace}") from None

@@ -14,6 +14,7 @@ from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.elsewhere import refuse_images_of_others
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
 from wingbeat.cli.options import output_option, setting_options, settings_of
+from wingbeat.cli.terminal import echo
 from wingbeat.images import EnvironmentInfo, EnvironmentStore
 from wingbeat.images.limits import size_text
 from wingbeat.images.packages import requirements
@@ -38,11 +39,11 @@ def list_images(output: str, **values: Any) -> None:
     settings = settings_of(values)
     found = _all(settings)
     if output == "json":
-        click.echo(json.dumps([_facts(info) for info in found], indent=2))
+        echo(json.dumps([_facts(info) for info in found], indent=2))
         return
     if not found:
-        click.echo(f"No image has been built yet (data folder {settings.data_dir}).")
-        click.echo("To build one, run a task whose image has layers: flyte run ...")
+        echo(f"No image has been built yet (data folder {settings.data_dir}).")
+        echo("To build one, run a task whose image has layers: flyte run ...")
         return
     rows = [
         (
@@ -59,7 +60,7 @@ def list_images(output: str, **values: Any) -> None:
     ]
     _table(("DIGEST", "NAME", "PYTHON", "FLYTE", "SIZE", "EXCLUSIVE", "USED", ""), rows)
     total = EnvironmentStore(settings.images_folder).measure()[1].total
-    click.echo(f"Total: {size_text(total)}. Environments share files; removing one frees its exclusive size.", err=True)
+    echo(f"Total: {size_text(total)}. Environments share files; removing one frees its exclusive size.", err=True)
 
 
 @images.command("show")
@@ -71,7 +72,7 @@ def show_image(image: str, output: str, **values: Any) -> None:
     settings = settings_of(values)
     info = _one(_all(settings), image, settings)
     if output == "json":
-        click.echo(json.dumps(_facts(info), indent=2))
+        echo(json.dumps(_facts(info), indent=2))
         return
     environment = info.environment
     lines = [
@@ -98,7 +99,7 @@ def show_image(image: str, output: str, **values: Any) -> None:
     for number, layer in enumerate(environment.layers, start=1):
         lines.append((f"layer {number}", layer))
     for name, value in lines:
-        click.echo(f"{name + ':':<11} {value}")
+        echo(f"{name + ':':<11} {value}")
 
 
 @images.command("freeze")
@@ -120,9 +121,9 @@ def freeze_image(image: str, output: str, **values: Any) -> None:
             f"image {image!r} has no record of its packages: it was pulled, or built by an earlier release", here
         )
     if output == "json":
-        click.echo(json.dumps([msgspec.structs.asdict(package) for package in locked.packages], indent=2))
+        echo(json.dumps([msgspec.structs.asdict(package) for package in locked.packages], indent=2))
     else:
-        click.echo(requirements(locked.packages), nl=False)
+        echo(requirements(locked.packages), nl=False)
 
 
 @images.command("prune")
@@ -147,7 +148,7 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
     refuse_images_of_others(settings)
     store = _store(settings)
     if store is None:
-        click.echo(json.dumps([]) if output == "json" else "There is nothing to remove.")
+        echo(json.dumps([]) if output == "json" else "There is nothing to remove.")
         return
 
     def prune(dry: bool) -> Sequence[Any]:
@@ -157,23 +158,23 @@ def prune_images(older_than: str, keep: str | None, dry_run: bool, yes: bool, ou
     planned = prune(True)
     if output == "text":
         if not planned:
-            click.echo("There is nothing to remove.")
+            echo("There is nothing to remove.")
             return
         for environment in planned:
             layers = "; ".join(environment.layers) or "Python and flyte only"
-            click.echo(f"{environment.digest[:12]}  {size_text(environment.size):>10}  {layers}")
+            echo(f"{environment.digest[:12]}  {size_text(environment.size):>10}  {layers}")
         if dry_run:
-            click.echo(f"Would remove {len(planned)} ({size_text(sum(e.size for e in planned))}). Nothing was changed.")
+            echo(f"Would remove {len(planned)} ({size_text(sum(e.size for e in planned))}). Nothing was changed.")
             return
         if not yes:
             click.confirm(f"Remove {len(planned)}?", abort=True)
     removed = planned if dry_run else prune(False)
     if output == "json":
-        click.echo(json.dumps([environment.digest for environment in removed], indent=2))
+        echo(json.dumps([environment.digest for environment in removed], indent=2))
     else:
-        click.echo(f"Removed {len(removed)} ({size_text(sum(environment.size for environment in removed))}).")
+        echo(f"Removed {len(removed)} ({size_text(sum(environment.size for environment in removed))}).")
         if len(removed) < len(planned):
-            click.echo(f"Kept {len(planned) - len(removed)} that came into use in the meantime.")
+            echo(f"Kept {len(planned) - len(removed)} that came into use in the meantime.")
 
 
 def _store(settings: Settings) -> EnvironmentStore | None:
@@ -231,7 +232,7 @@ def _needed(settings: Settings) -> Callable[[EnvironmentInfo], bool]:
         with connect(settings.database_location) as tables:
             return named_by(needed_images(tables.session) if tables.applied() else ())
     except (BackupError, CliError, DatabaseUnavailable) as error:
-        click.echo(f"Warning: cannot read the database, so waiting runs may lose their images: {error}", err=True)
+        echo(f"Warning: cannot read the database, so waiting runs may lose their images: {error}", err=True)
         return named_by(())
 
 
@@ -268,4 +269,4 @@ def _ago(at: dt.datetime) -> str:
 def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
     widths = [max(len(row[column]) for row in (head, *rows)) for column in range(len(head))]
     for row in (head, *rows):
-        click.echo("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
+        echo("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())

@@ -24,6 +24,7 @@ from wingbeat.cli.env_file import read_env_file
 from wingbeat.cli.errors import EXIT_USAGE, CliError, command
 from wingbeat.cli.manifests import check_values, read_values
 from wingbeat.cli.rollout import Rollout
+from wingbeat.cli.terminal import echo
 from wingbeat.database_url import check_url
 
 RELEASE, BUCKET_SECRET, DATABASE_SECRET = "wingbeat", "bucket-access", "postgres"
@@ -101,23 +102,23 @@ def install(
     folder = _key_folder() if auth else ADMIN_FOLDER
     if chosen["createPriorityClass"] and not chosen.get("priorityClassName") and not _may_create_priority_class():
         chosen["createPriorityClass"] = False
-        click.echo(
+        echo(
             "Warning: you may not create a PriorityClass, so on a full cluster tasks can take the server's place. "
             "Ask an administrator for one, and set the value `priorityClassName`.",
             err=True,
         )
-    click.echo(f"Installing in namespace {namespace} ...")
+    echo(f"Installing in namespace {namespace} ...")
     _create_namespace(namespace, restricted=chosen["restrictedTasks"])
     for name, variables in secrets.items():
         _apply_secret(namespace, name, variables)
     _install_chart(namespace, chart, chosen, timeout)
     if auth and not _add_admin(namespace, folder):
-        click.echo("Wingbeat is running. Its database already has the user admin, whose keys stay valid.")
+        echo("Wingbeat is running. Its database already has the user admin, whose keys stay valid.")
         return
-    click.echo(f"Wingbeat is running{f', and {folder} has the key of its first user' if auth else ''}. Next:")
+    echo(f"Wingbeat is running{f', and {folder} has the key of its first user' if auth else ''}. Next:")
     if not chosen.get("publicUrl") and not chosen.get("ingress", {}).get("enabled"):
-        click.echo(f"  kubectl port-forward -n {namespace} service/wingbeat 8090 8091 >/dev/null & FORWARD=$!")
-    click.echo(f"  source {folder}/activate" if auth else f"  helm get notes {RELEASE} -n {namespace}")
+        echo(f"  kubectl port-forward -n {namespace} service/wingbeat 8090 8091 >/dev/null & FORWARD=$!")
+    echo(f"  source {folder}/activate" if auth else f"  helm get notes {RELEASE} -n {namespace}")
 
 
 def _values(file: Path | None, options: dict[str, Any], namespace: str) -> dict[str, Any]:

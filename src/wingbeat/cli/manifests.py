@@ -11,6 +11,7 @@ import yaml  # type: ignore[import-untyped]
 
 from wingbeat.cli.cluster import check_packages, checking, connector_addresses
 from wingbeat.cli.errors import EXIT_USAGE, CliError
+from wingbeat.cli.terminal import echo
 from wingbeat.text import read_text
 
 
@@ -78,7 +79,7 @@ def manifests(
     except ValueError as error:
         raise CliError(str(error), "wingbeat manifests --help", EXIT_USAGE) from None
     if folder is None:
-        click.echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
+        echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
         return
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -135,7 +136,7 @@ def _with_pods(values: Any, path: Path) -> Any:
 
     imported = flyte.load(None, path)
     if imported.ignored:
-        click.echo(f"Warning: {imported.report}", err=True)
+        echo(f"Warning: {imported.report}", err=True)
     # The ignored parts of Flyte's files may hold passwords.
     pods = imported.pod_values if imported.ignored else read_text(path)
     sources = [{"secretRef": {"name": name, "optional": True}} for name in imported.pods.default_env_from_secrets]

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from wingbeat.cli.terminal import echo
 from wingbeat.server.config import fields
 
 _GENERAL = "Options"
@@ -99,7 +100,7 @@ class CommonOptionsFirst(GroupedOptions):
 def _show_all(ctx: click.Context, parameter: click.Parameter, given: bool) -> None:
     if given and not ctx.resilient_parsing:
         ctx.meta[__name__] = True
-        click.echo(ctx.get_help(), color=ctx.color)
+        echo(ctx.get_help())
         ctx.exit()
 
 

@@ -10,6 +10,7 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.pausing import as_json, change, list_pauses, target_options
 from wingbeat.cli.server import chosen_server
 from wingbeat.cli.tables import table, utc_time
+from wingbeat.cli.terminal import echo
 from wingbeat.text import encodable
 
 
@@ -27,4 +28,4 @@ def pause(reason: str, listing: bool, **values: Any) -> None:
     pauses = list_pauses(chosen_server(values))
     rows = [(each.target, utc_time(each.since.isoformat()), each.by or "-", each.reason) for each in pauses]
     text = table(("PAUSED", "SINCE", "BY", "REASON"), rows) if rows else "Nothing is paused."
-    click.echo(as_json(pauses) if values["output"] == "json" else text)
+    echo(as_json(pauses) if values["output"] == "json" else text)

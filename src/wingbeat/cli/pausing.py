@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import json
 import shlex
 from collections.abc import Callable
 from typing import Any
@@ -15,9 +16,10 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError, pasted
 from wingbeat.cli.options import output_option
 from wingbeat.cli.running import PAUSES_PATH
 from wingbeat.cli.server import NotFound, Server, chosen_server, domain_option, server_options
-from wingbeat.cli.tables import printable
+from wingbeat.cli.terminal import echo
 from wingbeat.resources import DEFAULT_ORG, RunId
 from wingbeat.scheduling.pauses import Pause
+from wingbeat.text import safe
 
 
 class _Result(msgspec.Struct):
@@ -63,7 +65,7 @@ def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
     except msgspec.ValidationError:
         raise _unsupported(server) from None
     if values["output"] == "json":
-        click.echo(as_json(result))
+        echo(as_json(result))
         return
     own = next((each for each in result.holding if each.target == target.target), None)
     subject = own.description if own and result.outcome != "paused" else target.target
@@ -72,7 +74,7 @@ def change(verb: str, values: dict[str, Any], reason: str = "") -> None:
     lines += [f"{also} {each.description}" for each in result.holding if each is not own]
     if following := own or next(iter(result.holding), None):
         lines.append(f"To resume: {pasted(following.resume_command)} {shlex.join(server.options)}".rstrip())
-    click.echo("\n".join(map(printable, lines)))
+    echo("\n".join(map(safe, lines)))
 
 
 def _check_target(verb: str, run: str | None, queue: str | None, whole_server: bool) -> None:
@@ -104,4 +106,4 @@ def _unsupported(server: Server) -> CliError:
 
 
 def as_json(value: object) -> str:
-    return msgspec.json.format(msgspec.json.encode(value)).decode()
+    return json.dumps(msgspec.to_builtins(value), indent=2)

@@ -14,6 +14,7 @@ import yaml  # type: ignore[import-untyped]
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.manifests import read_values
+from wingbeat.cli.terminal import echo
 
 _values = click.option(
     "--values",
@@ -39,7 +40,7 @@ def manifests(project: str, values: Path, namespace: str) -> None:
         from wingbeat.server.kubernetes.projects.template import Template
 
         objects = Template(chosen.projects, namespace, restricted=chosen.restricted_tasks).objects(project)
-    click.echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
+    echo(yaml.safe_dump_all(objects, sort_keys=False), nl=False)
 
 
 @projects.command()
@@ -50,7 +51,7 @@ def policy(project: str, values: Path) -> None:
     with _loaded(values, project=project) as (chosen, settings):
         from wingbeat.server.kubernetes.projects.policy import bucket_policy
 
-        click.echo(json.dumps(bucket_policy(chosen.storage, project, settings.domains), indent=2))
+        echo(json.dumps(bucket_policy(chosen.storage, project, settings.domains), indent=2))
 
 
 @contextlib.contextmanager

@@ -12,6 +12,7 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option, setting_options
 from wingbeat.cli.server import Server
 from wingbeat.cli.target import configured_elsewhere
+from wingbeat.cli.terminal import echo
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.server.config.quantities import format_size, parse_seconds
 
@@ -70,9 +71,9 @@ def prune(
     except ValueError as error:
         raise CliError(str(error), "wingbeat prune --older-than 30d --dry-run", EXIT_USAGE) from None
     if not (values["endpoint"] or values["data_dir"]) and (remote := os.environ.get("WINGBEAT_ENDPOINT")):
-        click.echo(f"Warning: prune ignores WINGBEAT_ENDPOINT. To prune that server, add --endpoint {remote}", err=True)
+        echo(f"Warning: prune ignores WINGBEAT_ENDPOINT. To prune that server, add --endpoint {remote}", err=True)
     elif not (values["endpoint"] or values["data_dir"]) and (other := configured_elsewhere(values)):
-        click.echo(f"Warning: prune ignores flyte's configuration. To prune that server, add {other}", err=True)
+        echo(f"Warning: prune ignores flyte's configuration. To prune that server, add {other}", err=True)
     server = Server(values)
     policy: dict[str, Any] = dict.fromkeys(only or (("runs",) if runs else ("runs", "uploads")), age)
     place = {"org": DEFAULT_ORG, "project": server.project, "domain": domain or server.domain}
@@ -87,29 +88,29 @@ def prune(
         return server.post("/wingbeat/prune", {"policy": policy, "runs": named, "dry_run": dry}, patience=None)
 
     if output == "json":
-        click.echo(json.dumps(done := ask(dry_run), indent=2))
+        echo(json.dumps(done := ask(dry_run), indent=2))
         _check_failures(done)
         return
     planned = ask(True)
     if warning := planned.get("warning"):
-        click.echo(f"Warning: {warning}", err=True)
+        echo(f"Warning: {warning}", err=True)
     rows, total = _rows(planned)
     if not rows:
-        click.echo("There is nothing to remove." + _kept(planned))
+        echo("There is nothing to remove." + _kept(planned))
         return
     if dry_run or not yes:
         if not runs:
             project = f"project {values['project']}" if values["project"] else "all projects"
-            click.echo(f"In {project}{f', domain {domain}' * bool(domain)}:")
-        click.echo("\n".join([*rows, _kept(planned).strip()]).rstrip())
+            echo(f"In {project}{f', domain {domain}' * bool(domain)}:")
+        echo("\n".join([*rows, _kept(planned).strip()]).rstrip())
     if dry_run:
-        click.echo(f"Would free {format_size(total)}. Nothing was changed.")
+        echo(f"Would free {format_size(total)}. Nothing was changed.")
         return
     if not yes:
         click.confirm(f"Remove this ({format_size(total)})?", abort=True)
     done = ask(False)
     rows, total = _rows(done)
-    click.echo("\n".join(["Removed:", *rows, f"Freed {format_size(total)}."]))
+    echo("\n".join(["Removed:", *rows, f"Freed {format_size(total)}."]))
     _check_failures(done)
 
 

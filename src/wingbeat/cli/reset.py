@@ -11,6 +11,7 @@ from wingbeat.cli.elsewhere import refuse_storage_of_others
 from wingbeat.cli.errors import CliError, command, explained
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import setting_options, settings_of
+from wingbeat.cli.terminal import echo
 from wingbeat.sdk.removal import remove_tree
 from wingbeat.server.config.settings import CONFIG_NAME
 from wingbeat.server.local.folder import DataFolder
@@ -32,7 +33,7 @@ def reset(yes: bool, everything: bool = False, **values: Any) -> None:
     settings = settings_of(values)
     folder = DataFolder(settings.data_dir)
     if not folder.path.exists():
-        click.echo(f"The data folder {folder.path} does not exist: nothing to remove.")
+        echo(f"The data folder {folder.path} does not exist: nothing to remove.")
         return
     if not folder.is_ours():
         raise CliError(f"{folder.path} is not a Wingbeat data folder; nothing was removed", "wingbeat config")
@@ -47,7 +48,7 @@ def reset(yes: bool, everything: bool = False, **values: Any) -> None:
         refuse_storage_of_others(folder)
         doomed = sorted(path for path in folder.path.iterdir() if everything or path.name not in KEPT)
         if not doomed:
-            click.echo(f"The data folder {folder.path} is already empty.")
+            echo(f"The data folder {folder.path} is already empty.")
             return
         if not yes:
             names = ", ".join(path.name for path in doomed)
@@ -63,7 +64,7 @@ def reset(yes: bool, everything: bool = False, **values: Any) -> None:
                 folder.path.rmdir()
         if left:
             raise CliError(f"could not remove {', '.join(left)}; delete the remaining files as their owner", "")
-    click.echo(f"Removed {len(doomed)} entries from {folder.path}.")
+    echo(f"Removed {len(doomed)} entries from {folder.path}.")
     for name, place in (("database", settings.database), ("storage", settings.storage)):
         if place:
-            click.echo(f"The {name} is outside the data folder and was not touched: {settings.shown()[name]}")
+            echo(f"The {name} is outside the data folder and was not touched: {settings.shown()[name]}")

@@ -11,6 +11,7 @@ from wingbeat.cli.backup import reported
 from wingbeat.cli.errors import EXIT_USAGE, CliError, check_database_driver, command
 from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import folder_of, setting_options, settings_of
+from wingbeat.cli.terminal import echo
 from wingbeat.server.config.quantities import format_size
 
 _OLD_JOBS = (
@@ -46,7 +47,7 @@ def restore(file: Path, database: str, check: bool, storage_folder: Path | None 
     with reported("restore", "nothing was restored", folder):
         if check:
             manifest, size = check_backup(file)
-            click.echo(f"{file} is intact: {format_size(size)} from {manifest.created_at:%Y-%m-%d %H:%M} UTC.")
+            echo(f"{file} is intact: {format_size(size)} from {manifest.created_at:%Y-%m-%d %H:%M} UTC.")
             return
         if database and sqlite_path(database):
             message = "--database and WINGBEAT_DATABASE take a postgresql:// URL here; leave them out for SQLite"
@@ -54,23 +55,23 @@ def restore(file: Path, database: str, check: bool, storage_folder: Path | None 
         check_database_driver(database)
         manifest, storage = restore_to(file, folder, database, storage=storage_folder, slurm=_uses_slurm(values))
     engine = "PostgreSQL" if database else "SQLite"
-    click.echo(f"Restored the backup of {manifest.created_at:%Y-%m-%d %H:%M} UTC to {folder}, with {engine}.")
+    echo(f"Restored the backup of {manifest.created_at:%Y-%m-%d %H:%M} UTC to {folder}, with {engine}.")
     elsewhere = manifest.has_storage and storage != str(folder / "storage")
     if elsewhere:
-        click.echo(f"The storage is in {storage}. Files that were still there are unchanged.")
+        echo(f"The storage is in {storage}. Files that were still there are unchanged.")
     elif not manifest.has_storage and storage.startswith("/") and not Path(storage).exists():
-        click.echo(f"Warning: the backup has no storage. Put yours at {storage} before you start the server.", err=True)
+        echo(f"Warning: the backup has no storage. Put yours at {storage} before you start the server.", err=True)
     elif not manifest.has_storage:
-        click.echo(f"Warning: data is still in {manifest.storage}. Only one server may use it.", err=True)
+        echo(f"Warning: data is still in {manifest.storage}. Only one server may use it.", err=True)
     if manifest.slurm or _uses_slurm(values):
-        click.echo(f"Warning: {_OLD_JOBS}", err=True)
+        echo(f"Warning: {_OLD_JOBS}", err=True)
     warn_of_keys(file, "It holds the server's keys, as does an old data folder: move both off this machine first.")
-    click.echo("Unfinished runs, triggers and apps resume when the server starts.")
-    click.echo("In each client project, run: flyte delete local-cache")
+    echo("Unfinished runs, triggers and apps resume when the server starts.")
+    echo("In each client project, run: flyte delete local-cache")
     if manifest.layout:
         auth = ["--auth"] if (folder / "auth").is_dir() else []
         moved = ["--storage", storage] if elsewhere and storage != manifest.storage else []
-        click.echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder, *auth, *moved)}")
+        echo(f"Next: {command('wingbeat', 'up', '--data-dir', folder, *auth, *moved)}")
 
 
 def _uses_slurm(values: dict[str, Any]) -> bool:

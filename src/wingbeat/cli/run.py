@@ -19,14 +19,15 @@ from wingbeat.cli.elsewhere import refuse_if_elsewhere
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_NOT_RUNNING, EXIT_USAGE, CliError, command, explained
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import SERVER_OPTIONS, Connection, Run, given, run_options
-from wingbeat.cli.following.output import safe, safe_lines
 from wingbeat.cli.following.session import Session, json_option
 from wingbeat.cli.options import as_arguments, settings_of
 from wingbeat.cli.recovery import recovery_labels, recovery_options
 from wingbeat.cli.server import chosen_values
 from wingbeat.cli.target import find_target
+from wingbeat.cli.terminal import echo
 from wingbeat.sdk import launcher
 from wingbeat.sdk.needs import unmet
+from wingbeat.text import safe
 
 _SUBCOMMANDS = ("hello", "deployed-task", "python-script")
 _NOT_REPEATED = ("name", "follow")
@@ -94,7 +95,7 @@ def run(
             link = result.debug_url if values["debug"] else None
             session.end(started, session.follow(started, own=own, link=link), own)
         if isinstance(result, launcher.Failed) and not result.local:
-            raise CliError(_lines(f"the run was not started: {result.error}"), "")
+            raise CliError(f"the run was not started: {result.error}", "")
         if result:
             _end_local(session, result)
         if "--help" not in arguments:
@@ -118,7 +119,7 @@ def _connect(values: Mapping[str, Any]) -> Connection:
         with explained(folder.path), contextlib.redirect_stdout(io.StringIO()):
             _start_detached(settings, folder, as_arguments(own))
         stop = command("wingbeat", "stop", *data_dir_option(folder))
-        click.echo(f"Started the local server, because none is configured. Stop it with: {stop}")
+        echo(f"Started the local server, because none is configured. Stop it with: {stop}")
     return Connection(values)
 
 
@@ -134,7 +135,7 @@ def _launch(
             session.follow(Run(connection, build.name, build.project, build.domain), is_build=True)
 
     def warn(message: str) -> None:
-        click.echo(f"Warning: {safe(message)}", err=True)
+        echo(f"Warning: {safe(message)}", err=True)
 
     server = [str(word) for word in connection.server.client] if connection else []
     scope = {name: getattr(connection, name) if connection else values[name] for name in ("project", "domain")}
@@ -171,14 +172,14 @@ def _load_error(error: click.ClickException, arguments: Sequence[str]) -> CliErr
         cause = cause.__cause__
     own = _own_traceback(cause)
     if len(own) > 1 and not isinstance(cause, click.ClickException):
-        return CliError(_lines("\n".join([f"{arguments[0]} cannot be loaded:", *own])), "")
+        return CliError("\n".join([f"{arguments[0]} cannot be loaded:", *own]), "")
     if isinstance(cause, KeyError) and cause.args[:1] == tuple(arguments[1:2]):
         listing = command("wingbeat", "run", arguments[0], "--help")
         return CliError(f"{arguments[0]} has no task {arguments[1]!r}", listing, EXIT_USAGE)
     if isinstance(cause, click.UsageError):
         listing = command("wingbeat", "run", *arguments[:2], "--help")
-        return CliError(_lines(cause.format_message().strip()), listing, EXIT_USAGE)
-    return CliError(_lines(error.format_message().replace("Error invoking command: ", "")), "", EXIT_FAILED)
+        return CliError(cause.format_message().strip(), listing, EXIT_USAGE)
+    return CliError(error.format_message().replace("Error invoking command: ", ""), "", EXIT_FAILED)
 
 
 def _own_traceback(error: BaseException) -> list[str]:
@@ -196,17 +197,13 @@ def _own_traceback(error: BaseException) -> list[str]:
     ]
 
 
-def _lines(text: str) -> str:
-    return "\n".join(safe_lines(text))
-
-
 def _end_local(session: Session, result: launcher.RanLocally | launcher.Failed) -> NoReturn:
     if isinstance(result, launcher.Failed):
         message = f"{type(result.error).__name__}: {result.error}"  # The SDK has logged the traceback.
-        click.echo(_lines(f"\nThe local run failed: {message}"))
+        echo(f"\nThe local run failed: {message}")
         session.finish({"phase": "failed", "outputs": None, "error": message}, success=False)
     outputs = json.loads(msgspec.json.encode(result.outputs, enc_hook=_plain))
-    click.echo("\n".join(ending.data_lines("Outputs", {"values": outputs, "problem": ""})))
+    echo("\n".join(ending.data_lines("Outputs", {"values": outputs, "problem": ""})))
     session.finish({"phase": "succeeded", "outputs": outputs, "error": None}, success=True)
 
 

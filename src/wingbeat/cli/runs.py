@@ -15,6 +15,7 @@ from wingbeat.cli.following.connection import Connection, run_options
 from wingbeat.cli.following.tree import words_for
 from wingbeat.cli.options import output_option
 from wingbeat.cli.tables import table, zoned_time
+from wingbeat.cli.terminal import echo, unstyled
 from wingbeat.server.console.words import PHASE_BY_WORD, short, span_words
 
 MIN_NOTE, MAX_NOTE = 8, 60
@@ -32,9 +33,9 @@ def runs(phase: str | None, search: str, limit: int, output: str, **values: Any)
     query = {"project": connection.project, "domain": connection.domain, "phase": phase or "", "search": search}
     page = connection.server.get(f"/wingbeat/v1/runs?{urlencode({**query, 'limit': limit})}")
     if output == "json":
-        click.echo(json.dumps(page["runs"], indent=2))
+        echo(json.dumps(page["runs"], indent=2))
     elif not page["runs"]:
-        click.echo(f"No {'matching ' if phase or search else ''}runs in {connection.project}/{connection.domain}.")
+        echo(f"No {'matching ' if phase or search else ''}runs in {connection.project}/{connection.domain}.")
     else:
         head, rows = ["RUN", "TASK", "PHASE", "STARTED", "DURATION", "NOTE"], [[*_row(run)] for run in page["runs"]]
         if any(run.get("scheduled") for run in page["runs"]):
@@ -42,12 +43,12 @@ def runs(phase: str | None, search: str, limit: int, output: str, **values: Any)
             for row, run in zip(rows, page["runs"], strict=True):
                 row.insert(3, zoned_time(run["scheduled"], run.get("zone")))
         if sys.stdout.isatty():
-            used = max(map(len, click.unstyle(table(head[:-1], [row[:-1] for row in rows])).splitlines()))
+            used = max(map(len, unstyled(table(head[:-1], [row[:-1] for row in rows])).splitlines()))
             room = max(shutil.get_terminal_size().columns - used - 2, MIN_NOTE)
             rows = [[*row[:-1], short(row[-1], room)] for row in rows]
-        click.echo(table(head, rows))
+        echo(table(head, rows))
         if page["more"]:
-            click.echo(f"There are older runs; raise --limit from {limit} to see them.", err=True)
+            echo(f"There are older runs; raise --limit from {limit} to see them.", err=True)
 
 
 def _row(run: dict[str, Any]) -> tuple[str, ...]:

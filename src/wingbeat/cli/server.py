@@ -23,8 +23,8 @@ from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.flyte_config import FlyteConfig, read_key
 from wingbeat.cli.options import setting_options
 from wingbeat.cli.running import data_dir_option
-from wingbeat.cli.tables import printable
 from wingbeat.cli.target import Target, find_target, is_local, serves
+from wingbeat.text import safe
 
 TIMEOUT_SECONDS = 60.0
 """Seconds for an answer."""
@@ -133,7 +133,7 @@ class Server:
 
     def announce(self) -> None:
         """For a command that changes something. Standard output stays as scripts know it."""
-        click.echo(printable(f"Server: {self.endpoint}{self._source}"), err=True)
+        click.echo(safe(f"Server: {self.endpoint}{self._source}"), err=True)
 
     def identity(self, name: str) -> dict[str, str]:
         parts = name.split("/")
@@ -200,7 +200,7 @@ class Server:
         try:
             token = access_token(self._target.config.path, renew=self._logged_in)
         except Exception as error:
-            raise CliError(printable(f"the login to {self.endpoint} failed: {error}"), "flyte whoami") from None
+            raise CliError(safe(f"the login to {self.endpoint} failed: {error}"), "flyte whoami") from None
         self.headers, self._logged_in = _bearer(token), True
         return True
 

@@ -14,9 +14,9 @@ import msgspec
 
 from wingbeat.auth.owner import owner_headers
 from wingbeat.cli import client
-from wingbeat.cli.tables import printable
 from wingbeat.server.config.reserve import shared_disk_problem
 from wingbeat.server.local.folder import DataFolder, ServerInfo
+from wingbeat.text import safe
 
 if TYPE_CHECKING:
     from wingbeat.server.console.jobs import JobList
@@ -64,7 +64,7 @@ def job_lines(jobs: JobList) -> str:
     for job in jobs["jobs"]:
         owner = f"app {job.app}" if job.app else " ".join(job.actions[:1]) or "reusable worker"
         waits = f", pending: {job.reason}".removesuffix(": ") if job.state == "pending" else ""
-        lines.append(printable(f"  {owner}: {job.describe(now)}{waits}"))
+        lines.append(safe(f"  {owner}: {job.describe(now)}{waits}"))
     if (more := sum(jobs["counts"].values()) - len(jobs["jobs"])) > 0:
         lines.append(f"  and {more:,} more; list them: squeue --me")
     return "".join(f"{line}\n" for line in lines)

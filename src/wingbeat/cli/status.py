@@ -20,10 +20,11 @@ from wingbeat.cli.expiry import SERVED_CERTIFICATE, expiry_of
 from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
 from wingbeat.cli.slurm_status import fetch_jobs, job_lines, tunnel_command
-from wingbeat.cli.tables import printable
 from wingbeat.cli.target import configured_elsewhere
+from wingbeat.cli.terminal import echo, style, verbatim
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.local.folder import DataFolder
+from wingbeat.text import safe
 
 SHOWN_PAUSES = 5
 
@@ -86,9 +87,9 @@ def status(output: str, **values: Any) -> None:
             facts |= {"slurm_queues": info.slurm_queues, "slurm_jobs": msgspec.to_builtins(jobs)}
             facts["ssh_tunnel"] = tunnel_command(folder, info)
             text += job_lines(jobs) if jobs else ""
-        text += describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None)
+        text += verbatim(describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None))
         code = 0 if ready else EXIT_FAILED
-    click.echo(json.dumps(facts, indent=2) if output == "json" else text)
+    echo(json.dumps(facts, indent=2) if output == "json" else text)
     sys.exit(code)
 
 
@@ -101,10 +102,10 @@ def _pauses(folder: DataFolder, endpoint: str) -> list[Pause] | None:
 
 
 def _pause_lines(folder: DataFolder, pauses: list[Pause]) -> str:
-    lines = [printable(pause.description) for pause in pauses[:SHOWN_PAUSES]]
+    lines = [safe(pause.description) for pause in pauses[:SHOWN_PAUSES]]
     if (more := len(pauses) - SHOWN_PAUSES) > 0:
         lines.append(f"{more:,} more; list them: {command('wingbeat', 'pause', '--list', *data_dir_option(folder))}")
-    return "".join(f"{click.style('Paused:', fg='yellow', bold=True)} {line}\n" for line in lines)
+    return "".join(f"{style('Paused:', fg='yellow', bold=True)} {line}\n" for line in lines)
 
 
 def _duration(seconds: float) -> str:

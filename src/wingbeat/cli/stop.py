@@ -13,6 +13,7 @@ from wingbeat.cli.errors import EXIT_NOT_RUNNING, CliError, command
 from wingbeat.cli.leftovers import end_leftovers
 from wingbeat.cli.options import folder_of, setting_options
 from wingbeat.cli.running import wait_until
+from wingbeat.cli.terminal import echo
 from wingbeat.machine.system.processes import signal_process
 from wingbeat.server.local.folder import DataFolder, StopRequest
 
@@ -36,7 +37,7 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
         if not ended:
             refuse_if_elsewhere(folder, values)
         what = "; terminated the tasks left by a previous server" if ended else ""
-        click.echo(f"Wingbeat is not running (data folder {folder.path}){what}.")
+        echo(f"Wingbeat is not running (data folder {folder.path}){what}.")
         sys.exit(EXIT_NOT_RUNNING)
     folder.request_stop(StopRequest(keep_tasks=keep_tasks))
     try:
@@ -55,7 +56,7 @@ def stop(keep_tasks: bool, timeout: float, **values: Any) -> None:
     kept = " Its tasks keep running; `wingbeat up` adopts them." if keep_tasks else ""
     if jobs := len(list(folder.path.glob(JOB_RECORDS))):
         kept += f" Slurm jobs keep running ({jobs}); `wingbeat up` adopts them."
-    click.echo(f"Stopped the server (pid {info.pid}).{kept}")
+    echo(f"Stopped the server (pid {info.pid}).{kept}")
 
 
 def _end_leftovers(folder: DataFolder) -> bool:

@@ -6,19 +6,15 @@ import datetime as dt
 from collections.abc import Sequence
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-import click
-
-
-def printable(text: str) -> str:
-    """Other users chose the names, so they must not control the terminal."""
-    return "".join(each if each.isprintable() else "?" for each in text)
+from wingbeat.cli.terminal import style
+from wingbeat.text import safe
 
 
 def table(head: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
-    cells = [[printable(str(cell)) for cell in row] for row in (head, *rows)]
+    cells = [[safe(str(cell)).replace("\t", " ") for cell in row] for row in (head, *rows)]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     first, *rest = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
-    return "\n".join([click.style(first, bold=True), *rest])
+    return "\n".join([style(first, bold=True), *rest])
 
 
 def utc_time(text: str | None) -> str:

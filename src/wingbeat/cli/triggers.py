@@ -11,6 +11,7 @@ import click
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Json, chosen_server, domain_option, server_options
 from wingbeat.cli.tables import table, zoned_time
+from wingbeat.cli.terminal import echo
 
 
 @click.command()
@@ -28,12 +29,12 @@ def triggers(trigger: str | None, limit: int, output: str, **values: Any) -> Non
     else:
         found = server.get(f"{base}/triggers")
     if output == "json":
-        click.echo(json.dumps(found, indent=2))
+        echo(json.dumps(found, indent=2))
     elif trigger:
         named = (each for each in server.get(f"{base}/triggers") if trigger in (each["name"], _full_name(each)))
-        click.echo(_ticks(found, next((each.get("zone") for each in named), None)))
+        echo(_ticks(found, next((each.get("zone") for each in named), None)))
     else:
-        click.echo(_triggers(found))
+        echo(_triggers(found))
 
 
 def _full_name(trigger: Json) -> str:

@@ -11,6 +11,7 @@ from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Json, chosen_server, server_options
 from wingbeat.cli.tables import table
+from wingbeat.cli.terminal import echo
 from wingbeat.server.config.quantities import describe_duration, format_size, parse_seconds
 
 
@@ -29,7 +30,7 @@ def usage(since: str, output: str, **values: Any) -> None:
         raise CliError(str(error), "wingbeat usage --since 7d", EXIT_USAGE) from None
     request = {"project": values.get("project") or "", "seconds": seconds}
     found = chosen_server(values).post("/wingbeat/usage", request, patience=None)
-    click.echo(json.dumps(found, indent=2) if output == "json" else _text(found, seconds))
+    echo(json.dumps(found, indent=2) if output == "json" else _text(found, seconds))
 
 
 def _text(projects: list[Json], seconds: float) -> str:

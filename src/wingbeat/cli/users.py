@@ -19,6 +19,7 @@ from wingbeat.cli.errors import CliError
 from wingbeat.cli.exposure import warn_of_keys
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import Server, on_server, server_options
+from wingbeat.cli.terminal import echo
 from wingbeat.cli.user_config import write_user_config
 from wingbeat.server.config.quantities import parse_seconds
 
@@ -95,16 +96,16 @@ def list_users(server: Server, output: str) -> None:
 def _list(server: Server, output: str) -> None:
     found = _ask(server, "list")
     if output == "json":
-        click.echo(json.dumps(found, indent=2))
+        echo(json.dumps(found, indent=2))
         return
     if not found:
-        click.echo("No users yet. Add one: wingbeat users add NAME")
+        echo("No users yet. Add one: wingbeat users add NAME")
     for user in msgspec.convert(found, list[User]):
-        click.echo(f"{user.name}: {_describe(user.roles)}")
+        echo(f"{user.name}: {_describe(user.roles)}")
         for key in user.keys:
             expiry = f"{key.expires_at:%Y-%m-%d %H:%M} UTC" if key.expires_at else "never"
             kind = "session" if ":" in user.name else "key"
-            click.echo(f"  {kind} {key.id}  {key.state:<7}  created {key.created_at:%Y-%m-%d}  expires {expiry}")
+            echo(f"  {kind} {key.id}  {key.state:<7}  created {key.created_at:%Y-%m-%d}  expires {expiry}")
 
 
 @users.command()
@@ -153,7 +154,7 @@ def _issue(server: Server, verb: str, name: str, folder: Path | None, **request:
         _ask(server, "revoke", name=name, key=issued["id"])
         message = f"cannot write to {folder}: {error.strerror}; the new key was revoked"
         raise CliError(message, f"wingbeat users add-key {name} --folder FOLDER") from None
-    click.echo(
+    echo(
         f"Issued key {issued['id']} to {name} ({_describe(issued['roles'])}) for {issued['endpoint']}.\n"
         f"Send the folder {folder} to {name} over a private channel. To use it:\n"
         f"  source {shlex.quote(str(folder / 'activate'))}\n  flyte get run"
@@ -173,7 +174,7 @@ def sso_config(server: Server, folder: Path) -> None:
     except OSError as error:
         raise CliError(f"cannot create {folder}: {error.strerror}; name a new folder with --folder", "") from None
     activate = shlex.quote(str(folder / "activate"))
-    click.echo(f"Share the folder {folder}; it holds no secret. To log in:\n  source {activate}\n  flyte whoami")
+    echo(f"Share the folder {folder}; it holds no secret. To log in:\n  source {activate}\n  flyte whoami")
 
 
 @users.command("set-role")
@@ -185,7 +186,7 @@ def set_role(server: Server, name: str, roles: dict[str, str]) -> None:
     _ask(server, "set-role", name=name, roles=roles)
     for user in _ask(server, "list"):
         if user["name"] == name:
-            click.echo(f"{name}: {_describe(user['roles'])}")
+            echo(f"{name}: {_describe(user['roles'])}")
             _warn_of_wider_role(name, roles, user["roles"].get("*", "none"))
 
 
@@ -193,7 +194,7 @@ def _warn_of_wider_role(name: str, given: dict[str, str], everywhere: str) -> No
     rank = ("none", "viewer", "runner", "admin").index
     for project, role in given.items():
         if rank(role) < rank(everywhere):
-            click.echo(
+            echo(
                 f"Warning: {name} is still {everywhere} in {project}, because the higher role counts. To remove "
                 f"the role in all projects: wingbeat users set-role {shlex.quote(name)} none",
                 err=True,
@@ -207,7 +208,7 @@ def _warn_of_wider_role(name: str, given: dict[str, str], everywhere: str) -> No
 def revoke(server: Server, name: str, key: str) -> None:
     """Revoke one key or SSO session of a user, or all of them. Their open streams end; their runs continue."""
     count = _ask(server, "revoke", name=name, key=key_id(key) or key)
-    click.echo(f"Revoked {count} {'session' if ':' in name else 'key'}{'s' * (count != 1)} of {name}.")
+    echo(f"Revoked {count} {'session' if ':' in name else 'key'}{'s' * (count != 1)} of {name}.")
 
 
 @users.command()
@@ -216,12 +217,12 @@ def revoke(server: Server, name: str, key: str) -> None:
 def remove(server: Server, name: str) -> None:
     """Remove a user, and revoke their keys and the app keys that they created. List their work that continues."""
     result = _ask(server, "remove", name=name) or {}
-    click.echo(f"Removed {name}.")
+    echo(f"Removed {name}.")
     for title, field in (("Revoked the app keys that they created", "app_keys"), ("Still active", "continuing")):
         if result.get(field):
-            click.echo("\n  ".join([f"\n{title}:", *result[field]]))
+            echo("\n  ".join([f"\n{title}:", *result[field]]))
     if result.get("continuing"):
-        click.echo(f"\n{STOP_COMMANDS}")
+        echo(f"\n{STOP_COMMANDS}")
 
 
 @users.command()
@@ -234,8 +235,8 @@ def audit(server: Server, name: str, limit: int, output: str) -> None:
     project = click.get_current_context().obj.get("project") or ""
     entries = _ask(server, "audit", name=name, project=project, limit=limit)
     if output == "json":
-        click.echo(json.dumps(entries, indent=2))
+        echo(json.dumps(entries, indent=2))
         return
     for entry in entries:
         fields = (entry[field] or "-" for field in ("outcome", "actor", "address", "operation", "target"))
-        click.echo("  ".join([entry["time"][:19] + "Z", *fields]))
+        echo("  ".join([entry["time"][:19] + "Z", *fields]))

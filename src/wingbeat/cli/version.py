@@ -10,6 +10,7 @@ import click
 from wingbeat import __version__
 from wingbeat._commit import find_commit
 from wingbeat.cli.interpreter import package_version
+from wingbeat.cli.terminal import echo
 
 
 @click.command()
@@ -21,6 +22,6 @@ def version(output: str) -> None:
     if commit := find_commit():
         facts["commit"] = commit
     if output == "json":
-        click.echo(json.dumps(facts, indent=2))
+        echo(json.dumps(facts, indent=2))
     else:
-        click.echo("\n".join(f"{name:<11} {value}" for name, value in facts.items()))
+        echo("\n".join(f"{name:<11} {value}" for name, value in facts.items()))

@@ -17,12 +17,13 @@ from wingbeat._aliases import forward_attributes
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Connection, Run, given, run_options
-from wingbeat.cli.following.output import safe, safe_lines
 from wingbeat.cli.following.tree import ROOT
 from wingbeat.cli.options import output_option
 from wingbeat.cli.server import NotFound, Server, Unreachable
+from wingbeat.cli.terminal import echo, style
 from wingbeat.resources import ActionPhase
 from wingbeat.server.console.story import Story
+from wingbeat.text import safe
 
 
 @click.command()
@@ -48,9 +49,9 @@ def why(action: str, output: str, **values: Any) -> None:
     outcome = _outcome(run, below) if ActionPhase[story.phase].terminal else None
     if output == "json":
         result = ending.as_json(run, outcome) if outcome else None
-        click.echo(json.dumps({**msgspec.to_builtins(story), "result": result}, indent=2, ensure_ascii=False))
+        echo(json.dumps({**msgspec.to_builtins(story), "result": result}, indent=2))
     else:
-        click.echo(_text(story, [ending.reuse(run, below), *(ending.details(run, outcome) if outcome else ())]))
+        echo(_text(story, [ending.reuse(run, below), *(ending.details(run, outcome) if outcome else ())]))
 
 
 def _outcome(run: Run, action: str) -> Any:
@@ -91,25 +92,21 @@ def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
 
 
 def _text(story: Story, paragraphs: Sequence[Sequence[str]] = ()) -> str:
-    rows = [click.style(safe(story.action), bold=True) + safe(f"  {story.name}  {story.summary}")]
+    rows = [style(safe(story.action), bold=True) + safe(f"  {story.name}  {story.summary}")]
     for title, text in (("Why:", story.why), ("Job:", story.job), ("Cache:", story.cache)):
-        rows += [f"{click.style(title, bold=True)} {_safe(text)}"] if text else []
+        rows += [f"{style(title, bold=True)} {text}"] if text else []
     rows.append("")
     many = len({line.attempt for line in story.lines}) > 2
     for line in story.lines:
         at = line.at.astimezone().strftime("%H:%M:%S.%f")[:-3]
         attempt = f"#{line.attempt}" if line.attempt and many else ""
-        text = click.style(_safe(line.text), fg="yellow") if line.warning else _safe(line.text)
+        text = style(line.text, fg="yellow") if line.warning else line.text
         rows.append(f"  {at}  {attempt:<4}{text}" if many else f"  {at}  {text}")
     if story.children:
-        rows += ["", f"{click.style('Children:', bold=True)} {story.children[0]}"]
-        rows += [f"  {_safe(row)}" for row in story.children[1:]]
+        rows += ["", f"{style('Children:', bold=True)} {story.children[0]}"]
+        rows += [f"  {row}" for row in story.children[1:]]
     rows += [row for paragraph in paragraphs if paragraph for row in ("", *paragraph)]
-    return "\n".join([*rows, "", f"{click.style('Next:', bold=True)} {story.next}"])
-
-
-def _safe(text: str) -> str:
-    return "\n".join(safe_lines(text))
+    return "\n".join([*rows, "", f"{style('Next:', bold=True)} {story.next}"])
 
 
 forward_attributes(__name__)

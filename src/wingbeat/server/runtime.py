@@ -14,6 +14,8 @@ from collections.abc import Awaitable, Callable
 import structlog
 import uvloop
 
+from wingbeat.text import safe
+
 
 def configure_logging(level: str, format: str) -> None:
     """Lines of text for a terminal, JSON for everything else, with the run, action and attempt they speak of."""
@@ -37,8 +39,9 @@ def configure_logging(level: str, format: str) -> None:
         else structlog.processors.JSONRenderer()
     )
     final: list[structlog.typing.Processor] = [structlog.stdlib.ProcessorFormatter.remove_processors_meta]
-    if not as_text:
-        final.append(structlog.processors.format_exc_info)
+    final.append(structlog.processors.format_exc_info)
+    if as_text:
+        final.append(_safe_texts)
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(structlog.stdlib.ProcessorFormatter(foreign_pre_chain=shared, processors=[*final, renderer]))
     root = logging.getLogger()
@@ -46,6 +49,11 @@ def configure_logging(level: str, format: str) -> None:
     root.setLevel(level.upper())
     for noisy in ("asyncio", "hypercorn.error", "uvicorn.error", "httpx"):
         logging.getLogger(noisy).setLevel(logging.WARNING)
+
+
+def _safe_texts(logger: object, level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+    """Entries quote users' names and errors. The text renderer escapes only values of other types than `str`."""
+    return {name: safe(value, multiline=True) if isinstance(value, str) else value for name, value in event.items()}
 
 
 def spare_cycle_collector() -> None:

@@ -6,15 +6,14 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from wingbeat.cli.following.connection import Run
 from wingbeat.cli.following.history import continuation
-from wingbeat.cli.following.output import safe, safe_lines
 from wingbeat.cli.following.tree import ROOT, words_for
 from wingbeat.cli.recovery import cache_lines, fetch_recovery, recovery_lines
+from wingbeat.cli.terminal import style
 from wingbeat.sdk.secret_values import MASK
 from wingbeat.server.console.words import plural, span_words
+from wingbeat.text import safe
 
 if TYPE_CHECKING:
     from wingbeat.server.console.outcome import Data, FailedTask, Outcome
@@ -37,7 +36,7 @@ def reuse(run: Run, action: str = ROOT) -> list[str]:
 def headline(run: Run, outcome: Outcome) -> str:
     text = f"Run {run.name} {words_for(outcome['phase'])} after {span_words(outcome['seconds'])}"
     text += f": {outcome['reason']}" if outcome["reason"] else "."
-    return click.style(safe(text), fg="green" if succeeded(outcome) else "red", bold=True)
+    return style(safe(text), fg="green" if succeeded(outcome) else "red", bold=True)
 
 
 def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[str]]:
@@ -48,7 +47,7 @@ def details(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> list[list[st
     if line := _continuation(run, outcome, own):
         advice = "Fix the code, and continue with" if outcome["failures"] else "Continue with"
         advice += f" (replace {MASK} by the secret):" if outcome.get("secret_options") and MASK in line else ":"
-        paragraphs.append([click.style(advice, bold=True), f"  {line}"])
+        paragraphs.append([style(advice, bold=True), f"  {line}"])
     return [each for each in paragraphs if each]
 
 
@@ -62,14 +61,14 @@ def failures(run: Run, outcome: Outcome) -> list[list[str]]:
 
 def _failure(run: Run, title: str, failure: FailedTask) -> Iterator[str]:
     attempts = f", after {failure['attempts']} attempts" if failure["attempts"] > 1 else ""
-    yield click.style(title, bold=True) + safe(f" {failure['task']} ({run.name}/{failure['action']}){attempts}")
+    yield style(title, bold=True) + safe(f" {failure['task']} ({run.name}/{failure['action']}){attempts}")
     yield from data_lines("Inputs", failure["inputs"])
-    yield from safe_lines(failure["traceback"])
+    yield failure["traceback"]
 
 
 def data_lines(title: str, data: Data) -> Iterator[str]:
     if data["problem"] or data["values"]:
-        yield f"{click.style(title + ':', bold=True)} {safe(data['problem'])}".rstrip()
+        yield f"{style(title + ':', bold=True)} {safe(data['problem'])}".rstrip()
     for name, value in data["values"].items():
         text = json.dumps(value, ensure_ascii=False)
         if len(text) > MAX_VALUE:

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from wingbeat.cli.errors import CliError, pasted
 from wingbeat.cli.following.connection import Run
-from wingbeat.cli.following.output import LogReader, safe
+from wingbeat.cli.following.output import LogReader
 from wingbeat.cli.following.tree import ROOT, WAITING, Calls, Line, Node, Tree
 from wingbeat.cli.server import NotFound, Unreachable
+from wingbeat.text import safe
 
 if TYPE_CHECKING:
     from wingbeat.server.console.progress import Output, Progress

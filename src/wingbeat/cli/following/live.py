@@ -13,9 +13,9 @@ from rich.segment import Segment, Segments
 from rich.style import Style
 from rich.text import Text
 
-from wingbeat.cli.following.output import safe
 from wingbeat.cli.following.tree import FAILED, WAITING, Calls, Line, Node, Tree, words_for
 from wingbeat.server.console.words import span_words
+from wingbeat.text import as_displayed, safe
 
 BAR = 20
 MAX_NAME = 32
@@ -135,7 +135,7 @@ class _Rows:
         if node.note and state not in ("succeeded", "cached", "reused"):
             parts.append((safe(node.note.partition("\n")[0]), "red" if state in FAILED else "yellow"))
         elif not node.ended:
-            parts.append((safe(node.unfinished_line), ""))
+            parts.append((safe(as_displayed(node.unfinished_line)), ""))
         return Text("  ").join(Text(text, style) for text, style in parts if text) or Text(" ")
 
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from wingbeat.text import as_displayed
+from wingbeat.text import as_displayed, safe
 
 MAX_LINE = 16_000
 MAX_MESSAGE_LINES = 200
-_UNSAFE = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _STARTED = re.compile(r"attempt \d+ started, pid \d+")
 _SDK_RECORD = re.compile(r"(?:\[[\w.-]+\]\[[\w.-]+\] )?\[flyte\] [A-Z]+ (.*)")
 _ROUTINE = ("Flyte runtime started for action", "Flyte runtime completed for action")
@@ -22,15 +21,6 @@ _DUMP_FIELD = re.compile(r"(?:message|kind|worker|recoverability|error_uri|times
 _DUMP_END = re.compile(r"\]?$|, recoverable=")
 _TRACEBACK = re.compile(r"Traceback \(most recent call last\):|  \+ Exception Group Traceback")
 _CHAINED = re.compile(r"$|The above exception was the direct cause|During handling of the above exception")
-
-
-def safe(text: str) -> str:
-    """One line that cannot control the terminal, nor pass for a line of another task."""
-    return _UNSAFE.sub("\ufffd", as_displayed(text))
-
-
-def safe_lines(text: str) -> list[str]:
-    return [safe(line) for line in text.split("\n")]
 
 
 class LogReader:
@@ -59,7 +49,7 @@ class LogReader:
             if complete or len(text := text[max(text.rstrip("\r").rfind("\r"), 0) :]) > MAX_LINE:
                 self.unfinished = ""
                 if self._is_shown(text):
-                    yield self._at, safe(text), False
+                    yield self._at, safe(as_displayed(text)), False
             else:
                 self.unfinished = text
 
@@ -67,7 +57,7 @@ class LogReader:
         """For the end of the log."""
         text, self.unfinished = self.unfinished, ""
         if text:
-            yield self._at, safe(text), False
+            yield self._at, safe(as_displayed(text)), False
 
     def _is_shown(self, line: str) -> bool:
         if record := _SDK_RECORD.match(line):

@@ -7,11 +7,10 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-import click
-
-from wingbeat.cli.following.output import safe
 from wingbeat.cli.following.tree import FAILED, WAITING, Calls, Line, Node, Tree, words_for
+from wingbeat.cli.terminal import echo
 from wingbeat.server.console.words import span_words
+from wingbeat.text import safe
 
 PROGRESS_SECONDS = 5.0
 SHOWN_FAILURES = 5
@@ -38,7 +37,7 @@ class PlainView:
         self._behind: dict[Calls, None] = {}
 
     def say(self, text: str, *, warning: bool = False) -> None:
-        click.echo(text)
+        echo(text)
 
     def close(self) -> None:
         pass
@@ -47,7 +46,7 @@ class PlainView:
         found = [*lines, *(line for node in changed for line in self._changes(node))]
         found += [line for calls in list(self._behind) for line in self._progress(calls, tree)]
         if found:
-            click.echo("\n".join(map(_text, sorted(found, key=lambda line: line.at))))
+            echo("\n".join(map(_text, sorted(found, key=lambda line: line.at))))
 
     def _changes(self, node: Node) -> Iterator[Line]:
         action, calls, label = node.action, node.calls, safe(node.label)

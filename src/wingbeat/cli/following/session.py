@@ -20,8 +20,9 @@ from wingbeat.cli.following import ending
 from wingbeat.cli.following.connection import Run
 from wingbeat.cli.following.follower import Follower, View
 from wingbeat.cli.following.history import remember
-from wingbeat.cli.following.output import safe
 from wingbeat.cli.following.plain import PlainView
+from wingbeat.cli.terminal import echo
+from wingbeat.text import safe
 
 if TYPE_CHECKING:
     from wingbeat.server.console.outcome import Outcome
@@ -66,9 +67,9 @@ class Session:
                 self._view.close()
             if run := self._followed:
                 note = " Your task was not started." if self._is_build else ""
-                click.echo(f"\nDetached. {self._title} {run.name} goes on.{note}", err=True)
-                click.echo(f"Follow it:  {run.connection.wingbeat('watch', run.name)}", err=True)
-                click.echo(f"Abort it:   {run.connection.flyte('abort', 'run', run.name)}", err=True)
+                echo(f"\nDetached. {self._title} {run.name} goes on.{note}", err=True)
+                echo(f"Follow it:  {run.connection.wingbeat('watch', run.name)}", err=True)
+                echo(f"Abort it:   {run.connection.flyte('abort', 'run', run.name)}", err=True)
             sys.exit(128 + self._signal)
 
     def _terminated(self, number: int, frame: object) -> None:
@@ -100,7 +101,7 @@ class Session:
     def end(self, run: Run, outcome: Outcome, own: Sequence[str] = ()) -> NoReturn:
         for paragraph in [ending.reuse(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:
             if paragraph:
-                click.echo("\n".join(["", *paragraph]))
+                echo("\n".join(["", *paragraph]))
         self.finish(ending.as_json(run, outcome, own), success=ending.succeeded(outcome))
 
     def finish(self, result: dict[str, Any], *, success: bool) -> NoReturn:

@@ -12,6 +12,7 @@ from wingbeat.server.console.words import short
 from wingbeat.server.wiring import context_builder
 from wingbeat.storage.protocol import OutsideStorage, Storage, StorageUnavailable
 from wingbeat.stores import Store, StoreError
+from wingbeat.text import safe
 
 MAX_BLOCKER = 200
 TIMEOUT = 2.0
@@ -25,7 +26,7 @@ async def suspension_blocker(store: Store, storage: Storage, namespace: str, rec
     with contextlib.suppress(StoreError, StorageUnavailable, OutsideStorage, OSError, ValueError):
         async with asyncio.timeout(TIMEOUT):
             text = await _blocker(await store.get(record.id), storage, namespace)
-        return short("".join(each if each.isprintable() else " " for each in text[: 2 * MAX_BLOCKER]), MAX_BLOCKER)
+        return short(safe(" ".join(text[: 2 * MAX_BLOCKER].split())), MAX_BLOCKER)
     return ""
 
 
