@@ -80,7 +80,7 @@ def backfill(
         found = ask("show", id=watch) if cancel is None else ask("cancel", id=cancel)
     else:
         everything = ask("list")
-        echo(json.dumps(everything, indent=2) if output == "json" else _listing(everything))
+        echo(json.dumps(everything, indent=2) if output == "json" else _listing(everything, server))
         return
     say: Callable[[str], None] = echo if output == "text" else lambda text: None
     say(_plan(found) if dry_run else _heading(found, server))
@@ -146,9 +146,9 @@ def _result(found: Json, server: Server) -> str:
     return "\n".join(filter(None, lines))
 
 
-def _listing(backfills: list[Json]) -> str:
+def _listing(backfills: list[Json], server: Server) -> str:
     if not backfills:
-        return f"No backfills yet. Plan one:\n  {_EXAMPLE}"
+        return f"{server.none_found('backfills yet')}\nPlan one:\n  {_EXAMPLE}"
     rows = [
         (x["id"], f"{x['task']}/{x['trigger']}", _time(x, x["first"]), _time(x, x["last"]), x["state"], _progress(x))
         for x in backfills

@@ -52,11 +52,14 @@ class FlyteConfig:
     def get(self, key: str) -> Any:
         if self.path is None:
             return None
-        for name in (_ALIASES.get(key, ""), f"FLYTE_{key.upper().replace('.', '_')}"):
-            if name in os.environ:
-                return os.environ[name]
+        if variable := _variable_for(key):
+            return os.environ[variable]
         section, name = key.split(".")
         return values.get(name) if isinstance(values := self.content.get(section), dict) else None
+
+    def origin_of(self, key: str) -> str:
+        """The variable or the file in which `get` finds it."""
+        return _variable_for(key) or str(self.path)
 
     def text(self, key: str) -> str:
         return str(self.get(key) or "")
@@ -97,6 +100,12 @@ class FlyteConfig:
         except (OSError, ValueError, TypeError, IndexError, subprocess.TimeoutExpired) as error:
             reason = str(error)
         raise CliError(f"the login command in {self.path} failed: {reason}", "")
+
+
+def _variable_for(key: str) -> str:
+    """The name of the variable that overrides `key`; empty if none is set."""
+    names = (_ALIASES.get(key, ""), f"FLYTE_{key.upper().replace('.', '_')}")
+    return next((name for name in names if name in os.environ), "")
 
 
 def read_key(file: Path, origin: str) -> str:

@@ -84,6 +84,7 @@ def run(
         connection = None if serverless else _connect(values)
         if connection:
             connection.check()
+            connection.server.unset_other_login()
         result = _launch(session, connection, labels, values, arguments)
         if isinstance(result, launcher.Submitted):
             connection = connection or Connection(values)  # The last input was the text `--help`.
@@ -95,7 +96,10 @@ def run(
             link = result.debug_url if values["debug"] else None
             session.end(started, session.follow(started, own=own, link=link), own)
         if isinstance(result, launcher.Failed) and not result.local:
-            raise CliError(f"the run was not started: {result.error}", "")
+            message = f"the run was not started: {result.error}"
+            if connection and connection.project in message:
+                message = connection.server.with_scope_origin(message)
+            raise CliError(message, "")
         if result:
             _end_local(session, result)
         if "--help" not in arguments:
@@ -106,7 +110,7 @@ def _connect(values: Mapping[str, Any]) -> Connection:
     """Starts the data folder's server only if nothing names a server."""
     target = find_target(chosen_values(dict(values)), follow_flyte=True)
     folder, own = target.folder, {name: values[name] for name in ("config", "data_dir")}
-    if not target.endpoint and folder.server() is None:
+    if not (target.endpoint or target.ignored_endpoint) and folder.server() is None:
         refuse_if_elsewhere(folder, own)
         from wingbeat.cli.running import data_dir_option
         from wingbeat.cli.up import _start_detached

@@ -35,7 +35,7 @@ def runs(phase: str | None, search: str, limit: int, output: str, **values: Any)
     if output == "json":
         echo(json.dumps(page["runs"], indent=2))
     elif not page["runs"]:
-        echo(f"No {'matching ' if phase or search else ''}runs in {connection.project}/{connection.domain}.")
+        echo(connection.server.none_found("matching runs" if phase or search else "runs"))
     else:
         head, rows = ["RUN", "TASK", "PHASE", "STARTED", "DURATION", "NOTE"], [[*_row(run)] for run in page["runs"]]
         if any(run.get("scheduled") for run in page["runs"]):

@@ -52,6 +52,7 @@ class Server:
 
     def __init__(self, values: dict[str, Any], *, follow_flyte: bool = False) -> None:
         self._target = target = find_target(values, follow_flyte=follow_flyte)
+        _warn_once(target.notice)
         self.project, self.domain = target.project, target.domain
         folder, config, info = target.folder, target.config, target.folder.server()
         self._owner = not target.endpoint or bool(target.configured and info and info.endpoint == target.endpoint)
@@ -135,6 +136,27 @@ class Server:
         """For a command that changes something. Standard output stays as scripts know it."""
         click.echo(safe(f"Server: {self.endpoint}{self._source}"), err=True)
 
+    def unset_other_login(self) -> None:
+        """Before the SDK runs in this process with `client`: it prefers these variables to the data folder's file."""
+        target = self._target
+        if not (target.endpoint or serves(target.folder, target.config.endpoint)):
+            for name in list(os.environ):
+                if name == "FLYTE_API_KEY" or name.startswith(("FLYTE_ADMIN_", "FLYTE_AUTH_")):
+                    del os.environ[name]
+
+    def with_scope_origin(self, message: str) -> str:
+        """A message about something missing from the project, and a line that says what chose that project."""
+        project, domain = self._target.scope_origins
+        if project and project == domain:
+            return f"{message}\n{printable(f'The project and domain are set in {project}.')}"
+        origins = {"project": project, "domain": domain}
+        lines = [printable(f"The {name} is set in {origin}.") for name, origin in origins.items() if origin]
+        return "\n".join([message, *lines])
+
+    def none_found(self, things: str) -> str:
+        """The heading of an empty list."""
+        return self.with_scope_origin(printable(f"No {things} in {self.project}/{self.domain}."))
+
     def identity(self, name: str) -> dict[str, str]:
         parts = name.split("/")
         if len(parts) not in (1, 3) or not all(parts):
@@ -165,6 +187,8 @@ class Server:
             with contextlib.suppress(ValueError):
                 return json.loads(content)
         if message := client.server_message(content):
+            if status == 404 and self.project in message:
+                message = self.with_scope_origin(message)
             raise {404: NotFound, 503: Unreachable}.get(status, CliError)(message, "")
         message = f"request to {self.endpoint}{self._source} failed: {client.describe(status, content)}"
         raise (NotFound if status == 404 else Unreachable)(message, self.look)
@@ -176,6 +200,10 @@ class Server:
             raise self._failure(error) from None
 
     def _failure(self, error: Exception) -> Unreachable:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            message = f"the certificate of {self.endpoint}{self._source} is not trusted: {error.verify_message}"
+            remedy = "For a private authority, set admin.caCertFilePath in flyte's configuration, or SSL_CERT_FILE"
+            return Unreachable(f"{message.rstrip('.')}. {remedy}", self.look)
         if not isinstance(error, ConnectionRefusedError):
             return Unreachable(f"request to {self.endpoint}{self._source} failed: {error!r}", self.look)
         folder, advice = self._target.folder, self.look
@@ -205,6 +233,15 @@ class Server:
         return True
 
 
+def _warn_once(notice: str) -> None:
+    """A command that reconnects selects its server again."""
+    context = click.get_current_context(silent=True)
+    shown = context.meta.setdefault("wingbeat.notices", set()) if context else set()
+    if notice and notice not in shown:
+        shown.add(notice)
+        click.echo(f"Warning: {printable(notice)}", err=True)
+
+
 def _bearer(token: str) -> dict[str, str]:
     return {"authorization": f"Bearer {token}"}
 
@@ -212,6 +249,10 @@ def _bearer(token: str) -> dict[str, str]:
 def _selections(target: Target, values: dict[str, Any]) -> tuple[tuple[str | Path, ...], tuple[str, ...]]:
     """`Server.client` and `Server.options`."""
     if not target.endpoint:
+        if target.config.path and not target.config.endpoint and not values.get("data_dir"):
+            # That configuration chose the project, and would not do so with --data-dir.
+            same = ("--config", str(values["config"])) if values.get("config") else ()
+            return ("--config", target.folder.client_config), same
         given = values.get("data_dir") and ("--data-dir", str(target.folder.path))
         return ("--config", target.folder.client_config), given or data_dir_option(target.folder)
     path = target.config.path

@@ -1,7 +1,10 @@
 """Which server, project and domain a command means.
 
 Options come first, then WINGBEAT_* variables, then the configuration of `flyte`, and last the default data folder.
-A configuration supplies the project, the domain and the login only for the server that it names.
+A configuration that names another server supplies nothing. One that names no server supplies the project and the
+domain, except with --data-dir.
+
+With the setting `follow_flyte` off, as it is for a data folder from before 0.4, the rule of 0.3 applies instead.
 """
 
 from __future__ import annotations
@@ -10,16 +13,18 @@ import contextlib
 import os
 import shlex
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from wingbeat.cli.client_config import configured_endpoint, read_config
 from wingbeat.cli.errors import EXIT_USAGE, CliError
 from wingbeat.cli.flyte_config import FlyteConfig
+from wingbeat.cli.follow_flyte import UnknownAge, follows_by_default
 from wingbeat.cli.options import folder_of, settings_of
 from wingbeat.sdk.client.server_hints import DATA_DIR_KEY
+from wingbeat.server.config.settings import CONFIG_NAME, Settings
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.server.web.gate import is_loopback
 
@@ -35,41 +40,175 @@ class Target:
     domain: str
     configured: bool = False
     """Whether the configuration of `flyte` selected the server."""
+    scope_origins: tuple[str, str] = ("", "")
+    """The file or variable that chose the project, and the domain. Empty for an option or a default."""
+    ignored_endpoint: str = ""
+    """The server that the configuration of `flyte` would have selected, if `follow_flyte` were on."""
+    notice: str = ""
+    """What `flyte` means instead, for an owner who has not set `follow_flyte` yet."""
+
+
+class _Choice(NamedTuple):
+    value: str
+    origin: str
 
 
 def find_target(values: Mapping[str, Any], *, follow_flyte: bool) -> Target:
     """Without `follow_flyte`, the configuration of `flyte` does not select the server. Raises CliError."""
+    settings, own = _settings_and_config(values)
+    if own:
+        return _with_flyte(values, settings, own=own)
+    old = _without_flyte(values, settings)
+    try:
+        new = _with_flyte(values, settings, may_select=follow_flyte)
+    except CliError:
+        if _follows(settings, if_unknown=True):
+            raise
+        return old
+    difference = _difference(old, new)
+    if not (difference or new.configured):
+        return new
+    if _follows(settings, if_unknown=None if difference else True):
+        return new
+    notice = ""
+    if difference and follow_flyte and settings.follow_flyte == "auto":
+        notice = (
+            f"flyte uses {difference}. This command does not, because the data folder {old.folder.path} is from "
+            f"before Wingbeat 0.4. To follow flyte, add `follow_flyte: on` to {_settings_file(settings)}; `off` hides "
+            "this warning."
+        )
+    return replace(old, ignored_endpoint=new.endpoint if new.configured else "", notice=notice)
+
+
+def _settings_and_config(values: Mapping[str, Any]) -> tuple[Settings, FlyteConfig | None]:
+    """--config names either the settings or a configuration of `flyte`."""
     given = values.get("config")
-    own = FlyteConfig.read(given) if given and "admin" in read_config(given) else None
-    settings = settings_of({**values, "config": None} if own else dict(values))
-    folder, endpoint = DataFolder(settings.data_dir), (values.get("endpoint") or "").rstrip("/")
-    by_variable = os.environ.get("WINGBEAT_DATA_DIR") or os.environ.get("WINGBEAT_CONFIG")
-    may_select = not (endpoint or values.get("data_dir")) and (own or (follow_flyte and not (given or by_variable)))
-    if may_select and (config := own or FlyteConfig.find()).endpoint:
+    if given and "admin" in read_config(given):
+        return settings_of({**values, "config": None}), FlyteConfig.read(given)
+    return settings_of(dict(values)), None
+
+
+def _follows(settings: Settings, *, if_unknown: bool | None) -> bool:
+    """The value of `follow_flyte`. Raises CliError if that is unknown and `if_unknown` is None."""
+    if settings.follow_flyte != "auto":
+        return settings.follow_flyte == "on"
+    try:
+        return follows_by_default(settings)
+    except UnknownAge as error:
+        if if_unknown is not None:
+            return if_unknown
+        raise CliError(
+            f"cannot tell whether the data folder {settings.data_dir} is from before Wingbeat 0.4, which decides "
+            f"whether the configuration of flyte applies: {error}. Add `follow_flyte: on` or `follow_flyte: off` to "
+            f"{_settings_file(settings)}",
+            "",
+            EXIT_USAGE,
+        ) from None
+
+
+def _settings_file(settings: Settings) -> Path:
+    return settings.config_file or settings.data_dir / CONFIG_NAME
+
+
+def _difference(old: Target, new: Target) -> str:
+    """The server or else the project of `new` with its origin, if `old` has another."""
+    if new.configured and not serves(old.folder, new.endpoint):
+        return f"the server {new.endpoint} in {new.config.origin}"
+    if (old.project, old.domain) != (new.project, new.domain):
+        origins = " and ".join(dict.fromkeys(filter(None, new.scope_origins)))
+        return f"{new.project}/{new.domain} in {origins}" if origins else f"{new.project}/{new.domain}"
+    return ""
+
+
+def _with_flyte(
+    values: Mapping[str, Any], settings: Settings, *, own: FlyteConfig | None = None, may_select: bool = False
+) -> Target:
+    """`own` is a configuration of `flyte` that was given with --config."""
+    folder, endpoint = DataFolder(settings.data_dir), _given_endpoint(values)
+    has_settings = values.get("config") or os.environ.get("WINGBEAT_DATA_DIR") or os.environ.get("WINGBEAT_CONFIG")
+    selects = not (endpoint or values.get("data_dir")) and (own or (may_select and not has_settings))
+    if selects and (config := own or FlyteConfig.find()).endpoint:
         endpoint, configured = config.endpoint, True
+        _check_url(endpoint, f" (from {config.origin})")
         folder = _folder_of(config) or folder
     else:
-        config, configured = _config_for(endpoint, folder, own), False
-    if endpoint and not _address(endpoint):
-        origin = f" (from {config.origin})" if configured else ""
-        message = f"{endpoint!r}{origin} is not a server URL; expected one such as http://wingbeat:8090"
-        raise CliError(message, "wingbeat apps --help", EXIT_USAGE)
+        must_name_it = bool(values.get("data_dir")) and not own
+        config, configured = _config_for(endpoint, folder, own, must_name_it=must_name_it), False
     served = {} if endpoint else read_config(folder.client_config).get("task") or {}
 
-    def choose(name: str, setting: str, value: str) -> str:
-        if settings.origins[setting].startswith(("--", "WINGBEAT_")):
-            return value
-        return config.text(f"task.{name}") or (settings.origins[setting] == "default" and served.get(name)) or value
+    def choose(name: str) -> _Choice:
+        ours = _from_settings(name, values, settings)
+        if ours.origin.startswith(("--", "WINGBEAT_")):
+            return ours
+        if value := config.text(f"task.{name}"):
+            return _Choice(value, config.origin_of(f"task.{name}"))
+        if ours.origin == "default" and served.get(name, ours.value) != ours.value:
+            return _Choice(served[name] or ours.value, str(folder.client_config))
+        return ours
 
-    project = choose("project", "project", settings.project)
-    domain = values.get("domain") or choose("domain", "domains", settings.domains[0])
-    return Target(endpoint, folder, config, project, domain, configured)
+    return _target(endpoint, folder, config, choose("project"), choose("domain"), configured=configured)
+
+
+def _without_flyte(values: Mapping[str, Any], settings: Settings) -> Target:
+    """The rule of 0.3. Only FLYTECTL_CONFIG counts: for an endpoint that it names, and where no setting does."""
+    folder, endpoint = DataFolder(settings.data_dir), _given_endpoint(values)
+    activated, task = Path(os.environ.get("FLYTECTL_CONFIG", "")), None
+    if endpoint and configured_endpoint(activated).rstrip("/") == endpoint:
+        task = read_config(activated).get("task")
+
+    def choose(name: str) -> _Choice:
+        ours = _from_settings(name, values, settings)
+        if ours.origin == "default" and isinstance(task, dict) and task.get(name):
+            return _Choice(str(task[name]), str(activated))
+        return ours
+
+    login = _config_for(endpoint, folder, None, must_name_it=True) if endpoint else FlyteConfig()
+    return _target(endpoint, folder, login, choose("project"), choose("domain"))
+
+
+def _from_settings(name: str, values: Mapping[str, Any], settings: Settings) -> _Choice:
+    """The `project` or the `domain`."""
+    if name == "project":
+        return _Choice(settings.project, settings.origins["project"])
+    if values.get("domain"):
+        return _Choice(values["domain"], "--domain")
+    return _Choice(settings.domains[0], settings.origins["domains"])
+
+
+def _target(
+    endpoint: str,
+    folder: DataFolder,
+    config: FlyteConfig,
+    project: _Choice,
+    domain: _Choice,
+    *,
+    configured: bool = False,
+) -> Target:
+    def shown(origin: str) -> str:
+        return "" if origin == "default" or origin.startswith("--") else origin
+
+    origins = shown(project.origin), shown(domain.origin)
+    return Target(endpoint, folder, config, project.value, domain.value, configured, origins)
+
+
+def _given_endpoint(values: Mapping[str, Any]) -> str:
+    endpoint = (values.get("endpoint") or "").rstrip("/")
+    if endpoint:
+        _check_url(endpoint)
+    return endpoint
+
+
+def _check_url(endpoint: str, origin: str = "") -> None:
+    if not _address(endpoint):
+        message = f"{endpoint!r}{origin} is not a server URL; expected one such as http://wingbeat:8090"
+        raise CliError(message, "wingbeat apps --help", EXIT_USAGE)
 
 
 def configured_elsewhere(values: Mapping[str, Any]) -> str:
     """For a command that does not follow `flyte`: the option that selects flyte's server, if that is another."""
     with contextlib.suppress(CliError):
-        target = find_target(values, follow_flyte=True)
+        settings, own = _settings_and_config(values)
+        target = _with_flyte(values, settings, own=own, may_select=True)
         if target.configured and target.folder.path != folder_of({}).path:
             return shlex.join(["--data-dir", str(target.folder.path)])
         if target.configured and not serves(target.folder, target.endpoint):
@@ -111,14 +250,14 @@ def is_local(endpoint: str) -> bool:
     return address is not None and is_loopback(address[0])
 
 
-def _config_for(endpoint: str, folder: DataFolder, own: FlyteConfig | None) -> FlyteConfig:
+def _config_for(endpoint: str, folder: DataFolder, own: FlyteConfig | None, *, must_name_it: bool) -> FlyteConfig:
     """For a server that something else has selected. A damaged file does not matter then."""
     for config in [own] if own else _readable_configs():
         with contextlib.suppress(CliError):
             named = config.endpoint
             if _address(named) == _address(endpoint) if endpoint else serves(folder, named):
                 return config
-            if not named and (config.get("task.project") or config.get("task.domain")):
+            if not (named or must_name_it) and (config.get("task.project") or config.get("task.domain")):
                 return config
     return FlyteConfig()
 

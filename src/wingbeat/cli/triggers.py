@@ -9,7 +9,7 @@ from urllib.parse import quote
 import click
 
 from wingbeat.cli.options import output_option
-from wingbeat.cli.server import Json, chosen_server, domain_option, server_options
+from wingbeat.cli.server import Json, Server, chosen_server, domain_option, server_options
 from wingbeat.cli.tables import table, zoned_time
 from wingbeat.cli.terminal import echo
 
@@ -34,16 +34,18 @@ def triggers(trigger: str | None, limit: int, output: str, **values: Any) -> Non
         named = (each for each in server.get(f"{base}/triggers") if trigger in (each["name"], _full_name(each)))
         echo(_ticks(found, next((each.get("zone") for each in named), None)))
     else:
-        echo(_triggers(found))
+        echo(_triggers(found, server))
 
 
 def _full_name(trigger: Json) -> str:
     return f"{trigger['task']}/{trigger['name']}"
 
 
-def _triggers(found: list[Json]) -> str:
+def _triggers(found: list[Json], server: Server) -> str:
     if not found:
-        return "No triggers found. Add triggers= to a task and deploy it:\n  flyte deploy FILE.py ENV"
+        return (
+            server.none_found("triggers found") + "\nAdd triggers= to a task and deploy it:\n  flyte deploy FILE.py ENV"
+        )
     rows = [
         (
             _full_name(each),

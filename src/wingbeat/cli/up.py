@@ -24,6 +24,7 @@ from wingbeat.cli.disk import check_disk
 from wingbeat.cli.elsewhere import refuse_if_served_elsewhere, remember_slurm_settings
 from wingbeat.cli.errors import EXIT_NOT_OWNER, CliError, check_database_driver, command, explained
 from wingbeat.cli.exposure import warn_of_passwords
+from wingbeat.cli.follow_flyte import record_default
 from wingbeat.cli.interpreter import TaskPython, look_at
 from wingbeat.cli.named_projects import unknown_projects
 from wingbeat.cli.option_groups import CommonOptionsFirst
@@ -85,6 +86,7 @@ def _serve(settings: Settings, folder: DataFolder, arguments: list[str]) -> int:
         if settings.auth:
             warn_of_passwords(arguments)
         configured = checked_values(settings)
+        record_default(settings)
         settings = _choose_isolation(settings, folder)
         # Held from here on: nobody else can take it, or answer for us, while the rest comes up.
         listener = _listen(settings, folder)

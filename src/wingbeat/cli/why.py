@@ -87,8 +87,9 @@ def _fetch(server: Server, domain: str, run: str, action: str) -> Story:
         raise CliError(error.message, "wingbeat status") from None
     where = f"{server.project}/{domain}"
     if action == "a0":
-        raise CliError(f"run {run!r} not found in {where}", "flyte get run")
-    raise CliError(f"action {action!r} not found in run {run!r} of {where}", f"flyte get action {run}")
+        raise CliError(server.with_scope_origin(f"run {run!r} not found in {where}"), "flyte get run")
+    message = f"action {action!r} not found in run {run!r} of {where}"
+    raise CliError(server.with_scope_origin(message), f"flyte get action {run}")
 
 
 def _text(story: Story, paragraphs: Sequence[Sequence[str]] = ()) -> str:

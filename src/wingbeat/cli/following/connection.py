@@ -88,8 +88,7 @@ class Run:
         try:
             self.get("actions", limit=1)
         except NotFound:
-            return CliError(
-                f"run {self.name!r} not found in {self.project}/{self.domain}", self.connection.wingbeat("runs")
-            )
+            message = f"run {self.name!r} not found in {self.project}/{self.domain}"
+            return CliError(self.connection.server.with_scope_origin(message), self.connection.wingbeat("runs"))
         message = f"the server at {self.connection.server.endpoint} is older than this command and cannot follow a run"
         return CliError(f"{message}; upgrade and restart it", self.connection.flyte("get", "logs", self.name))

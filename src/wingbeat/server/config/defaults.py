@@ -1,6 +1,7 @@
 """Defaults that could break an existing installation, and so apply only to new ones.
 
 The migration that comes with such a default adds its setting to the table `kept_defaults` of a database in use.
+The default of `follow_flyte` is in `cli/follow_flyte.py`, because commands need it without a server.
 """
 
 from __future__ import annotations

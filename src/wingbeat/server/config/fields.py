@@ -238,6 +238,11 @@ class MachineFields:
         description="sandbox: each task and app has its own files, processes and ports. host: they use this machine's. "
         "auto: sandbox for a data folder that was created with --auth.",
     )
+    follow_flyte: Literal["auto", "on", "off"] = Field(
+        "auto",
+        description="Whether commands about runs, triggers and apps take their server, project and domain from the "
+        "configuration of `flyte`. auto: on, but off for a data folder from release 0.3 or earlier.",
+    )
     share: Annotated[Items, checked(parse_paths)] = Field(
         (),
         description="Host path that sandboxes see, read-only unless it ends in `:rw`: [PROJECT=]PATH[:rw]. Repeatable.",

@@ -8,6 +8,7 @@ apps-port     the same for apps, and apps-internal-port for those who call them 
 server.json   who holds the lock; stale when nobody does
 isolation     `sandbox` if that is the default under --auth
 preloading    `all` if that is the default of --preload-libraries; only release 0.2.0 wrote it
+follow-flyte  `on` or `off`, the default of the setting `follow_flyte`
 caches/       downloads that the sandboxes of a project share
 flyte.yaml    the clients' configuration
 auth/         with --auth: the owner's token, the TLS certificate and the local CA
@@ -263,6 +264,14 @@ class DataFolder:
     @property
     def preloads_all(self) -> bool:
         return self._read("preloading") == "all"
+
+    @property
+    def follows_flyte(self) -> bool | None:
+        """None until it is recorded."""
+        return {"on": True, "off": False}.get(self._read("follow-flyte"))
+
+    def keep_follows_flyte(self, follows: bool) -> None:
+        self._write("follow-flyte", "on\n" if follows else "off\n")
 
     def default_to_sandbox(self) -> None:
         self._write("isolation", "sandbox\n")
