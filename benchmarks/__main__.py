@@ -14,8 +14,9 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
+from tests.compatibility.releases import LAST_RELEASE
+
 from benchmarks import growth
-from benchmarks.released import LAST_RELEASE
 from benchmarks.table import TORCH_JOURNEY, markdown, save
 from benchmarks.targets import missed
 
@@ -98,7 +99,10 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=1, metavar="N", help="of backlog, journey and slurm; default: 1")
     journey = parser.add_argument_group("journey")
     journey.add_argument(
-        "--against", action="append", metavar="COMMIT", help=f"a release, or none; repeatable; default: {LAST_RELEASE}"
+        "--against",
+        action="append",
+        metavar="VERSION",
+        help=f"a release, a commit or none; repeatable; default: {LAST_RELEASE}",
     )
     journey.add_argument(
         "--modes", type=lambda text: text.split(","), default=MODES, help=f"default: {','.join(MODES)}"
@@ -120,7 +124,7 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"unknown benchmark or mode: {', '.join(unknown)}; see --help")
     if options.rounds < 1:
         parser.error("--rounds must be at least 1")
-    options.against = [commit for commit in options.against or [LAST_RELEASE] if commit != "none"]
+    options.against = [name for name in options.against or [LAST_RELEASE] if name != "none"]
     return options
 
 

@@ -20,7 +20,7 @@ from benchmarks.serving import BIN, PROGRAMS, Server, folder
 from benchmarks.table import Row
 
 WARM_UP = 10
-LEANEST = "400dcbc"
+LEANEST = "0.2.0"
 """The server's CPU for a task must not exceed that of this release."""
 LARGE_MACHINE_CORES = 64
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from aiohttp import web
+from tests.compatibility.releases import COMMITS
 
 from benchmarks.engine import action_of
 from benchmarks.processes import peak
@@ -39,7 +40,7 @@ MEASURES = (
     ("CPU", "ms/action"),
     ("peak memory", "MiB"),
 )
-TARGETS = {"fb73b67": ("<= 5 writes", "<= 1 call", "<= 0.7", ""), "41a20642": ("", "", "<= 1.1", "")}
+TARGETS = {"0.1.0": ("<= 5 writes", "<= 1 call", "<= 0.7", ""), "0.3.0": ("", "", "<= 1.1", "")}
 """By release, for each of MEASURES."""
 
 
@@ -108,10 +109,10 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     results: dict[str, list[list[float]]] = {"": [], **{release: [] for release in TARGETS}}
     with folder() as home:
         for release in TARGETS:
-            command = ["git", "archive", f"--prefix={release}/", release, "src"]
+            command = ["git", "archive", f"--prefix={release}/", COMMITS[release], "src"]
             archive = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True)
             if archive.returncode:
-                return [], [f"NOT RUN: this checkout lacks commit {release}"]
+                return [], [f"NOT RUN: this checkout lacks the commit of {release}"]
             subprocess.run(["tar", "x"], input=archive.stdout, cwd=home, check=True)
         with api_server(home) as server:
             for release in list(results) * rounds:

@@ -9,10 +9,10 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.compatibility.releases import COMMITS
 from uv import find_uv_bin
 
-RELEASED = "722d37e"
-LAST_RELEASE = "41a2064"
+RELEASED = "0.1.0.post1"
 REPOSITORY = Path(__file__).parents[1]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "wingbeat" / "releases"
 _TOOL_BIN = "tools/wingbeat/bin"
@@ -24,11 +24,13 @@ def installation() -> Path:
     def set_up(checkout: Path) -> None:
         subprocess.run(["make", "-s", "setup", f"PYTHON={sys.executable}"], cwd=checkout, check=True)
 
-    return _prepared(RELEASED, CACHE / RELEASED, set_up) / ".venv" / "bin"
+    commit = short_hash(RELEASED)
+    return _prepared(commit, CACHE / commit, set_up) / ".venv" / "bin"
 
 
-def wheel_installation(commit: str) -> Path:
-    """The `bin` folder of `install_wheel` for that commit."""
+def wheel_installation(release: str) -> Path:
+    """The `bin` folder of `install_wheel` for a version or a commit."""
+    commit = short_hash(release)
     return _prepared(commit, CACHE / f"{commit}-wheel", lambda checkout: install_wheel(checkout, checkout)) / _TOOL_BIN
 
 
@@ -50,7 +52,15 @@ def uv(*arguments: str | Path, **variables: Path) -> None:
         raise RuntimeError(f"uv {arguments[0]} exited with {done.returncode}:\n{done.stderr[-3000:]}")
 
 
-def short_hash(commit: str) -> str:
+def name_of(release: str) -> str:
+    """For results: the version of a released commit, otherwise its hash."""
+    commit = short_hash(release)
+    return next((version for version, full in COMMITS.items() if full.startswith(commit)), commit)
+
+
+def short_hash(release: str) -> str:
+    """Of a version, or of anything that git takes for a commit."""
+    commit = COMMITS.get(release, release)
     command = ["git", "rev-parse", "--verify", "--short=7", f"{commit}^{{commit}}"]
     return subprocess.check_output(command, cwd=REPOSITORY, text=True).strip()
 

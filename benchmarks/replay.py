@@ -1,4 +1,4 @@
-"""What the journal costs a first launch, beside the last release; and how a replay grows with its length.
+"""What the journal costs a first launch, beside 0.3.0; and how a replay grows with its length.
 
 Both versions are installed from wheels and take turns. A replay is timed from the import of the task's module, so it
 includes reading the journal and listing the children.
@@ -16,11 +16,13 @@ from collections import defaultdict
 from pathlib import Path
 from statistics import median
 
-from benchmarks.released import LAST_RELEASE, REPOSITORY, install_wheel, wheel_installation
+from benchmarks.released import REPOSITORY, install_wheel, wheel_installation
 from benchmarks.serving import Server, folder
 from benchmarks.steps import chain, create, deploy, run
 from benchmarks.table import Row
 
+BASELINE = "0.3.0"
+"""The last release without the journal."""
 ROUNDS, STEPS = 5, 20
 TURNS = {"task": 40, "reusable": 16, "trace": 8}
 """In each round. They are short, because the speed of a shared machine changes within seconds."""
@@ -62,7 +64,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
     found: dict[tuple[str, object], list[float]] = defaultdict(list)
     with folder() as home, contextlib.ExitStack() as stack:
         servers = {}
-        for name, programs in (("ours", install_wheel(REPOSITORY, home)), ("old", wheel_installation(LAST_RELEASE))):
+        for name, programs in (("ours", install_wheel(REPOSITORY, home)), ("old", wheel_installation(BASELINE))):
             (home / name).mkdir()
             servers[name] = server = stack.enter_context(Server(home / name, *OPTIONS, programs=programs))
             deploy(server, "chain.py")
@@ -81,7 +83,7 @@ def measure(*, quick: bool) -> tuple[list[Row], list[str]]:
                 found["replay", count].append(per_call(count, home / f"{count}.json"))
 
     def beside(what: str, kind: str, target: str = "") -> Row:
-        return Row(what, "ms", found[kind, "ours"], found[kind, "old"], LAST_RELEASE, target)
+        return Row(what, "ms", found[kind, "ours"], found[kind, "old"], BASELINE, target)
 
     short, long = lengths
     return [

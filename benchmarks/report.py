@@ -10,14 +10,16 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from tests.compatibility.releases import COMMITS
+
 from benchmarks.chart import chart
 from benchmarks.table import ADDED_DISK, PUBLISHED, RESULTS, Row
 from wingbeat import __version__
 
 README = RESULTS.with_name("README.md")
 CHART = RESULTS.parents[1] / "docs" / "images" / "peers.svg"
-COMMIT = re.compile(r"\b(?=\d*[a-f])[0-9a-f]{7}\b")
-"""A baseline that is an earlier Wingbeat. It detects regressions, and is left off the page."""
+COMMIT = re.compile(r"\b(?=\d*[a-f])[0-9a-f]{7,}\b")
+"""A hash of any length."""
 FOR_DEVELOPERS = re.compile(
     r"CPU, server process|CPU of the proxy|a server that answers at once|our own proxy|task processes"
 )
@@ -27,11 +29,12 @@ Result = dict[str, Any]
 
 
 def rows_of(result: Result) -> list[Row]:
-    """The rows for the page. One with a commit as its baseline keeps its own value."""
+    """The rows for the page. An earlier Wingbeat as a baseline only detects regressions, so such a row keeps just its
+    own value."""
     rows: dict[object, Row] = {}
     for index, recorded in enumerate(result["rows"]):
         row = Row(**{key: cell for key, cell in recorded.items() if key != "ratios"})
-        if COMMIT.match(row.peer):
+        if row.peer.partition(" ")[0] in COMMITS or COMMIT.match(row.peer):
             rows.setdefault((row.what, row.unit), Row(row.what, row.unit, row.ours))
         elif not FOR_DEVELOPERS.search(f"{row.what} {row.peer}"):
             rows[index] = row

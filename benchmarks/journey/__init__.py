@@ -38,7 +38,7 @@ from collections.abc import Sequence
 from benchmarks.journey.results import Journey, edit_rows, release_notes, step_rows
 from benchmarks.journey.rounds import Version, run_journey
 from benchmarks.journey.workloads import EMBEDDINGS, TABLES
-from benchmarks.released import REPOSITORY, install_wheel, short_hash, wheel_installation
+from benchmarks.released import REPOSITORY, install_wheel, name_of, wheel_installation
 from benchmarks.serving import folder
 from benchmarks.table import Row
 
@@ -47,7 +47,7 @@ def measure(
     *, quick: bool, against: Sequence[str], modes: Sequence[str], rounds: int, torch: bool
 ) -> tuple[list[Row], list[str]]:
     workload, mebibytes = EMBEDDINGS if torch else TABLES, 16 if quick else 1024
-    releases = [Version(wheel_installation(commit), commit) for commit in dict.fromkeys(map(short_hash, against))]
+    releases = [Version(wheel_installation(name), name) for name in dict.fromkeys(map(name_of, against))]
     journeys: dict[tuple[str, Version], list[Journey]] = defaultdict(list)
     with folder() as installation:
         ours = Version(install_wheel(REPOSITORY, installation))

@@ -24,10 +24,10 @@ _DOWNLOAD_SETTINGS = re.compile(r"\w+_PROXY|\w+_CA_BUNDLE|HF_HUB_(?!CACHE$|OFFLI
 
 
 class Version:
-    """An installation of Wingbeat: a release if it has a `commit`, else the working tree."""
+    """An installation of Wingbeat: the `release` with that version or hash, else the working tree."""
 
-    def __init__(self, programs: Path, commit: str = "") -> None:
-        self.programs, self.commit = programs, commit
+    def __init__(self, programs: Path, release: str = "") -> None:
+        self.programs, self.release = programs, release
         usage = subprocess.check_output([programs / "wingbeat", "up", "--help"], text=True)
         if "--help-all" in usage:
             usage = subprocess.check_output([programs / "wingbeat", "up", "--help-all"], text=True)
@@ -37,7 +37,7 @@ class Version:
         return mode == "sandbox" and self._has_sandboxes
 
     def label(self, mode: str) -> str:
-        name = self.commit or "this version"
+        name = self.release or "this version"
         return f"{name} (`--auth`, no sandboxes)" if mode == "sandbox" and not self.sandboxed(mode) else name
 
     def options(self, mode: str) -> list[str]:
@@ -52,7 +52,7 @@ def run_journey(version: Version, mode: str, workload: Workload, mebibytes: int,
     """A release's journey ends at a step that fails. In the working tree's, the error is raised."""
     journey, cache = Journey(), UvCache(workload, version.programs)
     cache.warm()
-    if not version.commit:
+    if not version.release:
         journey.uv_seconds = median(cache.install_seconds() for _ in range(3))
     with folder(ROOT) as home:
         apps_port = free_port()
@@ -74,7 +74,7 @@ def run_journey(version: Version, mode: str, workload: Workload, mebibytes: int,
                 try:
                     act()
                 except (RuntimeError, OSError, subprocess.SubprocessError) as error:
-                    if not version.commit:
+                    if not version.release:
                         error.add_note(f"{mode}: {step} failed. The server's log ends with:\n{server.log_tail()}")
                         raise
                     journey.failure = f"**failed** at {step}: {' '.join(str(error).split())[:300]}"
@@ -83,7 +83,7 @@ def run_journey(version: Version, mode: str, workload: Workload, mebibytes: int,
                 seconds, before, used = time.monotonic() - begin, used, disk()
                 journey.steps[step] = Cost(seconds, used - before)
                 print(f"  {step}: {describe(journey.steps[step])}", flush=True)
-                if step in workload.edits and not version.commit:
+                if step in workload.edits and not version.release:
                     journey.build_seconds[step] = user.build_seconds()
             if idle_edits:
                 journey.seconds_until_idle = wait_idle(server.pid)

@@ -1,6 +1,6 @@
 """What `from wingbeat.X import *` gives. To add a release to the snapshot:
 
-PYTHONPATH=RELEASE/src python tests/compatibility/exports.py COMMIT
+PYTHONPATH=RELEASE/src python tests/compatibility/exports.py VERSION
 
 A package with forwarded names computes its `__all__`, which includes the submodules imported so far. So this runs in a
 process of its own, and imports what `wingbeat up` does.

@@ -1,12 +1,11 @@
 """The public surface of the importable `wingbeat`. To snapshot a release, start its server and run:
 
-PYTHONPATH=RELEASE/src python tests/compatibility/surface.py http://localhost:8090 > tests/compatibility/COMMIT.json
+PYTHONPATH=RELEASE/src python tests/compatibility/surface.py http://localhost:8090 > tests/compatibility/VERSION.json
 
-Then run `exports.py`, add the commit to `COMMITS` in `test_released.py`, and set `LAST_RELEASE` in
-`benchmarks/released.py`.
+Then run `exports.py`, add the release to `releases.py`, which also makes it the journey's baseline.
 
-The snapshots of fb73b67 and 722d37e have the names of all modules. Since then, only what a package exports in `__all__`
-is public, and what `public.py` covers.
+The snapshots of 0.1.0 and 0.1.0.post1 have the names of all modules. Since then, only what a package exports in
+`__all__` is public, and what `public.py` covers.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ ROUTES = [
     *(f"GET /wingbeat/v1/{resource}" for resource in ("session", "runs")),
     *(f"GET /wingbeat/v1/default/development/{resource}" for resource in CONSOLE_RESOURCES.split()),
 ]
-"""Listed here because releases up to 722d37e have no route table."""
+"""Listed here because releases up to 0.1.0.post1 have no route table."""
 DATA_ROUTES = ["GET /healthz", "PUT /upload/x", "GET /download/x"]
 
 

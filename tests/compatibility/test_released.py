@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.compatibility import exports, surface
+from tests.compatibility.releases import COMMITS
 from tests.support.cli import Cli
 
-COMMITS = ("fb73b67", "722d37e", "400dcbc", "41a2064")
 RELEASES = {name: json.loads(Path(__file__).with_name(f"{name}.json").read_text()) for name in COMMITS}
 each_release = pytest.mark.parametrize("released", RELEASES.values(), ids=RELEASES)
 ABSENT = object()
@@ -64,11 +64,19 @@ def test_signature_comparison(new, accepted):
     assert accepts_old_calls(["a", "b=", "*", "c"], new.split()) is accepted
 
 
+def test_only_the_table_of_releases_has_their_commits():
+    patterns = [f"-e{commit[:7]}" for commit in COMMITS.values()]
+    found = subprocess.check_output(
+        ["git", "grep", "--untracked", "-lI", *patterns], cwd=Path(__file__).parents[2], text=True
+    )
+    assert found.split() == ["tests/compatibility/releases.py"], "name a release by its version"
+
+
 @each_release
 def test_modules_names_and_signatures(released):
     broken = []
     for path, entries in released.get("modules", {}).items():
-        replaced = REPLACED_BY_THE_CONSOLE.get(path, []) if released is RELEASES["fb73b67"] else []
+        replaced = REPLACED_BY_THE_CONSOLE.get(path, []) if released is RELEASES["0.1.0"] else []
         if replaced == ["*"]:
             continue
         if find_spec(path) is None:
@@ -94,7 +102,7 @@ def test_modules_names_and_signatures(released):
 def test_no_name_leaves_an_all():
     current = json.loads(subprocess.check_output([sys.executable, exports.__file__]))
     recorded = json.loads(exports.SNAPSHOT.read_text())
-    assert {commit: gone for commit in COMMITS if (gone := removed(recorded[commit], current))} == {}
+    assert {version: gone for version in COMMITS if (gone := removed(recorded[version], current))} == {}
 
 
 @each_release
@@ -107,9 +115,9 @@ def test_environment_variables(released):
     assert set(released["variables"].split()) - surface.variables() == set()
 
 
-@pytest.mark.parametrize("commit", COMMITS[1:])  # The first had no authentication.
-def test_routes_with_an_access_rule(commit):
-    assert set(RELEASES[commit]["guarded routes"]) - set(surface.guarded_routes()) == set()
+@pytest.mark.parametrize("version", list(COMMITS)[1:])  # The first had no authentication.
+def test_routes_with_an_access_rule(version):
+    assert set(RELEASES[version]["guarded routes"]) - set(surface.guarded_routes()) == set()
 
 
 @pytest.mark.usefixtures("starts_processes")

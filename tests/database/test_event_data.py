@@ -34,7 +34,7 @@ def stored(*reasons, row=None):
 
 
 def released_row(message):
-    """As 722d37e encodes an attempt."""
+    """As 0.1.0.post1 encodes an attempt."""
     return msgspec.msgpack.encode(
         [1, False, [1, 0], {1: 0}, None, None, None, None, [[0, message, False]], False, None]
     )

@@ -9,6 +9,7 @@ from benchmarks import report
 from benchmarks.__main__ import PROGRAMS, method
 from benchmarks.table import PUBLISHED, RESULTS, Row
 from benchmarks.targets import missed
+from tests.compatibility.releases import COMMITS
 
 Results = dict[str, report.Result]
 
@@ -25,6 +26,13 @@ def test_the_page_and_its_chart_are_current(results: Results) -> None:
 def test_the_page_is_short_and_compares_with_no_commit_of_ours() -> None:
     page = report.README.read_text()
     assert len(page.split()) <= 2500 and not report.COMMIT.search(page)
+    assert [version for version in COMMITS if f"| {version} " in page] == []
+
+
+@pytest.mark.parametrize("peer", [*(COMMITS["0.3.0"][:n] for n in (7, 8, 12, 40)), "0.3.0", "0.1.0 (`--auth`)"])
+def test_a_comparison_with_an_earlier_wingbeat_is_left_off_the_page(peer: str) -> None:
+    rows = [{"what": "CPU", "unit": "ms", "ours": [2], "theirs": [1], "peer": each} for each in (peer, "Ray 0.3.0")]
+    assert [row.peer for row in report.rows_of({"rows": rows})] == ["", "Ray 0.3.0"]
 
 
 def test_the_readme_repeats_recorded_figures(results: Results) -> None:

@@ -1,8 +1,7 @@
 """A data folder that an earlier version made opens in this one, with everything in it, and its live actions go on.
 
-The folders are made by make_fixture.py, once for each format: data-0.1.0 has schema 3, and the others were made by
-the code at 9137d5f (schema 9), fb73b67 (schema 14), 722d37e (schema 16), 400dcbc (schema 19) and version 0.3.0
-(schema 23). The backups, from the last three, are in format 1.
+The folders are made by make_fixture.py, once for each schema in tests/compatibility/releases.py.
+data-0.1.0 has schema 3. The backups, since schema 16, are in format 1.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ import subprocess
 import pytest
 from faults_support import check_nothing_left, stamps, starts, until
 from make_fixture import FIXTURES, PLACE
+from tests.compatibility.releases import SCHEMAS
 
 FOLDERS = sorted(path.name for path in FIXTURES.glob("data-*.tar.gz"))
 BACKUPS = sorted(path.name for path in FIXTURES.glob("backup-*.tar.gz"))
@@ -44,8 +44,8 @@ def old(request, make_server, place_is_ours):
 
 
 def test_the_folders_of_released_versions_are_kept():
-    assert {"data-0.1.0.tar.gz", "data-schema-9.tar.gz", "data-schema-14.tar.gz"} <= set(FOLDERS)
-    assert {f"{kind}-schema-{n}.tar.gz" for kind in ("data", "backup") for n in (16, 19, 23)} <= {*FOLDERS, *BACKUPS}
+    assert set(FOLDERS) == {"data-0.1.0.tar.gz", *(f"data-schema-{n}.tar.gz" for n in SCHEMAS if n > 3)}
+    assert set(BACKUPS) == {f"backup-schema-{n}.tar.gz" for n in SCHEMAS if n >= 16}
 
 
 @pytest.mark.faults

@@ -1,4 +1,4 @@
-"""A team server of the last release, full of work, is replaced by this source. Its users keep their keys, their code
+"""A team server of release 0.3.0, full of work, is replaced by this source. Its users keep their keys, their code
 and the old client, and the soak's ledger counts every execution and checks the apps and the schedule throughout."""
 
 import os
@@ -18,7 +18,7 @@ from tests.support.server import BIN
 from uv import find_uv_bin
 
 pytestmark = [pytest.mark.faults, pytest.mark.slow, pytest.mark.timeout(1800)]
-RELEASE = "41a2064"
+RELEASE = "0.3.0"
 ROOT = Path(__file__).parents[2]
 
 

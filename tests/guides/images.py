@@ -13,6 +13,7 @@ import tomllib
 from pathlib import Path
 
 from kubernetes_node import PAUSE
+from tests.compatibility.releases import COMMITS
 from tests.kubernetes.image import PLATFORM, base_image
 from tool_cache import conda_program
 from uv import find_uv_bin
@@ -21,7 +22,7 @@ from . import official_python
 from .official_python import made
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("722d37e", "400dcbc", "41a2064")
+RELEASES = ("0.1.0.post1", "0.2.0", "0.3.0")
 RELEASED_IMAGES = {release: f"registry.example.com:5000/wingbeat:{release}" for release in RELEASES}
 APP_IMAGE = "dev.local/apps:1"
 """The SDK's default image with `APP_PACKAGES`. The files in programs/ name it."""
@@ -166,13 +167,13 @@ def podman(folder, checkout):
 def released_checkout(release):
     def make(folder):
         (checkout := folder / "checkout").mkdir()
-        files = subprocess.run(["git", "archive", release], cwd=ROOT, check=True, capture_output=True).stdout
+        files = subprocess.run(["git", "archive", COMMITS[release]], cwd=ROOT, check=True, capture_output=True).stdout
         subprocess.run(["tar", "-x"], input=files, cwd=checkout, check=True)
         subprocess.run([sys.executable, "console/bundle.py"], cwd=checkout, check=True)
         subprocess.run(["rm", "-rf", "console/node_modules"], cwd=checkout, check=True)
         return checkout
 
-    return made("checkout", [release], make)
+    return made("checkout", [COMMITS[release]], make)
 
 
 def released_image(release):
@@ -187,7 +188,7 @@ def released_image(release):
         subprocess.run(["podman", "rmi", "--all", "--force"], capture_output=True, **how)
         return folder / "image.tar"
 
-    return made("release.tar", [release, *map(str, base_layers(checkout))], make)
+    return made("release.tar", [name, COMMITS[release], *map(str, base_layers(checkout))], make)
 
 
 def released_images():

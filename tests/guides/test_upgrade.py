@@ -19,13 +19,13 @@ APP = "http://front-default-development.apps.example.com/reserved"
 @pytest.fixture(scope="module")
 def app_key(cluster, user):
     """Installs the release, with the workarounds that it needs: its apps get no credentials and no security context."""
-    shell, checkout = cluster.shell, images.released_checkout("722d37e")
+    shell, checkout = cluster.shell, images.released_checkout("0.1.0.post1")
     for node in cluster.nodes:
-        node.load(images.released_image("722d37e"))
+        node.load(images.released_image("0.1.0.post1"))
     shell.follow("install.md", "Create the namespace and its Secrets")
     shell("kubectl label namespace wingbeat pod-security.kubernetes.io/enforce-")
     values = {
-        "image": images.RELEASED_IMAGES["722d37e"],
+        "image": images.RELEASED_IMAGES["0.1.0.post1"],
         "storage": shell.env["STORAGE"],
         "storageSecret": "bucket-access",
         "databaseSecret": "postgres",

@@ -9,7 +9,7 @@ from .test_upgrade_with_tls import test_upgrade_with_a_run_in_flight as test_upg
 from .user import PATIENCE
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
-RELEASE = "41a2064"
+RELEASE = "0.3.0"
 SECTIONS = ("Create the namespace and its Secrets", "Install the chart", "Create the first user")
 
 

@@ -13,7 +13,7 @@ from .shell import blocks
 from .user import PATIENCE, User
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
-RELEASE = "41a2064"
+RELEASE = "0.3.0"
 SECTIONS = ("Create the namespace and its Secrets", "Install the chart", "Create the first user")
 
 

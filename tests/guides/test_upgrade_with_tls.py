@@ -1,4 +1,4 @@
-"""From release 400dcbc, installed by its own guides, whose apps shared one TLS Secret. The tests run in order."""
+"""From release 0.2.0, installed by its own guides, whose apps shared one TLS Secret. The tests run in order."""
 
 import json
 import threading
@@ -12,7 +12,7 @@ from .shell import blocks
 from .user import PATIENCE
 
 pytestmark = [pytest.mark.helm, pytest.mark.timeout(1800)]
-RELEASE = "400dcbc"
+RELEASE = "0.2.0"
 SECTIONS = ("2. Create the namespace and its Secrets", "3. Install the chart", "4. Connect and verify")
 APP = "https://front-default-development.apps.example.com/reserved"
 

@@ -1,4 +1,4 @@
-"""An upgrade from the last release, by the steps of docs/operations/upgrade.md."""
+"""An upgrade from release 0.3.0, by the steps of docs/operations/upgrade.md."""
 
 import subprocess
 
@@ -10,7 +10,7 @@ from uv import find_uv_bin
 from .cluster import PYTHON, VENV, WHEELS, with_software
 from .conftest import lines, serving
 
-RELEASE = "41a2064"
+RELEASE = "0.3.0"
 
 
 @pytest.mark.parametrize("in_place", [False, True], ids=["beside", "in-place"])
@@ -25,7 +25,7 @@ def test_running_and_pending_jobs_run_once_across_an_upgrade(cluster, in_place):
     with serving(cluster, start=False) as server:
         new_path = server.variables["PATH"]
         server.variables["PATH"] = new_path.replace(VENV, old)
-        assert "0.3.0" in server.wingbeat("up", "--detach").out
+        assert RELEASE in server.wingbeat("up", "--detach").out
         run = server.start("jobs", "many_wait", "--gate", f"{server.project}/gate", "--count", "3")
 
         def starts():
@@ -41,7 +41,7 @@ def test_running_and_pending_jobs_run_once_across_an_upgrade(cluster, in_place):
         else:
             server.variables["PATH"] = new_path
         server.wingbeat("config")
-        assert "0.3.0" not in server.wingbeat("up", "--detach").out
+        assert RELEASE not in server.wingbeat("up", "--detach").out
         until(lambda: "2 running, 1 pending" in server.wingbeat("status").out, 180, server.log_tail, interval=1)
         assert sorted(job["id"] for job in cluster.jobs()) == submitted
 

@@ -1,7 +1,7 @@
 """Keyset paging, for every list that clients read in pages.
 
 A token holds the sort key of a page's last item, and the next page starts after that key. Inserts and deletions
-therefore move no item across a page boundary. A token of digits is an offset, as releases up to 400dcbc issued them.
+therefore move no item across a page boundary. A token of digits is an offset, as releases up to 0.2.0 issued them.
 """
 
 from __future__ import annotations
