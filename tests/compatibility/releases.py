@@ -5,6 +5,7 @@ COMMITS = {
     "0.1.0.post1": "722d37e88bdede2f44a0326b73813b25a71bf62e",  # It calls itself 0.1.0 too.
     "0.2.0": "400dcbcdf0498b4db94f0aa49cb65ecfa84322aa",
     "0.3.0": "41a20642866ac624962d73f1ca4c85346cf60d1e",
+    "0.4.0": "91b81b6dcede40f15fc0910e8cffaf61435e4150",
 }
 """Oldest first."""
 LAST_RELEASE = list(COMMITS)[-1]
@@ -16,5 +17,6 @@ SCHEMAS = {
     16: COMMITS["0.1.0.post1"],
     19: COMMITS["0.2.0"],
     23: COMMITS["0.3.0"],
+    27: COMMITS["0.4.0"],
 }
 """The commit whose code made each fixture in tests/faults/fixtures. The first two precede the first release."""
