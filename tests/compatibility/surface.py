@@ -82,20 +82,33 @@ def names(owner: Any, body: list[ast.stmt], prefix: str = "") -> Iterator[str]:
                 yield from names(value, node.body, ".")
 
 
+def definition(value: Any) -> Any:
+    """The syntax tree of a function or class of ours; None for anything else."""
+    if not (inspect.isclass(value) or inspect.isfunction(value)) or not value.__module__.startswith("wingbeat."):
+        return None
+    body = ast.parse(inspect.getsource(sys.modules[value.__module__])).body
+    return next((node for node in reversed(body) if getattr(node, "name", None) == value.__name__), None)
+
+
 def exported(package: Any, name: str) -> Iterator[str]:
-    """An exported name, with its signature and members if it is a function or class of ours."""
-    value, found = getattr(package, name), []
-    if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("wingbeat."):
-        body = ast.parse(inspect.getsource(sys.modules[value.__module__])).body
-        found = [node for node in body if getattr(node, "name", None) == name][-1:]
-    return names(package, found) if found else iter([name])
+    """An exported name, with its signature and its own and inherited members if it is a function or class of ours."""
+    value = getattr(package, name)
+    if (node := definition(value)) is None:
+        return iter([name])
+    node.name = name  # It may be exported under another name than that of its definition.
+    words = list(names(package, [node]))
+    for base in filter(None, map(definition, getattr(value, "__mro__", ())[1:])):
+        words += [word for word in names(value, base.body, ".") if word not in words]
+    return iter(words)
 
 
 def modules() -> Iterator[tuple[str, str]]:
     """Each package with its exports. A name that starts with a dot belongs to the preceding class."""
     for path in sorted(SOURCE.rglob("__init__.py")):
         package = import_module(".".join(path.parent.relative_to(SOURCE.parent).parts))
-        if exports := vars(package).get("__all__"):
+        # A package with forwarded names computes its `__all__`, and adds the submodules imported so far.
+        exports = [x for x in getattr(package, "__all__", ()) if not inspect.ismodule(getattr(package, x))]
+        if exports:
             yield package.__name__, " ".join(word for name in exports for word in exported(package, name))
 
 

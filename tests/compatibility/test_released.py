@@ -33,9 +33,12 @@ REPLACED_BY_THE_CONSOLE = {
 
 
 def accepts_old_calls(old: list[str], new: list[str]) -> bool:
+    """A positional parameter may be renamed if its former name remains as a keyword."""
     before, after = ([name.rstrip("=") for name in takewhile(lambda name: name[0] != "*", x)] for x in (old, new))
+    keywords = [name.rstrip("=") for name in new[len(after) :]]
     return (
-        after[: len(before)] == before
+        len(after) >= len(before)
+        and all(name in (now, *keywords) for name, now in zip(before, after, strict=False))
         and all(name in new or f"{name}=" in new for name in old if name != "*")
         and all(name in old for name in new if name[0] != "*" and name[-1] != "=")
     )
@@ -53,6 +56,9 @@ def removed(released: dict[str, str], current: dict[str, str]) -> list[str]:
     [
         ("a= b= d= * c e=", True),
         ("a b= c=", True),
+        ("x= b= * c a=", True),
+        ("x b= * c a=", False),
+        ("x= b= * c", False),
         ("b= a= * c", False),
         ("a * b= c", False),
         ("a b * c", False),

@@ -9,6 +9,7 @@ from wingbeat.machine import Budget, BudgetSettings, ProcessState, Queue, Turn, 
 from wingbeat.machine.facts import Facts
 from wingbeat.machine.launches import Launch, environment, status_of
 from wingbeat.machine.memory import MemoryLimits
+from wingbeat.scheduling.claims import Capacity
 
 
 def test_turns_are_granted_by_the_callers_own_admission_loop():
@@ -23,6 +24,17 @@ def test_turns_are_granted_by_the_callers_own_admission_loop():
     assert turns.ask(first) == "" and "reached its limit" in turns.ask(second)
     turns.leave("a")
     assert woken == [action("a"), action("b")]
+
+
+def test_a_pending_group_admits_the_next_turn_once_one_is_scheduled():
+    budget, woken = Budget(Capacity(cpus=0, memory=0, pending=1)), []
+    turns = Turns.of(budget, woken.append)
+    first, second = (Turn(token=name, action=action(name), pending_group="train") for name in "ab")
+    assert turns.limits(first) and turns.acquire(turn=first, had=False) == ""
+    assert "pending_pods is 1" in turns.ask(second)
+    assert turns.ask(Turn(token="c", action=action("c"), pending_group="test")) == ""
+    turns.scheduled(action("a"))
+    assert action("b") in woken and turns.ask(second) == ""
 
 
 async def test_the_memory_watchdog_takes_the_mutable_launch(folders):
