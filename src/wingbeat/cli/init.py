@@ -13,6 +13,7 @@ from wingbeat.cli.client_config import PROJECT_CONFIG, SHADOWING_CONFIG, owner_l
 from wingbeat.cli.errors import CliError, command, existing, explained
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import data_dir_option, endpoint_url
+from wingbeat.cli.terminal import echo
 from wingbeat.resources import DEFAULT_ORG
 from wingbeat.sdk.client.server_hints import DATA_DIR_KEY
 from wingbeat.server.config.fields import DEFAULT_PORT
@@ -40,7 +41,7 @@ def init(force: bool, **values: Any) -> None:
     recorded = existing_settings.pop(DATA_DIR_KEY, None)
     own = {DATA_DIR_KEY: str(folder.path)} if data_dir_option(folder) else {}
     if existing_settings == wanted and not force and recorded in (None, own.get(DATA_DIR_KEY)):
-        click.echo(f"{target} already points to {endpoint}.")
+        echo(f"{target} already points to {endpoint}.")
     elif os.path.lexists(target) and not force:
         raise CliError(
             f"{target} exists with different settings and was not changed; --force replaces it",
@@ -48,13 +49,13 @@ def init(force: bool, **values: Any) -> None:
         )
     else:
         _write(target, "# Written by `wingbeat init`.\n" + yaml.safe_dump(wanted | own))
-        click.echo(f"Wrote {target} for {endpoint}, project {wanted['task']['project']}.")
+        echo(f"Wrote {target} for {endpoint}, project {wanted['task']['project']}.")
     if not running:
-        click.echo(f"\nStart the server:\n  {command('wingbeat', 'up', '--detach', *as_arguments(values))}")
+        echo(f"\nStart the server:\n  {command('wingbeat', 'up', '--detach', *as_arguments(values))}")
     explicit = ("--config", PROJECT_CONFIG) if SHADOWING_CONFIG.exists() else ()
     if explicit:
-        click.echo(f"\nWarning: flyte reads ./{SHADOWING_CONFIG} first. Rename that file, or pass --config.", err=True)
-    click.echo(f"\nRun a task:\n  {command('flyte', *explicit, 'run', 'FILE.py', 'TASK')}")
+        echo(f"\nWarning: flyte reads ./{SHADOWING_CONFIG} first. Rename that file, or pass --config.", err=True)
+    echo(f"\nRun a task:\n  {command('flyte', *explicit, 'run', 'FILE.py', 'TASK')}")
 
 
 def _for_next_start(settings: Settings, folder: DataFolder) -> dict[str, Any]:

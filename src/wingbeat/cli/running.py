@@ -7,11 +7,10 @@ import textwrap
 import time
 from collections.abc import Callable
 
-import click
-
 from wingbeat.cli import client
 from wingbeat.cli.errors import command
 from wingbeat.cli.slurm_status import slurm_facts
+from wingbeat.cli.terminal import style
 from wingbeat.server.config.reserve import disk_problem
 from wingbeat.server.config.settings import default_data_dir
 from wingbeat.server.local.folder import DataFolder, ServerInfo
@@ -105,7 +104,7 @@ def describe(folder: DataFolder, info: ServerInfo, more: dict[str, str] | None =
     first = folder.first_command
     init = command("wingbeat", "init", *data_dir_option(folder))
     width = max(len(name) for name in lines)
-    rows = [f"  {click.style(f'{name:<{width}}', bold=True)}  {value}" for name, value in lines.items()]
+    rows = [f"  {style(f'{name:<{width}}', bold=True)}  {value}" for name, value in lines.items()]
     for warning in info.warnings:
         rows += ["", f"Warning: {warning}"]
     if info.client_url:

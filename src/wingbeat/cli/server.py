@@ -24,6 +24,7 @@ from wingbeat.cli.flyte_config import FlyteConfig, read_key
 from wingbeat.cli.options import setting_options
 from wingbeat.cli.running import data_dir_option
 from wingbeat.cli.target import Target, find_target, is_local, serves
+from wingbeat.cli.terminal import echo
 from wingbeat.text import safe
 
 TIMEOUT_SECONDS = 60.0
@@ -134,7 +135,7 @@ class Server:
 
     def announce(self) -> None:
         """For a command that changes something. Standard output stays as scripts know it."""
-        click.echo(safe(f"Server: {self.endpoint}{self._source}"), err=True)
+        echo(safe(f"Server: {self.endpoint}{self._source}"), err=True)
 
     def unset_other_login(self) -> None:
         """Before the SDK runs in this process with `client`: it prefers these variables to the data folder's file."""
@@ -148,14 +149,14 @@ class Server:
         """A message about something missing from the project, and a line that says what chose that project."""
         project, domain = self._target.scope_origins
         if project and project == domain:
-            return f"{message}\n{printable(f'The project and domain are set in {project}.')}"
+            return f"{message}\n{safe(f'The project and domain are set in {project}.')}"
         origins = {"project": project, "domain": domain}
-        lines = [printable(f"The {name} is set in {origin}.") for name, origin in origins.items() if origin]
+        lines = [safe(f"The {name} is set in {origin}.") for name, origin in origins.items() if origin]
         return "\n".join([message, *lines])
 
     def none_found(self, things: str) -> str:
         """The heading of an empty list."""
-        return self.with_scope_origin(printable(f"No {things} in {self.project}/{self.domain}."))
+        return self.with_scope_origin(safe(f"No {things} in {self.project}/{self.domain}."))
 
     def identity(self, name: str) -> dict[str, str]:
         parts = name.split("/")
@@ -239,7 +240,7 @@ def _warn_once(notice: str) -> None:
     shown = context.meta.setdefault("wingbeat.notices", set()) if context else set()
     if notice and notice not in shown:
         shown.add(notice)
-        click.echo(f"Warning: {printable(notice)}", err=True)
+        echo(f"Warning: {safe(notice)}", err=True)
 
 
 def _bearer(token: str) -> dict[str, str]:

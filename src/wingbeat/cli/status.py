@@ -21,7 +21,7 @@ from wingbeat.cli.options import folder_of, output_option, setting_options
 from wingbeat.cli.running import PAUSES_PATH, data_dir_option, describe, readiness
 from wingbeat.cli.slurm_status import fetch_jobs, job_lines, tunnel_command
 from wingbeat.cli.target import configured_elsewhere
-from wingbeat.cli.terminal import echo, style, verbatim
+from wingbeat.cli.terminal import echo, style
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.local.folder import DataFolder
 from wingbeat.text import safe
@@ -87,7 +87,7 @@ def status(output: str, **values: Any) -> None:
             facts |= {"slurm_queues": info.slurm_queues, "slurm_jobs": msgspec.to_builtins(jobs)}
             facts["ssh_tunnel"] = tunnel_command(folder, info)
             text += job_lines(jobs) if jobs else ""
-        text += verbatim(describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None))
+        text += describe(folder, info, {"Certificate": f"expires on {expiry.date()}"} if expiry else None)
         code = 0 if ready else EXIT_FAILED
     echo(json.dumps(facts, indent=2) if output == "json" else text)
     sys.exit(code)

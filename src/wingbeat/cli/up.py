@@ -31,6 +31,7 @@ from wingbeat.cli.option_groups import CommonOptionsFirst
 from wingbeat.cli.options import as_arguments, setting_options, settings_of
 from wingbeat.cli.running import describe, endpoint_url, readiness, wait_until
 from wingbeat.cli.served_settings import checked_values
+from wingbeat.cli.terminal import echo, style
 from wingbeat.installation import MINIMUM_SDK, app_proxy, extra_command, sdk_too_old
 from wingbeat.log_files import rotate
 from wingbeat.resources import DEFAULT_ORG
@@ -141,13 +142,13 @@ def _greet(settings: Settings, folder: DataFolder, info: ServerInfo) -> None:
     if not wait_until(lambda: readiness(info.endpoint)[0], READY_SECONDS):
         return
     rule = "" if info.log else f"\n\n{CTRL_C.format(drain=settings.drain)}"
-    click.echo(f"Wingbeat {__version__} is ready.\n{describe(folder, info)}{rule}")
+    echo(f"Wingbeat {__version__} is ready.\n{describe(folder, info)}{rule}")
     _warn_of_unknown_projects(settings, info)
 
 
 def _warn_of_unknown_projects(settings: Settings, info: ServerInfo) -> None:
     for warning in unknown_projects(settings, info.endpoint):
-        click.echo(f"Warning: {warning}", err=True)
+        echo(f"Warning: {warning}", err=True)
 
 
 def _check_host(settings: Settings) -> None:
@@ -162,7 +163,7 @@ def _choose_isolation(settings: Settings, folder: DataFolder) -> Settings:
     """The settings with the mode that will be active."""
     mode, warnings = choose_isolation(settings, folder)
     for warning in warnings:
-        click.echo(f"Warning: {warning}", err=True)
+        echo(f"Warning: {warning}", err=True)
     return settings.model_copy(update={"isolation": mode})
 
 
@@ -215,7 +216,7 @@ def _check_python(settings: Settings) -> TaskPython:
 def _warn_of_private_storage(settings: Settings) -> None:
     folder = settings.storage_folder
     if (settings.allow_remote or settings.allow_other_users) and folder and not settings.auth:
-        click.echo(
+        echo(
             f"Warning: other users or machines may connect, but data is stored in the folder {folder}. "
             "To open Files, Dirs and DataFrames, clients without access to it need the client plugin, "
             "packages/wingbeat-client in Wingbeat's repository. "
@@ -238,7 +239,7 @@ def _listen(settings: Settings, folder: DataFolder) -> socket.socket:
     if listener is not None:
         return listener
     listener = listen_near(settings.host, DEFAULT_PORT)
-    click.echo(
+    echo(
         f"The previous port {kept} is in use by another program; using {listener.getsockname()[1]}. Tasks that are "
         "still running know only the old port, so their actions will be restarted.",
         err=True,
@@ -276,18 +277,18 @@ def _lock_or_find(folder: DataFolder) -> ExitStack | ServerInfo:
 def _say_running(folder: DataFolder, info: ServerInfo, arguments: list[str]) -> bool:
     """False, and says nothing, if that server exits meanwhile."""
     if not wait_until(lambda: readiness(info.endpoint)[0] or not info.is_alive(), READY_SECONDS):
-        click.echo(f"The server (pid {info.pid}) is not ready yet: {readiness(info.endpoint)[1]}", err=True)
+        echo(f"The server (pid {info.pid}) is not ready yet: {readiness(info.endpoint)[1]}", err=True)
     elif not info.is_alive():
         return False
-    click.echo(f"Wingbeat {info.version} is already running (pid {info.pid}).")
+    echo(f"Wingbeat {info.version} is already running (pid {info.pid}).")
     unused = [each for each in arguments if not each.startswith("--data-dir=")]
-    click.echo(f"  Endpoint  {info.endpoint}" if unused else describe(folder, info))
+    echo(f"  Endpoint  {info.endpoint}" if unused else describe(folder, info))
     stop = command("wingbeat", "stop", "--data-dir", folder.path)
     if info.version != __version__:
-        click.echo(f"\nWingbeat {__version__} is installed; restart the server to use it:\n  {stop}", err=True)
+        echo(f"\nWingbeat {__version__} is installed; restart the server to use it:\n  {stop}", err=True)
     if unused:
-        click.secho(f"\nWarning: these options were ignored: {command(*unused)}", fg="yellow", bold=True, err=True)
-        click.echo(f"To apply them, stop the server and repeat this command:\n  {stop}", err=True)
+        echo(style(f"\nWarning: these options were ignored: {command(*unused)}", fg="yellow", bold=True), err=True)
+        echo(f"To apply them, stop the server and repeat this command:\n  {stop}", err=True)
     return True
 
 
@@ -326,7 +327,7 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
 
         warnings += site_of(settings).warnings
     for warning in warnings:
-        click.echo(f"Warning: {warning}", err=True)
+        echo(f"Warning: {warning}", err=True)
     log = folder.log_file
     rotate(log)
     arguments, passwords = _without_passwords(arguments)
@@ -355,8 +356,8 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
     if ready:
         said = "is ready" if ready[0].pid == child.pid else "is already running"
         stop = command("wingbeat", "stop", "--data-dir", folder.path)
-        click.echo(f"Wingbeat {ready[0].version} {said} (pid {ready[0].pid}).\n{describe(folder, ready[0])}")
-        click.echo(f"\nStop it:\n  {stop}")
+        echo(f"Wingbeat {ready[0].version} {said} (pid {ready[0].pid}).\n{describe(folder, ready[0])}")
+        echo(f"\nStop it:\n  {stop}")
         _warn_of_unknown_projects(settings, ready[0])
         return
     why = f"exited with code {child.returncode}" if in_time else f"was not ready within {READY_SECONDS:g} s"
@@ -364,9 +365,9 @@ def _start_detached(settings: Settings, folder: DataFolder, arguments: list[str]
         child.terminate()
         child.wait()
     if child.returncode == EXIT_NOT_OWNER:
-        click.echo("".join(_tail(log, begin).rpartition("Error: ")[1:]), err=True)
+        echo("".join(_tail(log, begin).rpartition("Error: ")[1:]), err=True)
         sys.exit(EXIT_NOT_OWNER)
-    click.echo(_tail(log, begin), err=True)
+    echo(_tail(log, begin), err=True)
     raise CliError(
         f"the server {why}; the last lines of its log {log} are above",
         command("wingbeat", "doctor", "--data-dir", folder.path),

@@ -12,6 +12,8 @@ from typing import Any
 import flyte.remote
 from flyte.syncify import syncify
 
+from ..terminal_text import safe
+
 POLL_SECONDS = 1.0
 
 
@@ -56,5 +58,4 @@ async def _report(app: Any) -> None:
 
 def _say(app: Any, text: str) -> None:
     """On standard error, so that the SDK's own output stays as it is. A status may quote the app's log."""
-    text = "".join(each if each.isprintable() or each == "\n" else "?" for each in text)
-    print(f"{app.pb2.metadata.id.name}: {text}", file=sys.stderr, flush=True)
+    print(safe(f"{app.pb2.metadata.id.name}: {text}", multiline=True), file=sys.stderr, flush=True)
