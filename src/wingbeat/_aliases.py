@@ -95,6 +95,7 @@ _NAME_MOVES = (
     ("apps.conditions", "_legacy.helpers", "PLAIN"),
     ("apps.knative.logs", "_legacy.logs", "SILENCE_SECONDS"),
     ("apps.knative.backend", "apps.knative.parts", "T"),
+    ("apps.knative.backend", "_legacy.helpers", "LEAVE_SECONDS"),
     ("apps.knative.objects", "_legacy.kourier_server", "ingress_class"),
     ("apps.knative.template", "_legacy.helpers", "SECRET_LIMIT"),
     ("apps.local.envoy.plane", "apps.local.envoy.process", "ENVIRONMENT FIRST_LOOK LAST_LOOK START_SECONDS"),

@@ -62,6 +62,19 @@ class OneMachine:
     def image_with(self, package):
         """None if the server builds images."""
 
+    def own_host(self):
+        """The address at which a replica reaches the test."""
+        return "127.0.0.1"
+
+    def running(self, app):
+        """What the operating system, Slurm or Kubernetes still has of its replicas."""
+        found, mark = [], f'"origin": "{app.url[:-1]}"'.encode()
+        for process in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                is_server = b"plain_server.py" in (process / "cmdline").read_bytes()
+                found += [process.name] * (is_server and mark in (process / "environ").read_bytes())
+        return found
+
     def freeze(self, app):
         app.get("/signal", number=19)
 
@@ -90,6 +103,12 @@ class Slurm(OneMachine):
                 yield
             finally:
                 _enter(own)
+
+    def own_host(self):
+        return self.server.cluster.shell("getent hosts login", "root@node1").split()[0]
+
+    def running(self, app):
+        return [job["name"] for job in self.server.cluster.jobs() if app.name in job["name"]]
 
     def freeze(self, app):
         self.server.cluster.shell(f"scontrol suspend {app.get()['job']}", "root@head")
@@ -124,6 +143,15 @@ class Knative(OneMachine):
 
     def browser_route(self):
         return f"{self._gateway}:8443"
+
+    def own_host(self):
+        return self.server.app_gateway[0]
+
+    def running(self, app):
+        path = (
+            f"/api/v1/namespaces/flyte/pods?labelSelector=serving.knative.dev/service%3D{app.name}-default-development"
+        )
+        return [pod["metadata"]["name"] for pod in json.loads(self.server.api.request("GET", path))["items"]]
 
     @contextlib.contextmanager
     def kept_log(self, app):
@@ -179,10 +207,11 @@ class App:
     def delete(self):
         self.back_end.server.ask("delete_app", PATIENCE, name=self.name)
 
-    def client(self, *, key=True):
+    def client(self, *, key=True, tag=""):
         """A visitor with cookies of their own."""
-        headers = {"host": self.authority} | ({"authorization": f"Bearer {self.back_end.key}"} if key else {})
-        hook = [lambda request: request.extensions.update(sni_hostname=self.authority.partition(":")[0])]
+        authority = f"{tag}-{self.authority}" if tag else self.authority
+        headers = {"host": authority} | ({"authorization": f"Bearer {self.back_end.key}"} if key else {})
+        hook = [lambda request: request.extensions.update(sni_hostname=authority.partition(":")[0])]
         url = "https://{}:{}".format(*self.back_end.address)
         options = {"verify": UNVERIFIED, "trust_env": False, "timeout": PATIENCE, "event_hooks": {"request": hook}}
         return httpx.Client(base_url=url, headers=headers, **options)

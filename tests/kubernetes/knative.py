@@ -10,11 +10,23 @@ import asyncio
 import contextlib
 import hashlib
 import json
+from functools import partial
 from typing import Any
 
 import msgspec
 
-from wingbeat.apps.knative.objects import GROUP, INITIAL, OWNER, PODS, PRIVATE, REVISIONS, SERVICES, VISIBILITY
+from wingbeat.apps.knative.backend import KnativeBackend
+from wingbeat.apps.knative.objects import (
+    GROUP,
+    INITIAL,
+    NO_ACCOUNT,
+    OWNER,
+    PODS,
+    PRIVATE,
+    REVISIONS,
+    SERVICES,
+    VISIBILITY,
+)
 from wingbeat.apps.local.ports import free_port
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Resource
 
@@ -45,6 +57,33 @@ class Thing:
     def is_(self, type: str) -> str:
         found = [each["status"] for each in self.status.get("conditions", []) if each["type"] == type]
         return found[0] if found else "Unknown"
+
+
+class Reconciled(KnativeBackend):
+    """Repeats the last `apply` or `stop` while that is unfinished, as the app reconciler does."""
+
+    async def start(self) -> None:
+        await super().start()
+        self._last: dict[Any, Any] = {}
+        self._lock = asyncio.Lock()
+        self._tasks.append(asyncio.create_task(self._repeat()))
+
+    async def apply(self, revision: Any) -> None:
+        await self._perform(revision.app, partial(super().apply, revision))
+
+    async def stop(self, app: Any) -> None:
+        await self._perform(app, partial(super().stop, app))
+
+    async def _perform(self, app: Any, call: Any) -> None:
+        async with self._lock:
+            self._last[app] = call
+            await call()
+
+    async def _repeat(self) -> None:
+        async for app in self.changes():
+            async with self._lock:
+                if (await self.observe(app)).unfinished:
+                    await self._last[app]()
 
 
 class Knative:
@@ -101,14 +140,19 @@ class Knative:
         states = {"ConfigurationsReady": newest, "Ready": newest if newest != "True" else routes, "RoutesReady": routes}
         conditions = [{"type": type, "status": status, **SINCE} for type, status in states.items()]
         status: Any = {"conditions": conditions, "observedGeneration": service.body["metadata"]["generation"]}
-        if ready:
+        if revisions:
+            status["latestCreatedRevisionName"] = revisions[-1].name
+        targets = [{"revisionName": each.name, "percent": 100, "latestRevision": True} for each in ready[-1:]]
+        if any("revisionName" in each for each in service.body["spec"].get("traffic") or ()):
+            targets = service.body["spec"]["traffic"]
+        if targets and _named(targets) <= {x.name for x in ready}:
             host = f"{name}.{self._namespace}.svc.cluster.local" if VISIBILITY in service.labels else f"{name}.{DOMAIN}"
-            target = {"revisionName": ready[-1].name, "percent": 100, "latestRevision": True}
-            status |= {"url": f"http://{host}", "latestReadyRevisionName": ready[-1].name, "traffic": [target]}
+            status |= {"url": f"http://{host}", "latestReadyRevisionName": ready[-1].name, "traffic": targets}
         if any(service.status.get(key) != value for key, value in status.items()):
             await self._patch(SERVICES, name, {"status": status}, "status")
         for old in [each for each in revisions if ready and each not in (ready[-1], revisions[-1])]:
-            await self._end_pod(old.name)
+            if old.name not in _named(targets):
+                await self._end_pod(old.name)
 
     async def _revise(self, service: Thing, template: Any, generation: int) -> None:
         about = template.get("metadata") or {}
@@ -129,7 +173,7 @@ class Knative:
             await self._client.request("POST", REVISIONS.path(self._namespace), body=body)
 
     async def _run(self, revision: Thing) -> None:
-        if revision.is_("Ready") != "Unknown":
+        if revision.is_("Ready") != "Unknown" or revision.body["spec"].get("serviceAccountName") == NO_ACCOUNT:
             return
         told = {"type": "Ready", "status": "True", **SINCE}
         if revision.notes.get(INITIAL) != "0":
@@ -180,6 +224,10 @@ class Knative:
     async def _patch(self, kind: Resource, name: str, body: Any, subresource: str = "") -> None:
         path = kind.path(self._namespace, name, subresource)
         await self._client.request("PATCH", path, body=body, content_type=MERGE)
+
+
+def _named(targets: list[Any]) -> set[str]:
+    return {each["revisionName"] for each in targets}
 
 
 async def _answers(port: int) -> bool:

@@ -18,19 +18,18 @@ from tests.apps.local.local_support import HELLO, revision
 
 from wingbeat.apps import Revision, Share
 from wingbeat.apps.backend import Scale
-from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.kubernetes import Client
 
-from .knative import Knative
+from .knative import Knative, Reconciled
 from .kubelet import log_door
 from .node import Node
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(300)]
 
 
-class Templated(KnativeBackend):
+class Templated(Reconciled):
     """Takes revisions as they are for one machine."""
 
     async def apply(self, revision: Revision) -> None:
@@ -83,7 +82,7 @@ async def test_a_split_of_a_sticky_app_is_reported_because_knative_has_no_sessio
     await suite.ready(backend)
     for percent, warned in ((50, True), (100, False)):
         shares = (Share(revision=1, percent=percent),)
-        await backend.apply(revision(2, sticky=True, scale=Scale(maximum=1), shares=shares))
+        await backend.apply(revision(2, sticky=True, scale=Scale(maximum=1), shares=shares, others=(revision(),)))
         while not any((seen := each).number == 2 and each.phase == "ready" for each in await revisions(backend)):
             await asyncio.sleep(0.05)
         assert ("WINGBEAT_STICKY has no effect" in seen.message) == warned

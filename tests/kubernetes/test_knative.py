@@ -18,7 +18,7 @@ from tests.apps.knative.test_template import downloading
 from tests.apps.local.local_support import HELLO, revision
 from tests.apps.test_backends import ready, until
 
-from wingbeat.apps import Revision, RevisionPhase, Share
+from wingbeat.apps import Revision, Share
 from wingbeat.apps.knative.backend import KnativeBackend
 from wingbeat.apps.knative.launch import READINESS_PORT
 from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES
@@ -26,7 +26,7 @@ from wingbeat.apps.knative.restarts import MARK
 from wingbeat.apps.knative.template import Templates, TemplateSettings
 from wingbeat.kubernetes import ApiError, Client, Resource
 
-from .knative import DOMAIN, MERGE, SINCE
+from .knative import DOMAIN, MERGE, SINCE, Reconciled
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(300)]
 
@@ -76,7 +76,7 @@ async def play(client: Client, namespace: str) -> None:
 @pytest.fixture
 async def backend(client: Client, namespace: str, knative_controller: None) -> AsyncIterator[KnativeBackend]:
     player = asyncio.create_task(play(client, namespace))
-    made = KnativeBackend(client, namespace)
+    made = Reconciled(client, namespace)
     try:
         await made.start()
         yield made
@@ -118,12 +118,11 @@ async def test_an_app_is_deployed_changed_stopped_and_started(
     await ready(backend, 2)
 
     await backend.stop(HELLO)
-    seen = await backend.observe(HELLO)
-    assert {each.phase for each in seen.revisions} == {RevisionPhase.RETIRED}
+    seen = await until(backend, lambda seen: not seen.revisions and not seen.stopping)
     assert not seen.url
     left = json.loads(await client.request("GET", REVISIONS.path(namespace)))["items"]
     names = [each["metadata"]["name"][-1] for each in left]
-    assert names == ["1", "3"], "that which served is gone, and the newest begins without replicas"
+    assert names == ["3"], "only the revision of the stop is left"
 
     await backend.apply(made(2))
     await ready(backend, 2)

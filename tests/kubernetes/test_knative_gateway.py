@@ -31,7 +31,7 @@ from wingbeat.server.kubernetes.chart.render import render
 from wingbeat.server.kubernetes.chart.values import Values
 from wingbeat.supervisor import cancel
 
-from .knative import DOMAIN, MERGE, SINCE
+from .knative import DOMAIN, MERGE, SINCE, Reconciled
 from .test_knative import PLAYED, play
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(120)]
@@ -45,7 +45,7 @@ DEFAULTS = PodSettings()
 @pytest.fixture
 async def backend(client: Client, namespace: str, knative_controller: None) -> AsyncIterator[KnativeBackend]:
     player = asyncio.create_task(play(client, namespace))
-    made = KnativeBackend(client, namespace, gateway=ingress.Gateway(DOMAIN, "apps-tls"))
+    made = Reconciled(client, namespace, gateway=ingress.Gateway(DOMAIN, "apps-tls"))
     try:
         await made.start()
         yield made
@@ -206,9 +206,9 @@ async def test_knative_allows_streams_its_maximum_but_pods_only_the_request_time
         await asyncio.sleep(0.1)
 
 
-async def test_a_stop_without_zero_initial_scale_starts_no_replica(backend, items, client):
+async def test_a_start_restores_a_split_with_its_minimums_without_zero_initial_scale(backend, items, client):
     async def minimums():
-        return [each["metadata"]["annotations"][objects.LEAST] for each in await items(AUTOSCALERS)]
+        return [each["metadata"]["annotations"][objects.LEAST] for each in await items(REVISIONS)]
 
     def zero():
         app = made()
@@ -217,21 +217,20 @@ async def test_a_stop_without_zero_initial_scale_starts_no_replica(backend, item
         )
 
     scaling = {"autoscaling": {"replicas": {"min": 2, "max": 2}}}
-    split = made(2, spec=scaling, shares=(Share(revision=1, percent=20),))
+    split = made(2, spec=scaling, shares=(Share(revision=1, percent=20),), others=(made(spec=scaling),))
     async with configured(client, "config-autoscaler", {"allow-zero-initial-scale": "false"}):
         await until(lambda: refusal(backend, zero()))
         for app in (made(spec=scaling), split):
             await backend.apply(app)
             await ready(backend, app.number)
         await backend.stop(HELLO)
-        while await minimums() != ["0", "0"]:
+        while await minimums() != ["0"]:
             await asyncio.sleep(0.1)
         assert objects.STOPPED in (await items(SERVICES))[0]["metadata"]["labels"]
         for _ in range(2):
             await backend.apply(split)
-        while await minimums() != ["2", "0", "2"]:
-            await asyncio.sleep(0.1)
         await ready(backend, 2)
-        assert len(await items(REVISIONS)) == 3
+        assert await minimums() == ["2", "2"]
+        assert [each["percent"] for each in (await items(SERVICES))[0]["status"]["traffic"]] == [20, 80]
     while await refusal(backend, zero()):
         await asyncio.sleep(0.1)

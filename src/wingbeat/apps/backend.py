@@ -170,6 +170,8 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
     restart: int = 0
     """The id of a rolling restart in progress. Every replica of the app that was started before it is replaced once a
     successor is ready. Applying 0 ends the restart, and keeps the replicas that serve."""
+    fallback: Revision | None = None
+    """The earlier revision that last served in place of this one. A start brings it back, until this one answers."""
 
 
 class RevisionPhase(enum.StrEnum):
@@ -239,6 +241,10 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     url: str = ""
     """Where the back end itself says that the app is reached from outside; empty where that is a rule of the server."""
     restart: RestartStatus | None = None
+    stopping: bool = False
+    """The app is stopped, but a request could still start a replica."""
+    unfinished: bool = False
+    """The back end's next step needs another call of `apply` or `stop`."""
 
 
 class ReplicaLogLine(msgspec.Struct, frozen=True):

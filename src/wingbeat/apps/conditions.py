@@ -61,6 +61,32 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     """Who brought it about; empty when nobody did."""
     note: str | None = None
     """What the message says beyond the status. Earlier releases did not store it."""
+    served: int | None = None
+    """The revision that serves, or last did; 0 is none. Earlier releases did not store it."""
+
+
+def last_served(history: list[Condition]) -> int:
+    """The revision that a start restores; 0 is none."""
+    for condition in reversed(history):
+        if condition.served is not None:
+            return condition.served
+        if condition.status == S.DEPLOYMENT_STATUS_ACTIVE:
+            return condition.revision
+    return 0
+
+
+def still_crashes(last: Condition, told: Told, revision: int, seen: Observation) -> bool:
+    """Whether the `last` condition, a crash loop of the newest revision, stands in place of what is `told` now.
+
+    Only a replica that answers ends a crash loop. One that is merely starting again, or gone, does not."""
+    if (last.status, last.revision) != (S.DEPLOYMENT_STATUS_FAILED, revision):
+        return False
+    if last.substate not in (Status.CRASH_LOOP, Status.OOM_KILLED):
+        return False
+    states = {each.state for each in seen.replicas if each.revision == revision} - {ReplicaState.DRAINING}
+    if told.status == S.DEPLOYMENT_STATUS_FAILED:
+        return not states and last.substate == Status.OOM_KILLED  # Its replica knew more.
+    return ReplicaState.ACTIVE not in states
 
 
 def judge(app: AppId, running: bool, revision: int, seen: Observation) -> Told:
@@ -96,10 +122,18 @@ def _sentence(status: RevisionStatus) -> str:
 
 
 def extend(
-    history: list[Condition], told: Told, at: dt.datetime, *, revision: int, deployment_id: str, actor: str = ""
+    history: list[Condition],
+    told: Told,
+    at: dt.datetime,
+    *,
+    revision: int,
+    deployment_id: str,
+    actor: str = "",
+    served: int | None = None,
 ) -> list[Condition]:
     """`history` (newest last) with what is told now. The same status of the same revision stays one condition, which
-    keeps its time: an app that wakes and sleeps a hundred times a day does not push out why it failed yesterday."""
+    keeps its time: an app that wakes and sleeps a hundred times a day does not push out why it failed yesterday.
+    Without `served`, that stays as it was."""
     last = history[-1] if history else None
     new = Condition(
         at=at,
@@ -110,6 +144,7 @@ def extend(
         deployment_id=deployment_id,
         actor=actor,
         note=told.noting().note,
+        served=last_served(history) if served is None else served,
     )
     if last is None or (last.status, last.revision) != (new.status, new.revision):
         # Never before the one it follows, whatever the clock does.

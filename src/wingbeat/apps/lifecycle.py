@@ -127,7 +127,11 @@ class Lifecycle:
         elif changed or (old is not None and not old.running):
             told = STARTING
         if told:
-            conditions = extend(conditions, told, at, revision=number, deployment_id=made.deployment_id, actor=user)
+            # New code for a stopped app does not bring back the old.
+            served = 0 if changed and old is not None and not old.running else None
+            conditions = extend(
+                conditions, told, at, revision=number, deployment_id=made.deployment_id, actor=user, served=served
+            )
         record = AppRecord(
             id=app,
             label=label,

@@ -9,7 +9,7 @@ import msgspec
 from flyteidl2.app.app_definition_pb2 import Status
 
 from wingbeat.apps import messages, specs
-from wingbeat.apps.backend import AppId, Observation, ReplicaState
+from wingbeat.apps.backend import AppId, Observation, ReplicaState, RevisionPhase
 from wingbeat.apps.conditions import Condition, S
 from wingbeat.apps.recorder import Recorder
 from wingbeat.apps.records import AppRecord
@@ -71,6 +71,10 @@ class AppView(msgspec.Struct, frozen=True, kw_only=True):
     statistics: AppStatistics | None = None
     warning: str = ""
     """Restarts and server errors of the revisions in use, within the period of `statistics`."""
+    stopping: bool = False
+    """It is stopped, but has replicas left, or could still be woken."""
+    leftovers: tuple[str, ...] = ()
+    """The names of those replicas."""
 
 
 def state_of(condition: Condition | None) -> str:
@@ -81,7 +85,7 @@ def state_of(condition: Condition | None) -> str:
 
 
 def _traffic(record: AppRecord, spec: Any, settings: AppSettings, stand_in: int) -> tuple[Part, ...]:
-    """`stand_in` serves in place of the newest revision, which has failed; 0 if none does."""
+    """`stand_in` serves in place of the newest revision, which is starting or has failed; 0 if none does."""
     percents = {record.revision: 100 - sum(share.percent for share in record.traffic)}
     tags: dict[int, dict[str, str]] = {}
     for share in record.traffic:
@@ -97,6 +101,10 @@ def _traffic(record: AppRecord, spec: Any, settings: AppSettings, stand_in: int)
     )
 
 
+def _is_in_service(seen: Observation) -> bool:
+    return any(each.phase is not RevisionPhase.RETIRED for each in seen.revisions)
+
+
 def view(record: AppRecord, seen: Observation, settings: AppSettings, recorder: Recorder | None = None) -> AppView:
     last = record.conditions[-1] if record.conditions else None
     spec: Any = specs.parse(record.spec)
@@ -106,6 +114,7 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings, recorder: 
     wants_auth = not spec.security_context.allow_anonymous
     current = {record.revision, seen.serving, *(share.revision for share in record.traffic)} - {0}
     statistics = recorder.statistics(record.id, current) if recorder else None
+    alive = tuple(each.name for each in seen.replicas if each.state is not ReplicaState.STOPPED)
     return AppView(
         app=record.id,
         state=state_of(last),
@@ -114,7 +123,7 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings, recorder: 
         since=last.at if last else None,
         revision=record.revision,
         serving=seen.serving,
-        traffic=_traffic(record, spec, settings, seen.serving if state_of(last) == "failed" else 0),
+        traffic=_traffic(record, spec, settings, seen.serving),
         replicas=sum(replica.state is ReplicaState.ACTIVE for replica in seen.replicas),
         url=url,
         browser_url=url if spec.ingress.private else named or url,
@@ -129,4 +138,6 @@ def view(record: AppRecord, seen: Observation, settings: AppSettings, recorder: 
         restart_failure=record.restart_failure,
         statistics=statistics,
         warning=statistics.warning(current) if statistics and record.running else "",
+        stopping=not record.running and bool(alive or seen.stopping or _is_in_service(seen)),
+        leftovers=() if record.running else alive,
     )

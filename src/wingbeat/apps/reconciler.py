@@ -21,7 +21,7 @@ import msgspec
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps import addresses, records, specs
 from wingbeat.apps.backend import AppBackend, AppId, BackendUnavailable, Observation, Revision
-from wingbeat.apps.conditions import OPEN, S, Told, extend, judge
+from wingbeat.apps.conditions import OPEN, S, Told, extend, judge, last_served, still_crashes
 from wingbeat.apps.keys import Keys
 from wingbeat.apps.policy import violation
 from wingbeat.apps.records import AppRecord
@@ -77,6 +77,7 @@ class AppReconciler:
         self._latest: dict[AppId, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
         self._observed: dict[AppId, Observation] = {}
+        self._warned: dict[AppId, dt.datetime] = {}
         self._starting = asyncio.Lock()
         self._started = False
         self._supervisor = Supervisor.active or Supervisor()
@@ -209,6 +210,7 @@ class AppReconciler:
             await self._db.write(lambda c: self._forget(c, app))
             self._observed.pop(app, None)
             self._latest.pop(app, None)
+            self._warned.pop(app, None)
             return
         if record.running:
             try:
@@ -218,15 +220,22 @@ class AppReconciler:
                 goes_on = "; the previous revision keeps serving" if (await self.look(app)).serving else ""
                 await self._tell(app, Told(S.DEPLOYMENT_STATUS_FAILED, message=f"{error}{goes_on}"))
                 return
-            if specs.unprotected(specs.parse(record.spec), self._settings):
-                log.warning("app %s: %s", app, OPEN)
-            # Deployed by an earlier release, or under other server settings.
-            if problem := await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings)):
-                log.warning("%s", problem)
+            await self._warn(record)
             await self._backend.apply(revision)
         else:
             await self._backend.stop(app)
         await self._report(app)
+
+    async def _warn(self, record: AppRecord) -> None:
+        """Once for each change of a record, which may be applied in several steps."""
+        if self._warned.get(app := record.id) == record.updated_at:
+            return
+        self._warned[app] = record.updated_at
+        if specs.unprotected(specs.parse(record.spec), self._settings):
+            log.warning("app %s: %s", app, OPEN)
+        # Deployed by an earlier release, or under other server settings.
+        if problem := await self._db.read(partial(violation, app=app, spec=record.spec, settings=self._settings)):
+            log.warning("%s", problem)
 
     def _forget(self, c: Connection, app: AppId) -> None:
         addresses.release(c, app, to_micros(self._clock()))
@@ -239,14 +248,25 @@ class AppReconciler:
             renewed = await self._db.write(lambda c: self._renew(c, record.id, made.deployment_id))
             record = renewed or record
         keys = await self._keys.accepted(record.id)  # Also for an open revision: a protected one may still serve.
-        others = tuple([self._other(record, old) for old in await self._others(record)])
+        shared = {share.revision for share in record.traffic}
+        others = tuple([self._other(record, old) for old in await self._earlier(record, shared)])
+        fallback = None
+        for old in await self._earlier(record, {last_served(record.conditions)}):
+            with contextlib.suppress(ControlError):  # It was accepted under other settings.
+                fallback = self._other(record, old)
         made = _with_grant(made, record.meta)
         return msgspec.structs.replace(
-            made, number=record.revision, keys=keys, shares=record.traffic, others=others, restart=record.restart
+            made,
+            number=record.revision,
+            keys=keys,
+            shares=record.traffic,
+            others=others,
+            restart=record.restart,
+            fallback=fallback,
         )
 
-    async def _others(self, record: AppRecord) -> list[records.RevisionRecord]:
-        wanted = {share.revision for share in record.traffic} - {record.revision}
+    async def _earlier(self, record: AppRecord, numbers: set[int]) -> list[records.RevisionRecord]:
+        wanted = numbers - {0, record.revision}
         kept = await self._db.read(lambda c: records.revisions(c, record.id)) if wanted else []
         return [old for old in kept if old.number in wanted]
 
@@ -275,6 +295,8 @@ class AppReconciler:
                 async for app in self._backend.changes():
                     async with self._lock(app):
                         await self._report(app)
+                    if self.seen(app).unfinished and self._supervisor.leading:
+                        self._begin(app)
             except (DatabaseUnavailable, BackendUnavailable):
                 log.exception("apps: could not process a change; continuing")
             await asyncio.sleep(FIRST_RETRY)
@@ -314,8 +336,18 @@ class AppReconciler:
             ignored = dict.fromkeys(each.warning for part in stored for each in review(part, self._settings.mode))
             failure = record.restart_failure and f"the restart failed: {record.restart_failure}"
             told = told.noting(lost, *ignored, "restarting" if record.restart else failure)
+        last, served = record.conditions[-1] if record.conditions else None, None
+        if isinstance(news, Observation) and record.running:
+            served = news.serving or None
+            if last is not None and still_crashes(last, told, record.revision, news):
+                told = Told(last.status, last.substate, last.message, last.note)
         conditions = extend(
-            record.conditions, told, self._clock(), revision=record.revision, deployment_id=record.deployment_id
+            record.conditions,
+            told,
+            self._clock(),
+            revision=record.revision,
+            deployment_id=record.deployment_id,
+            served=served,
         )
         return record if conditions == record.conditions else msgspec.structs.replace(record, conditions=conditions)
 

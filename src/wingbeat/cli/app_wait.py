@@ -43,7 +43,7 @@ class Wait:
         """The last status, which is not a final one after a timeout. Unless `patient`, a long outage raises."""
         found, answered = self.first, time.monotonic()
         while is_changing(found) and (left := self._deadline - time.monotonic()) > 0:
-            self._show(_status(found) if self.outage is None else "the server is unavailable; waiting for it")
+            self._show(status_text(found) if self.outage is None else "the server is unavailable; waiting for it")
             time.sleep(min(POLL_SECONDS, left))
             try:
                 found = self._server.post("/wingbeat/apps/show", self._identity, max(1, min(left, TIMEOUT_SECONDS)))
@@ -63,10 +63,13 @@ class Wait:
 
 
 def is_changing(app: Json) -> bool:
-    return bool(app.get("restarting")) or app["state"] in ("waiting", "starting")
+    return bool(app.get("restarting") or app.get("stopping")) or app["state"] in ("waiting", "starting")
 
 
-def _status(app: Json) -> str:
+def status_text(app: Json) -> str:
+    if app.get("stopping"):
+        left = app["leftovers"]
+        return f"stopping; still running: {', '.join(left)}" if left else "stopping; a request could still wake it"
     state = "restarting" if app.get("restarting") else app["state"]
     return f"revision {app['revision']} is {state}" + (f": {app['note']}" if app["note"] else "")
 
@@ -83,7 +86,7 @@ def deployment_result(server: Server, app: dict[str, str], seconds: float | None
     if found["revision"] != revision:
         error = f"revision {revision} of {name} was replaced by revision {found['revision']} before it was ready"
     elif is_changing(found):
-        reason = wait.outage.message if wait.outage else _status(found)
+        reason = wait.outage.message if wait.outage else status_text(found)
         error = f"{name} is not ready after {describe_duration(seconds or 0)}: {reason}"
     elif wait.first.get("restarting") and found["restart_failure"]:
         error = f"the new replicas of {name} did not start: {found['restart_failure']}"

@@ -14,20 +14,23 @@ import click
 from wingbeat._aliases import forward_attributes
 from wingbeat.cli.app_logs import parse_since, print_logs
 from wingbeat.cli.app_statistics import statistics_text
-from wingbeat.cli.app_wait import Wait, deployment_result
+from wingbeat.cli.app_wait import Wait, deployment_result, is_changing, status_text
 from wingbeat.cli.command_groups import CommandGroup
 from wingbeat.cli.errors import EXIT_FAILED, EXIT_USAGE, CliError, command
 from wingbeat.cli.options import output_option
-from wingbeat.cli.server import TIMEOUT_SECONDS, chosen_server, domain_option, full_name, subcommand_on
+from wingbeat.cli.server import TIMEOUT_SECONDS as TIMEOUT_SECONDS
 from wingbeat.cli.server import Json as Json
 from wingbeat.cli.server import NotFound as NotFound
 from wingbeat.cli.server import Server as Server
 from wingbeat.cli.server import Unreachable as Unreachable
+from wingbeat.cli.server import chosen_server, domain_option, full_name, subcommand_on
 from wingbeat.cli.server import on_server as on_server
 from wingbeat.cli.server import server_options as server_options
 from wingbeat.cli.terminal import echo, style
 from wingbeat.server.config.quantities import parse_seconds
 
+WAIT_LIMIT = "10m"
+"""How long commands wait for an app to start or stop."""
 _COLOURS = {"running": "green", "idle": "green", "waking": "green", "failed": "red", "stopped": "bright_black"}
 
 
@@ -142,8 +145,12 @@ def _change(server: Server, verb: str, app: str, **fields: Any) -> Json:
 
 
 def _say(server: Server, app: Json) -> None:
-    """What has become of an app. One that starts is waited for; Ctrl-C leaves it to itself."""
-    app = Wait(server, app["app"], seconds=TIMEOUT_SECONDS).until_settled()
+    """What has become of an app. One that starts or stops is waited for; Ctrl-C leaves it to itself."""
+    app = Wait(server, app["app"], seconds=parse_seconds(WAIT_LIMIT)).until_settled()
+    if is_changing(app):
+        name = full_name(app["app"])
+        logs = command("wingbeat", "apps", "logs", name, *server.options)
+        raise CliError(f"{name} has not finished after {WAIT_LIMIT}: {status_text(app)}", logs, EXIT_FAILED)
     more = f": {app['note']}" if app["note"] else ""
     failed = app["state"] == "failed"
     state = "has failed" if failed else f"is {app['state']}"
@@ -154,7 +161,9 @@ def _say(server: Server, app: Json) -> None:
 
 @apps.command()
 @click.argument("app")
-@click.option("--timeout", default="10m", metavar="DURATION", help="How long to wait. 0 is no limit. Default: 10m.")
+@click.option(
+    "--timeout", default="10m", metavar="DURATION", help="How long to wait. 0 is no limit. Default: 10m."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print only the result on standard output, as JSON.")
 @_on_server
 def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:
@@ -180,7 +189,9 @@ def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:
 @click.argument("app")
 @_on_server
 def stop(server: Server, app: str) -> None:
-    """Stop an app. It has no replicas and serves no requests until it is started."""
+    """Stop an app. It has no replicas and serves no requests until it is started.
+
+    Waits until its last replica has ended, for up to 10 minutes."""
     _say(server, _change(server, "stop", app))
 
 
@@ -188,7 +199,9 @@ def stop(server: Server, app: str) -> None:
 @click.argument("app")
 @_on_server
 def start(server: Server, app: str) -> None:
-    """Start a stopped or failed app."""
+    """Start a stopped or failed app, with the revisions, traffic and tags that it had.
+
+    Waits for up to 10 minutes. The exit code is 0 only if the newest revision is ready."""
     _say(server, _change(server, "start", app))
 
 

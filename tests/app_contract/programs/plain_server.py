@@ -1,6 +1,7 @@
 """Needs only the standard library, so that every back end's default image runs it.
 
 MODE is `serial` for one request at a time, or `unloadable` for a server that opens its port before its code fails.
+It exits at once in the mode `crashing`, or if nothing listens at the address DATABASE. `hanging` never listens.
 """
 
 import base64
@@ -11,6 +12,7 @@ import json
 import os
 import pathlib
 import signal
+import socket
 import sys
 import threading
 import time
@@ -85,6 +87,12 @@ def shut_down(*_):
 
 
 signal.signal(signal.SIGTERM, shut_down)
+if MODE == "crashing":
+    sys.exit("it cannot start")
+while MODE == "hanging":
+    time.sleep(1)
+if database := os.environ.get("DATABASE"):
+    socket.create_connection(tuple(database.split(":")), 5).close()
 server = (http.server.HTTPServer if MODE == "serial" else http.server.ThreadingHTTPServer)(("", 8080), Handler, False)
 server.request_queue_size = 1024
 server.server_bind()

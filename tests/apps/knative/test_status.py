@@ -13,7 +13,7 @@ from wingbeat.plugins.pod import decode_pod
 
 CRASH = {"terminated": {"exitCode": 1, "message": "No module named 'pandas'\n"}}
 BACKOFF = {"waiting": {"reason": "CrashLoopBackOff"}}
-NUMBERED = {"name": "web", "labels": {objects.NUMBER: "1"}, "annotations": {objects.NUMBER: "1"}}
+NUMBERED = {"name": "web", "labels": {objects.NUMBER: "1", observed_status.REVISION: "web"}}
 
 
 def pod(state, restarts=0):
@@ -34,6 +34,23 @@ def status(*pods, ready="Unknown", reason="Deploying", message=""):
 @pytest.mark.parametrize("state", [CRASH, BACKOFF, {"running": {}}])
 def test_a_crash_loop_fails_it_at_every_point_of_the_loop(state):
     assert status(pod(state, restarts=2)) == (RevisionPhase.FAILED, "it exited with code 1:\nNo module named 'pandas'")
+
+
+def test_a_crash_loop_does_not_pause_while_the_apps_container_runs_and_counts_as_ready():
+    app = {"name": "app", "ready": True, "state": {"running": {}}, "restartCount": 2, "lastState": CRASH}
+    containers = [app, {"name": observed_status.PROXY, "ready": False}]
+    body = {"metadata": NUMBERED, "status": {"phase": "Running", "containerStatuses": containers}}
+    assert status(decode_pod(json.dumps(body).encode()), ready="True")[0] is RevisionPhase.FAILED
+
+
+def test_a_memory_kill_is_named():
+    killed = {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}
+    assert "memory limit" in status(pod(killed, restarts=2), ready="False", reason="ExitCode137")[1]
+
+
+def test_knatives_report_of_a_first_exit_counts_only_without_a_pod():
+    assert status(pod({"running": {}}, restarts=1), ready="False", reason="ExitCode1")[0] is RevisionPhase.DEPLOYING
+    assert status(ready="False", reason="ExitCode1")[0] is RevisionPhase.FAILED
 
 
 def test_one_restart_or_one_bad_replica_of_two_does_not():
@@ -65,7 +82,7 @@ def test_a_replica_on_a_lost_node_is_not_counted_and_its_node_is_named(healthy, 
         return decoded(decode_pod, spec={"nodeName": "node2"}, status=status)
 
     conditions = [{"type": each, "status": "True"} for each in ("Ready", "RoutesReady", "ConfigurationsReady")]
-    ready = decoded(objects.decode, status={"conditions": conditions})
+    ready = decoded(objects.decode, status={"conditions": conditions, "traffic": [{"revisionName": "web"}]})
     app = AppId("local", "shop", "development", "web")
     seen = observed_status.see(app, ready, [ready], [replica("False"), *[replica("True")] * healthy])
     assert sum(each.state is ReplicaState.ACTIVE for each in seen.replicas) == healthy

@@ -1,13 +1,15 @@
 """Apps as Knative Services: the `AppBackend` of a cluster.
 
-What is there is known from watches; what shall be is written with the state that it was made from, so that nobody's
-change is lost. Knative is asked before anything is accepted, so its refusals reach who deploys.
+It watches the cluster, and performs the writes that `lifecycle.plan` asks for. A Service is written with the version
+that it was read at, so that nobody's change is lost. Knative is asked before anything is accepted, so its refusals
+reach who deploys.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -25,12 +27,12 @@ from wingbeat.apps.backend import (
     RevisionStatus,
 )
 from wingbeat.apps.changes import Changes
-from wingbeat.apps.knative import ingress, launch, logs, objects, observed_status, restarts, routing
+from wingbeat.apps.knative import ingress, launch, logs, objects, restarts, routing
 from wingbeat.apps.knative.addresses import AppAddresses
-from wingbeat.apps.knative.objects import OWNER, PODS, REVISIONS, SERVICES, Object
+from wingbeat.apps.knative.lifecycle import Observed, Plan, plan
+from wingbeat.apps.knative.objects import PODS, REVISIONS, SERVICES, Object
 from wingbeat.apps.knative.parts import Parts
 from wingbeat.apps.knative.refusals import maximum_timeout, refusal
-from wingbeat.apps.knative.scale_down import ScaleDown
 from wingbeat.apps.knative.statistics import PodStatistics
 from wingbeat.apps.knative.template import Json
 from wingbeat.apps.recorder import Recorder
@@ -45,8 +47,6 @@ log = structlog.get_logger("wingbeat.apps")
 TRIES = 10
 """Writes of one object, each from the state that is there by then."""
 SYNC_SECONDS = 20.0
-LEAVE_SECONDS = 8.0
-"""How long a stop waits for Knative to have taken note of it."""
 STREAM_SECONDS = 7 * 24 * 3600
 """The longest life of a stream behind the gateway, if the cluster allows that much."""
 _Result = TypeVar("_Result")
@@ -72,17 +72,12 @@ class KnativeBackend:
         self._gateway = gateway
         self.addresses = AppAddresses(client, namespace, gateway, self._part_changed)
         self._ingresses = self.addresses.ingresses
-        self._scale_down = ScaleDown(client, namespace)
-        self._idle: set[str] = set()
-        """Stopped Services whose revisions are scaled down in place. Knative may still create one."""
         self._ingress_problem = ingress_problem
         self._client = client
         self._namespace = namespace
         self._apps: dict[AppId, Object] = {}
-        self._revisions = Parts(
-            client, REVISIONS.path(namespace), objects.decode, self._part_changed, self._revision_changed
-        )
-        self._pods = Parts(client, PODS.path(namespace), decode_pod, self._part_changed, self._scale_down.pod_changed)
+        self._revisions = Parts(client, REVISIONS.path(namespace), objects.decode, self._part_changed)
+        self._pods = Parts(client, PODS.path(namespace), decode_pod, self._part_changed)
         self._services = ObjectCache(
             client,
             SERVICES.path(namespace),
@@ -93,8 +88,10 @@ class KnativeBackend:
         self._deleted: set[str] = set()
         """Uids of Services that are on their way out."""
         self._refused: dict[AppId, RevisionStatus] = {}
-        self._restarts: dict[AppId, int] = {}
-        """The last `Revision.restart` that was applied."""
+        self._wanted: dict[AppId, Revision | None] = {}
+        """What was last applied; None is a stop. Nothing is written from it: it only says when to ask again."""
+        self._written: dict[AppId, tuple[int, list[Json]]] = {}
+        """The revision of the template, and the traffic, that were last written."""
         self._listeners: set[Changes] = set()
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -136,7 +133,6 @@ class KnativeBackend:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._scale_down.close()
         await self.addresses.close()
         self._tasks = []
 
@@ -199,33 +195,50 @@ class KnativeBackend:
             await self._apply(revision, publish)
 
     async def _apply(self, revision: Revision, publish: bool) -> None:
-        self._refused.pop(revision.app, None)
-        self._idle.discard(revision.label)
-        gateway, traffic = self._gateway, self._traffic(revision)
-        if gateway or not revision.public:
+        app = revision.app
+        self._refused.pop(app, None)
+        if self._gateway or not revision.public:
             await self._withdraw(revision)
-        if gateway:
-            template = objects.with_stream_timeout(revision.template, revision, await self._stream_seconds(revision))
-            revision = msgspec.structs.replace(revision, template=template)
-        pinned = {each.get("revisionName") for each in traffic}
-        await self._scale_down.restore([it for it in self._revisions.of(revision.label) if it.metadata.name in pinned])
+        if self._gateway:
+            revision = _with_stream_timeouts(revision, await self._stream_seconds(revision))
+        self._wanted[app] = revision
+        step = self._plan(app, revision, revision.label)
+        assert step.template is not None
         try:
-            uid = await self._retrying(lambda: self._write(revision, traffic))
+            uid = await self._retrying(lambda: self._write(revision, step))
         except ApiError as error:
             if error.status not in (400, 403, 422):
                 raise
+            if step.template.number != revision.number:
+                log.warning("an earlier revision cannot be restored", app=str(app), error=str(error))
+                return await self._apply(_without(revision, step.template.number), publish)
             # Asked again it would say the same. An older revision keeps serving, and needs its addresses.
             self._refuse(revision, refusal(revision, error))
-            uid = old.metadata.uid if (old := self._apps.get(revision.app)) and not old.stopped else ""
+            uid = old.metadata.uid if (old := self._apps.get(app)) and not old.stopped else ""
+        self._written[app] = step.template.number, step.traffic
         if uid:
-            await self.addresses.route(revision, traffic, uid, publish=publish)
-        await self._restart(revision)
+            await self._write_parts(step)
+            await self.addresses.route(revision, step.traffic, uid, publish=publish)
+        return None
 
-    async def _restart(self, revision: Revision) -> None:
-        if (service := self._apps.get(revision.app)) is not None:
-            parts = self._revisions.of(revision.label), self._pods.of(revision.label)
-            await self._scale_down.annotate(restarts.MARK, restarts.marks(revision.restart, service, *parts))
-        self._restarts[revision.app] = revision.restart
+    def _plan(self, app: AppId, wanted: Revision | None, name: str) -> Plan:
+        return plan(app, wanted, Observed(self._apps.get(app), self._revisions.of(name), self._pods.of(name)))
+
+    async def _write_parts(self, step: Plan) -> None:
+        """The writes of a plan other than the Service. An object that is gone needs none."""
+        for name in step.delete:
+            await self._remove(REVISIONS.path(self._namespace, name))
+        for name, seconds in step.grace.items():
+            await self._remove(PODS.path(self._namespace, name), grace=seconds)
+        for name, mark in step.marks.items():
+            body = {"metadata": {"annotations": {restarts.MARK: mark or None}}}
+            try:
+                await self._client.request(
+                    "PATCH", REVISIONS.path(self._namespace, name), body=body, content_type=MERGE
+                )
+            except ApiError as error:
+                if error.status != 404:
+                    raise
 
     async def _withdraw(self, revision: Revision) -> None:
         """Remove Knative's own public routes first, so that they go even if the new template is refused."""
@@ -249,11 +262,17 @@ class KnativeBackend:
             return maximum_timeout(error) or STREAM_SECONDS
         return STREAM_SECONDS
 
-    def _service(self, revision: Revision, traffic: list[Json], current: Json) -> Json:
-        launched = msgspec.structs.replace(revision, template=launch.template(revision, current))
-        return objects.service(launched, self._namespace, traffic, gateway=bool(self._gateway))
+    def _service(self, revision: Revision, step: Plan, current: Json) -> Json:
+        """`current` is the Service's template now."""
+        source = step.template or revision
+        labels = current.get("metadata", {}).get("labels", {})
+        if not step.replaces and labels.get(objects.NUMBER) != str(source.number):
+            current = {}
+        template = launch.template(source, current)
+        launched = msgspec.structs.replace(revision, template=template, number=source.number, h2c=source.h2c)
+        return objects.service(launched, self._namespace, step.traffic, gateway=bool(self._gateway))
 
-    async def _write(self, revision: Revision, traffic: list[Json]) -> str:
+    async def _write(self, revision: Revision, step: Plan) -> str:
         """Returns the Service's uid, or nothing if it is somebody else's."""
         name = revision.label
         try:
@@ -261,7 +280,7 @@ class KnativeBackend:
         except ApiError as error:
             if error.status != 404:
                 raise
-            wanted = self._service(revision, traffic, {})
+            wanted = self._service(revision, step, {})
             created = await self._client.request("POST", SERVICES.path(self._namespace), body=wanted)
             return objects.decode(created).metadata.uid
         if objects.owner(old["metadata"].get("annotations") or {}) != revision.app:
@@ -269,7 +288,7 @@ class KnativeBackend:
                 revision, f"Service {name!r} already exists in the cluster and does not belong to this app; delete it"
             )
             return ""
-        body = objects.replaced(old, self._service(revision, traffic, old["spec"]["template"]))
+        body = objects.replaced(old, self._service(revision, step, old["spec"]["template"]))
         if body is not None:
             await self._client.request("PUT", self._path(name), body=body)
         return str(old["metadata"]["uid"])
@@ -279,71 +298,30 @@ class KnativeBackend:
         self._refused[revision.app] = status
         self._tell(revision.app)
 
-    def _traffic(self, revision: Revision) -> list[Json]:
-        """Who gets requests, by the names that Knative has for our revisions. One that the cluster no longer has gets
-        none."""
-        if not revision.shares:
-            return []
-        kept = sorted(self._revisions.of(revision.label), key=lambda each: each.generation)
-        names = {
-            each.number: each.metadata.name for each in kept if each.metadata.annotations.get(objects.INITIAL) != "0"
-        }
-        parts, rest = [], 100
-        for share in revision.shares:
-            newest = share.revision == revision.number
-            if newest or share.revision in names:
-                target = {"latestRevision": True} if newest else {"revisionName": names[share.revision]}
-                parts.append({**target, "percent": share.percent, **({"tag": share.tag} if share.tag else {})})
-                rest -= share.percent
-        return [*parts, {"latestRevision": True, "percent": rest}]
-
     async def stop(self, app: AppId) -> None:
         self._refused.pop(app, None)
+        self._wanted[app] = None
+        self._written.pop(app, None)
         for old in await self._find(app):
             name = old.metadata.name
             await self.addresses.unroute(app, name)  # A DomainMapping would publish even a private Service.
-            if old.stopped:
-                continue
-            # Before the patch: after it the newest one is that without replicas.
-            serving = old.status.latest_ready_revision_name
-            try:
-                await self._patch(name, objects.stopped())
-            except ApiError as error:
-                if objects.INITIAL not in str(error) and "initial" not in str(error):
-                    raise
-                self._idle.add(name)
-                await self._scale_down.idle(self._revisions.of(name))
-                await self._patch(name, {"metadata": objects.stopped()["metadata"]})
-                continue
-            if serving:
-                await self._left(app, serving)
-                await self._remove(REVISIONS.path(self._namespace, serving))
+            await self._retrying(partial(self._write_stop, name))
+            await self._write_parts(self._plan(app, None, name))
 
-    async def _left(self, app: AppId, revision: str) -> None:
-        """Until Knative leads requests to a newer revision than this one: were it deleted before, an older one would be
-        started in its place."""
-        changes = Changes([app])
-        self._listeners.add(changes)
-        try:
-            async with asyncio.timeout(LEAVE_SECONDS):
-                while (service := self._apps.get(app)) is not None:
-                    if service.stopped and service.status.latest_ready_revision_name != revision:
-                        return
-                    await changes.next()
-        except TimeoutError:
-            log.warning("traffic is still routed to a stopped app", app=str(app), revision=revision)
-        finally:
-            self._listeners.discard(changes)
+    async def _write_stop(self, name: str) -> None:
+        old = objects.parse(await self._client.request("GET", self._path(name)))
+        if (body := objects.stopped_service(old)) is not None:
+            await self._client.request("PUT", self._path(name), body=body)
 
     async def delete(self, app: AppId, *, unpublish: bool = True) -> None:
         self._refused.pop(app, None)
         for old in await self._find(app):
             await self.addresses.unroute(app, old.metadata.name, unpublish=unpublish)
-            self._idle.discard(old.metadata.name)
             self._deleted.add(old.metadata.uid)
             await self._remove(self._path(old.metadata.name), uid=old.metadata.uid)
         self._apps.pop(app, None)
-        self._restarts.pop(app, None)
+        self._wanted.pop(app, None)
+        self._written.pop(app, None)
         self._tell(app)
 
     # - what is -
@@ -354,16 +332,17 @@ class KnativeBackend:
     async def observe(self, app: AppId) -> Observation:
         service = self._apps.get(app)
         refused = self._refused.get(app)
-        restart = self._restarts.get(app)
+        wanted = self._wanted.get(app)
         if service is None:
-            nothing_to_restart = RestartStatus(id=restart, done=True) if restart else None
+            nothing_to_restart = RestartStatus(id=wanted.restart, done=True) if wanted and wanted.restart else None
             return Observation(revisions=(refused,) if refused else (), restart=nothing_to_restart)
         name = service.metadata.name
         self._statistics.update(app, service, self._revisions.of(name), self._pods.of(name))
-        seen = observed_status.see(app, service, self._revisions.of(name), self._pods.of(name))
-        if restart:
-            progress = restarts.progress(restart, service, self._revisions.of(name), self._pods.of(name))
-            seen = msgspec.structs.replace(seen, restart=progress)
+        step = self._plan(app, wanted, name)
+        seen = step.status
+        if app in self._wanted and refused is None:  # Only the leader knows what is wanted.
+            rewrite = step.template is not None and self._written.get(app) != (step.template.number, step.traffic)
+            seen = msgspec.structs.replace(seen, unfinished=bool(rewrite or step.delete or step.marks or step.grace))
         waiting, notes = self.addresses.problems(app, name)
         if notes and seen.revisions and seen.revisions[-1].phase is RevisionPhase.READY:
             phase = RevisionPhase.DEPLOYING if waiting else RevisionPhase.READY
@@ -417,18 +396,12 @@ class KnativeBackend:
             return
         if new is None:
             self._deleted.discard(service.metadata.uid)
-        if old is not None and old.stopped and not service.stopped:  # Another replica may have started it.
-            self._idle.discard(service.metadata.name)
         current = self._apps.get(app)
         if new is not None and new.metadata.uid not in self._deleted and new.metadata.deletion_timestamp is None:
             self._apps[app] = new
         elif current is not None and current.metadata.uid == service.metadata.uid:
             del self._apps[app]
         self._tell(app)
-
-    def _revision_changed(self, old: Object | None, new: Object | None) -> None:
-        if old is None and new is not None and new.metadata.labels[OWNER] in self._idle:
-            self._scale_down.idle_soon([new])
 
     def _part_changed(self, name: str) -> None:
         service = self._services.get(name)
@@ -456,8 +429,10 @@ class KnativeBackend:
     async def _patch(self, name: str, body: Json) -> None:
         await self._retrying(lambda: self._client.request("PATCH", self._path(name), body=body, content_type=MERGE))
 
-    async def _remove(self, path: str, uid: str = "") -> None:
+    async def _remove(self, path: str, uid: str = "", grace: int | None = None) -> None:
         body: Json = {"propagationPolicy": "Background", **({"preconditions": {"uid": uid}} if uid else {})}
+        if grace is not None:
+            body["gracePeriodSeconds"] = grace
         try:
             await self._client.request("DELETE", path, body=body)
         except ApiError as error:
@@ -473,6 +448,22 @@ class KnativeBackend:
                 if error.status != 409:
                     raise
         return await write()
+
+
+def _with_stream_timeouts(revision: Revision, seconds: int) -> Revision:
+    """Also for the earlier revisions that it names."""
+    return msgspec.structs.replace(
+        revision,
+        template=objects.with_stream_timeout(revision.template, revision, seconds),
+        others=tuple(_with_stream_timeouts(each, seconds) for each in revision.others),
+        fallback=revision.fallback and _with_stream_timeouts(revision.fallback, seconds),
+    )
+
+
+def _without(revision: Revision, number: int) -> Revision:
+    fallback = None if revision.fallback and revision.fallback.number == number else revision.fallback
+    others = tuple(each for each in revision.others if each.number != number)
+    return msgspec.structs.replace(revision, others=others, fallback=fallback)
 
 
 def _placeholder(revision: Revision) -> Revision:

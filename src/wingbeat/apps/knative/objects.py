@@ -46,6 +46,10 @@ GRACE = "wingbeat.dev/grace-period"
 """On a pod: the seconds that it has to terminate."""
 STARTED = "wingbeat.dev/started"
 """On a template. It changes at a start, to make Knative create a revision if the stop left the template as it was."""
+STOP = "wingbeat.dev/stop"
+"""A label of the template that a stop writes, and of its revision."""
+NO_ACCOUNT = "wingbeat-app-is-stopped"
+"""A ServiceAccount that does not exist, so the API server admits no pod that names it."""
 FULL_DUPLEX = "features.knative.dev/http-full-duplex"
 """On a template. Without it, Knative's proxies close an HTTP/1 request's body when the response starts, which truncates
 both. HTTP/2 is always full duplex, and Knative logs an error for each such request if the annotation is set."""
@@ -137,12 +141,39 @@ def replaced(old: Json, new: Json) -> Json | None:
 
 
 def stopped(*, zero_at_once: bool = True) -> Json:
-    """The merge patch that stops an app: no public address, and a revision that begins without replicas. `zero_at_once`
-    is refused by clusters whose operator has not allowed it."""
+    """The merge patch with which Flyte stops an app: no public address, and a revision that begins without replicas.
+    `zero_at_once` is refused by clusters whose operator has not allowed it."""
     scale = {LEAST: "0", **({INITIAL: "0"} if zero_at_once else {})}
     return {
         "metadata": {"labels": {STOPPED: "true", VISIBILITY: PRIVATE}},
         "spec": {"template": {"metadata": {"annotations": scale}}},
+    }
+
+
+def stopped_service(old: Json) -> Json | None:
+    """The body that stops the Service `old`; None where it is that already.
+
+    Its template keeps the images and settings, which the cluster's policies have accepted. But no pod can be made of
+    it, and in a cluster that made one anyway, its containers would not run the app."""
+    template, flyte = old["spec"]["template"], stopped(zero_at_once=False)
+    labels = {**(old["metadata"].get("labels") or {}), **flyte["metadata"]["labels"]}
+    if STOP in (template.get("metadata", {}).get("labels") or {}) and labels == old["metadata"].get("labels"):
+        return None
+    pod = {**template["spec"], "serviceAccountName": NO_ACCOUNT}
+    for kind in ("containers", "initContainers"):
+        if kind in pod:
+            pod[kind] = [{**each, "command": [f"/{NO_ACCOUNT}"], "args": []} for each in pod[kind]]
+    before = template.get("metadata") or {}
+    metadata = {
+        "labels": {name: value for name, value in (before.get("labels") or {}).items() if name != NUMBER}
+        | {STOP: "true"},
+        "annotations": {name: value for name, value in (before.get("annotations") or {}).items() if name != INITIAL}
+        | flyte["spec"]["template"]["metadata"]["annotations"],
+    }
+    return {
+        **old,
+        "metadata": {**old["metadata"], "labels": labels},
+        "spec": {**old["spec"], "template": {"metadata": metadata, "spec": pod}},
     }
 
 
@@ -176,6 +207,7 @@ class Target(_Part, frozen=True):
 
     revision_name: str = ""
     percent: int = 0
+    tag: str = ""
 
 
 class Status(_Part, frozen=True):
@@ -184,6 +216,7 @@ class Status(_Part, frozen=True):
     url: str = ""
     latest_ready_revision_name: str = ""
     traffic: list[Target] = []
+    latest_created_revision_name: str = ""
 
     def condition(self, type: str) -> Condition:
         """Without a status where there is none."""
@@ -205,6 +238,24 @@ class Object(_Part, frozen=True):
         """Whether Knative has made of it what it says now."""
         told = self.status.observed_generation == self.metadata.generation
         return told and self.status.condition("ConfigurationsReady").status == "True"
+
+    @property
+    def is_stop(self) -> bool:
+        """Whether a revision is that of a stop."""
+        return STOP in self.metadata.labels
+
+    @property
+    def is_ready(self) -> bool:
+        return self.status.condition("Ready").status == "True"
+
+    @property
+    def was_routed(self) -> bool:
+        """Whether a Route names a revision, or once did."""
+        return self.metadata.labels.get(f"{GROUP}/routingState", "pending") != "pending"
+
+    def routes_to(self, revision: Object) -> bool:
+        """Whether the route that a Service has in effect names `revision`."""
+        return any(each.revision_name == revision.metadata.name for each in self.status.traffic)
 
     @property
     def generation(self) -> int:

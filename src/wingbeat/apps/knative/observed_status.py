@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from wingbeat.apps.backend import (
     AppId,
@@ -12,13 +13,18 @@ from wingbeat.apps.backend import (
     RevisionPhase,
     RevisionStatus,
 )
-from wingbeat.apps.knative.objects import NUMBER, VISIBILITY, Object
+from wingbeat.apps.knative.objects import GROUP, LEAST, NUMBER, VISIBILITY, Object
 from wingbeat.plugins.pod import Condition, Pod
 from wingbeat.plugins.pod.nodes import node_lost, unreachable
 
 PROXY = "queue-proxy"
 """Knative's own container in each pod."""
+REVISION = f"{GROUP}/revision"
+"""A label of a pod: the name of Knative's revision."""
 CRASH_LOOP_RESTARTS = 2
+_EXIT, _UNSCHEDULABLE = "ExitCode", "Unschedulable"
+_NO_TARGET = ("RevisionMissing", "ConfigurationMissing")
+"""A Route's reasons while any of its revisions is missing or not ready, which may be an earlier one."""
 _CRASHED = ("CrashLoopBackOff", "RunContainerError")
 _NO_IMAGE = ("ImagePullBackOff", "ErrImagePull", "InvalidImageName", "ContainerMissing")
 _REASONS = {**dict.fromkeys(_CRASHED, "CrashLoop"), **dict.fromkeys(_NO_IMAGE, "ImageMissing")}
@@ -26,18 +32,17 @@ _REASONS = {**dict.fromkeys(_CRASHED, "CrashLoop"), **dict.fromkeys(_NO_IMAGE, "
 
 def see(app: AppId, service: Object, revisions: Iterable[Object], pods: Iterable[Pod]) -> Observation:
     """`revisions` and `pods` are those of the Service."""
-    pods = sorted(pods, key=lambda pod: pod.metadata.name)
+    pods, revisions = sorted(pods, key=lambda pod: pod.metadata.name), list(revisions)
     known = sorted((each for each in revisions if each.number), key=lambda each: each.generation)
     replicas = tuple(replica(app, pod) for pod in pods)
     if service.stopped:
         numbers = dict.fromkeys(each.number for each in known)
         retired = tuple(RevisionStatus(number=number, phase=RevisionPhase.RETIRED) for number in numbers)
-        return Observation(revisions=retired, replicas=replicas)
+        return Observation(revisions=retired, replicas=replicas, stopping=_may_run(service, revisions))
     newest = {each.number: each for each in known}
-    last = max(newest, default=0)
-    serving = _serving(service, known)
+    last, serving = max(newest, default=0), _serving(service, known)
     told = tuple(
-        _newest(service, each, [pod for pod, one in zip(pods, replicas, strict=True) if one.revision == number])
+        _newest(service, each, live_pods(each, pods))
         if number == last
         else RevisionStatus(number=number, phase=RevisionPhase.READY if number == serving else RevisionPhase.RETIRED)
         for number, each in sorted(newest.items())
@@ -46,70 +51,129 @@ def see(app: AppId, service: Object, revisions: Iterable[Object], pods: Iterable
         revisions=told,
         serving=serving,
         replicas=replicas,
-        scaling=_scaling(serving, replicas),
+        scaling=_scaling(newest.get(serving), replicas),
         url=service.status.url if VISIBILITY not in service.metadata.labels else "",
     )
 
 
+def _may_run(service: Object, revisions: list[Object]) -> bool:
+    """Whether a stopped Service has a revision with the app's code, or Knative may yet make one."""
+    current = service.status.observed_generation == service.metadata.generation
+    stops = {each.metadata.name for each in revisions if each.is_stop}
+    return not current or service.status.latest_created_revision_name not in stops or len(stops) < len(revisions)
+
+
 def _serving(service: Object, revisions: list[Object]) -> int:
-    """The number of the revision that most requests reach."""
-    targets = sorted(service.status.traffic, key=lambda target: target.percent)
-    name = targets[-1].revision_name if targets else ""
-    return next((each.number for each in revisions if each.metadata.name == name), 0)
+    """The number of the revision for the requests that no share claims. Its target is the last without a tag."""
+    names = [target.revision_name for target in service.status.traffic if not target.tag]
+    return next((each.number for each in revisions if each.metadata.name in names[-1:]), 0)
+
+
+def live_pods(revision: Object, pods: Iterable[Pod]) -> list[Pod]:
+    return [
+        pod
+        for pod in pods
+        if pod.metadata.labels.get(REVISION, "") == revision.metadata.name
+        and pod.metadata.deletion_timestamp is None
+        and pod.status.phase not in ("Failed", "Succeeded")
+    ]
+
+
+def is_starting(revision: Object, pods: Iterable[Pod]) -> bool:
+    """Whether a revision that is not ready may still become so by itself, without more room in the cluster."""
+    unschedulable = revision.status.condition("Ready").reason == _UNSCHEDULABLE
+    return not unschedulable and _failure(revision, live_pods(revision, pods)) is None
 
 
 def _newest(service: Object, revision: Object, pods: list[Pod]) -> RevisionStatus:
-    number, own = revision.number, revision.status.condition("Ready")
-    if own.status == "True":
-        # It has to be reached too.
-        route = service.status.condition("RoutesReady")
-        if service.settled and route.status == "True":
-            lost = "; ".join(unreachable(pod) for pod in pods if node_lost(pod) and not pod.metadata.deletion_timestamp)
-            down = lost and all(pod_state(pod)[0] is not ReplicaState.ACTIVE for pod in pods)
-            phase = RevisionPhase.DEPLOYING if down else RevisionPhase.READY
-            return RevisionStatus(number=number, phase=phase, message=lost)
-        failed = service.settled and route.status == "False"
-        phase = RevisionPhase.FAILED if failed else RevisionPhase.DEPLOYING
-        return RevisionStatus(number=number, phase=phase, reason=route.reason, message=route.message)
-    if own.status == "False" and own.reason != "Unschedulable":  # An autoscaler may be adding a node.
-        reason, said = _REASONS.get(own.reason, own.reason), _said(own)
-        if code := own.reason.removeprefix("ExitCode") if own.reason.startswith("ExitCode") else "":
-            printed = said.removeprefix("Container failed with:").strip()
-            reason, said = "CrashLoop", _exited(code, printed)
-        return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason=reason, message=said)
-    # Knative waits for minutes before it gives up; what its pods say is known at once.
-    live = [pod for pod in pods if pod.metadata.deletion_timestamp is None]
-    if live and all(crashes := [crash_loop(pod) for pod in live]):
-        return RevisionStatus(number=number, phase=RevisionPhase.FAILED, reason="CrashLoop", message=crashes[0])
-    states = [pod_state(pod) for pod in live]
-    trouble = next((reason for _, reason in states if reason), "")
-    if not trouble and any(state is ReplicaState.DEPLOYING for state, _ in states):
-        trouble = "waiting for the app to respond on its port"
-    return RevisionStatus(number=number, phase=RevisionPhase.DEPLOYING, message=trouble or _said(own))
+    """`pods` are its live ones. They decide where they can, because Knative's conditions lag behind them."""
+
+    def status(phase: RevisionPhase, message: str = "", reason: str = "") -> RevisionStatus:
+        return RevisionStatus(number=revision.number, phase=phase, reason=reason, message=message)
+
+    if failure := _failure(revision, pods):
+        return status(RevisionPhase.FAILED, failure.message, failure.reason)
+    states = [pod_state(pod) for pod in pods]
+    active = any(state is ReplicaState.ACTIVE for state, _ in states)
+    if not active and not revision.is_ready:
+        trouble = next((reason for _, reason in states if reason), "")
+        if not trouble and any(state is ReplicaState.DEPLOYING for state, _ in states):
+            trouble = "waiting for the app to respond on its port"
+        return status(RevisionPhase.DEPLOYING, trouble or revision.status.condition("Ready").message.strip())
+    route = service.status.condition("RoutesReady")
+    current = service.status.observed_generation == service.metadata.generation
+    if current and route.status == "False" and route.reason not in _NO_TARGET:
+        return status(RevisionPhase.FAILED, route.message, route.reason)
+    if not current or route.status != "True" or not service.routes_to(revision):
+        return status(RevisionPhase.DEPLOYING, "waiting for Knative to route requests to it")
+    lost = "; ".join(unreachable(pod) for pod in pods if node_lost(pod))
+    return status(RevisionPhase.DEPLOYING if lost and not active else RevisionPhase.READY, lost)
 
 
-def crash_loop(pod: Pod) -> str:
-    """The last exit of a container that keeps crashing. It stays the same while the container is restarted."""
+class Failure(NamedTuple):
+    reason: str
+    message: str
+
+
+def _failure(revision: Object, pods: list[Pod]) -> Failure | None:
+    """`pods` are its live ones. Knative reports a container's first exit, and keeps that until a pod is ready."""
+    if any(pod_state(pod)[0] is ReplicaState.ACTIVE for pod in pods):
+        return None
+    if pods and all(crashes := [crash_loop(pod) for pod in pods]):
+        return crashes[0]
+    own = revision.status.condition("Ready")
+    if own.status != "False" or own.reason == _UNSCHEDULABLE:  # An autoscaler may be adding a node.
+        return None
+    if not own.reason.startswith(_EXIT):
+        return Failure(_REASONS.get(own.reason, own.reason), _said(own))
+    printed = _said(own).removeprefix("Container failed with:").strip()
+    return None if pods else Failure("CrashLoop", _exited(own.reason.removeprefix(_EXIT), printed))
+
+
+def refusal_or_deadline(revision: Object) -> str:
+    """What Knative says of a revision whose pods cannot be made, or take too long; no pod shows that."""
+    own = revision.status.condition("Ready")
+    return _said(own) if own.status == "False" and not own.reason.startswith(_EXIT) else ""
+
+
+def crash_loop(pod: Pod) -> Failure | None:
+    """The last exit of a container that keeps crashing. It stays the same while the container is restarted.
+
+    Knative moves the readiness probe to its own container, so the app's counts as ready whenever it runs."""
+    ready = pod.status.condition("Ready")
+    if pod_state(pod)[0] is ReplicaState.ACTIVE:
+        return None
     for each in pod.status.container_statuses:
         ended = each.state.terminated or each.last_state.terminated
-        if each.name != PROXY and not each.ready and each.restart_count >= CRASH_LOOP_RESTARTS and ended:
-            return _exited(ended.exit_code, ended.message.strip())
-    return ""
+        if each.name == PROXY or each.restart_count < CRASH_LOOP_RESTARTS or ended is None:
+            continue
+        unready_since = ready.last_transition_time if ready else None
+        had_served = unready_since and ended.started_at and unready_since > ended.started_at
+        if had_served and each.state.waiting is None:
+            continue
+        if ended.reason == "OOMKilled":
+            return Failure("OutOfMemory", "it exceeded its memory limit; raise it with Resources(memory=...)")
+        return Failure("CrashLoop", _exited(ended.exit_code, ended.message.strip()))
+    return None
 
 
 def _exited(code: int | str, printed: str) -> str:
-    return f"it exited with code {code}" + (f":\n{printed}" if printed else "")
+    killed = " (SIGKILL, usually for lack of memory)" if str(code) == "137" else ""
+    return f"it exited with code {code}{killed}" + (f":\n{printed}" if printed else "")
 
 
 def _said(condition: Condition) -> str:
     return condition.message.strip() or condition.reason
 
 
-def _scaling(serving: int, replicas: tuple[Replica, ...]) -> str:
-    own = [each.state for each in replicas if each.revision == serving]
-    if not any(state in (ReplicaState.PENDING, ReplicaState.DEPLOYING) for state in own):
+def _scaling(serving: Object | None, replicas: tuple[Replica, ...]) -> str:
+    if serving is None:
         return ""
-    return "up" if ReplicaState.ACTIVE in own else "from-zero"
+    own = {each.state for each in replicas if each.revision == serving.number}
+    if ReplicaState.ACTIVE in own:
+        return "up" if own & {ReplicaState.PENDING, ReplicaState.DEPLOYING} else ""
+    has_minimum = serving.metadata.annotations.get(LEAST, "0") != "0"
+    return "from-zero" if has_minimum or own & {ReplicaState.PENDING, ReplicaState.DEPLOYING} else ""
 
 
 def replica(app: AppId, pod: Pod) -> Replica:

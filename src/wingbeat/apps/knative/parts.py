@@ -23,18 +23,15 @@ class Parts(Generic[T]):
         path: str,
         decode: Callable[[msgspec.Raw], T],
         changed: Callable[[str], None],
-        observer: Callable[[T | None, T | None], None] = lambda old, new: None,
     ) -> None:
         self._by_owner: dict[str, dict[str, T]] = {}
         self._tell = changed
-        self._observer = observer
         self.cache = ObjectCache(client, path, decode, labels=OWNER, changed=self._changed)
 
     def of(self, service: str) -> list[T]:
         return list(self._by_owner.get(service, {}).values())
 
     def _changed(self, old: T | None, new: T | None) -> None:
-        self._observer(old, new)
         for each in (old, new):
             if each is not None:
                 about: Any = each.metadata

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from wingbeat.apps.backend import ReplicaState, RestartStatus
 from wingbeat.apps.knative import observed_status
-from wingbeat.apps.knative.objects import GROUP, Object
+from wingbeat.apps.knative.objects import Object
 from wingbeat.plugins.pod import Pod
 
 MARK = "wingbeat.knative.dev/restart"
@@ -24,7 +24,7 @@ def marks(restart: int, service: Object, revisions: Sequence[Object], pods: Sequ
     wanted = {}
     for revision in _in_use(service, revisions) if restart else revisions:
         current = revision.metadata.annotations.get(MARK, "")
-        serving = {_mark(pod) for pod in _pods_of(revision, pods) if _is_ready(pod)}
+        serving = {_mark(pod) for pod in observed_status.live_pods(revision, pods) if _is_ready(pod)}
         mark = str(restart) if restart else current if current in serving else max(serving, default=current)
         if mark != current:
             wanted[revision.metadata.name] = mark
@@ -34,14 +34,13 @@ def marks(restart: int, service: Object, revisions: Sequence[Object], pods: Sequ
 def progress(restart: int, service: Object, revisions: Sequence[Object], pods: Sequence[Pod]) -> RestartStatus:
     done = True
     for revision in _in_use(service, revisions):
-        own = _pods_of(revision, pods)
+        own = observed_status.live_pods(revision, pods)
         new = [pod for pod in own if _mark(pod) == str(restart)]
         if len(new) == len(own) and (not own or any(map(_is_ready, new))):
             continue
         done = False
         problems = [_cannot_start(pod) for pod in new]
-        ready = revision.status.condition("Ready")  # It reports the progress deadline, and pods that are refused.
-        problems.append(ready.message or ready.reason if ready.status == "False" else "")
+        problems.append(observed_status.refusal_or_deadline(revision))
         if problem := next(filter(None, problems), ""):
             return RestartStatus(id=restart, failure=problem)
     return RestartStatus(id=restart, done=done)
@@ -56,16 +55,6 @@ def _in_use(service: Object, revisions: Sequence[Object]) -> list[Object]:
     return [each for each in revisions if each.metadata.name in names]
 
 
-def _pods_of(revision: Object, pods: Sequence[Pod]) -> list[Pod]:
-    return [
-        pod
-        for pod in pods
-        if pod.metadata.labels.get(f"{GROUP}/revision") == revision.metadata.name
-        and pod.metadata.deletion_timestamp is None
-        and pod.status.phase not in ("Failed", "Succeeded")
-    ]
-
-
 def _mark(pod: Pod) -> str:
     return pod.metadata.annotations.get(MARK, "")
 
@@ -75,5 +64,7 @@ def _is_ready(pod: Pod) -> bool:
 
 
 def _cannot_start(pod: Pod) -> str:
+    if crash := observed_status.crash_loop(pod):
+        return crash.message
     _, reason = observed_status.pod_state(pod)
-    return observed_status.crash_loop(pod) or (reason if reason.startswith(_CANNOT_START) else "")
+    return reason if reason.startswith(_CANNOT_START) else ""

@@ -133,6 +133,10 @@ class Supervisor:
         if state.serving is not None and state.serving.number == revision.number:
             state.serving = revision
         state.wanted = revision
+        if state.stopped and state.serving is None and revision.fallback is not None:
+            state.serving = msgspec.structs.replace(revision.fallback, keys=revision.keys)
+            state.count = max(1, revision.fallback.scale.minimum)
+            self._backoff.clear(revision.fallback.number)
         if state.stopped or not known:
             self._backoff.clear(revision.number)
         state.stopped = False

@@ -1,0 +1,70 @@
+"""A stop ends every replica, a start restores what served, and the status says what is true."""
+
+import signal
+import socket
+
+import pytest
+
+from .back_ends import PATIENCE
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+
+
+def stop(app):
+    assert app.back_end.running(app) != []
+    app.command("stop", app.name)
+    assert app.back_end.running(app) == []
+
+
+def traffic(app):
+    return {part["revision"]: part["percent"] for part in app.status()["traffic"] if part["percent"]}
+
+
+def test_a_start_after_a_failed_rollout_restores_the_revision_that_served(deploy):
+    app = deploy()
+    assert app.deploy(version=2, env={"MODE": "crashing"}, check=False).code != 0
+    stop(app)
+    started = app.command("start", app.name, check=False)
+    assert started.code == 1 and "revision 1 keeps serving" in started.flat, started.text
+    assert (app.status()["replicas"], traffic(app), app.get()["version"]) == (1, {1: 100}, 1)
+
+
+def test_a_stop_ends_the_replicas_of_a_split_and_a_start_restores_it_with_its_tags(deploy):
+    app = deploy()
+    app.command("traffic", app.name, "1=100")
+    app.deploy(version=2)
+    app.command("traffic", app.name, "1=100", "--tag", "next=2")
+    stop(app)
+    app.command("start", app.name)
+    with app.client(tag="next") as tester:
+        assert (app.get()["version"], app.get(client=tester)["version"], traffic(app)) == (1, 2, {1: 100})
+
+
+def test_traffic_can_go_to_a_revision_that_was_not_in_use_at_a_stop(deploy):
+    app = deploy()
+    app.deploy(version=2)
+    stop(app)
+    app.command("start", app.name)
+    assert app.get()["version"] == 2
+    app.command("traffic", app.name, "1=100")
+    app.until(lambda: app.get()["version"] == 1)
+
+
+def test_a_stop_ends_a_revision_that_never_answers(deploy):
+    app = deploy()
+    app.deploy(version=2, env={"MODE": "hanging"}, wait=False)
+    app.until(lambda: app.status()["state"] == "starting")
+    assert traffic(app) == {1: 100}
+    stop(app)
+    app.deploy(version=3, env={})
+    assert app.get()["version"] == 3
+
+
+def test_an_app_that_keeps_crashing_after_it_has_served_is_failed_and_stays_so(back_end, deploy):
+    with socket.create_server((back_end.own_host(), 0)) as database:
+        app = deploy(env={"DATABASE": "{}:{}".format(*database.getsockname())})
+    app.get("/signal", number=signal.SIGKILL.value)
+    app.until(lambda: app.status()["state"] == "failed")
+    assert {app.status()["state"] for _ in range(20)} == {"failed"}
+    assert "ConnectionRefusedError" in app.status()["message"]
+    assert app.command("wait", app.name, check=False, timeout=PATIENCE).code == 1
