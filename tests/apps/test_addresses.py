@@ -15,12 +15,15 @@ from wingbeat.apps.settings import Addresses
 from wingbeat.control.tenancy.projects import _insert
 
 ACTIVE = Status.DeploymentStatus.DEPLOYMENT_STATUS_ACTIVE
+C = "c" * 24
+B_C = f"b-{C}"
+"""Projects so long that Knative finds their apps by an alias. test_discovery.py has those that it refuses."""
 
 
 @pytest.fixture
 async def projects(serving):
     """Two projects whose apps `a` of one and `a-b` of the other come to the same label."""
-    for id in ("c", "b-c"):
+    for id in (C, B_C):
         await serving.db.write(lambda c, id=id: _insert(c, "local", Project(id=id, name=id)))
     return serving
 
@@ -30,37 +33,36 @@ def url(app):
 
 
 async def test_the_second_app_of_a_label_gets_one_of_its_own_and_the_first_keeps_its_a17_2(projects):
-    first = await projects.deploy("a-b", project="c")
-    second = await projects.deploy("a", project="b-c")
-    assert url(first) == "http://a-b-c-development.localhost:30081"
-    assert url(second).startswith("http://a-b-c-") and url(second) != url(first)
-    assert url(await projects.deploy("a-b", project="c")) == url(first)
-    assert url(await projects.deploy("a", project="b-c")) == url(second)
+    first = await projects.deploy("a-b", project=C)
+    second = await projects.deploy("a", project=B_C)
+    assert url(first) == f"http://a-b-{C}-development.localhost:30081"
+    assert url(second).startswith("http://a-b-ccc") and url(second) != url(first)
+    assert url(await projects.deploy("a-b", project=C)) == url(first)
+    assert url(await projects.deploy("a", project=B_C)) == url(second)
 
 
-async def test_a_label_of_our_own_kind_is_the_same_after_a_restart_a17_3(start):
-    first = await start()
-    await first.deploy("web")
-    other = url(await first.deploy("Web"))
-    await first.end()
+async def test_a_label_of_our_own_kind_is_the_same_after_a_restart_a17_3(projects, start):
+    await projects.deploy("a-b", project=C)
+    other = url(await projects.deploy("a", project=B_C))
+    await projects.end()
     second = await start()
-    assert url(await second.deploy("Web")) == url(await second.get("Web")) == other
+    assert url(await second.deploy("a", project=B_C)) == other
 
 
-async def test_upper_and_lower_case_are_two_apps_a17_2(projects):
+async def test_upper_and_lower_case_are_two_apps(projects):
     first, second = await projects.deploy("web"), await projects.deploy("Web")
     assert url(first) != url(second)
 
 
 async def test_the_label_of_a_deleted_app_goes_to_others_only_after_a_day_a17_4(projects, make):
-    first = await projects.deploy("a-b", project="c")
-    await projects.apps.delete(DeleteRequest(app_id=make.identifier("a-b", project="c")))
+    first = await projects.deploy("a-b", project=C)
+    await projects.apps.delete(DeleteRequest(app_id=make.identifier("a-b", project=C)))
     projects.clock.ahead = dt.timedelta(hours=23)
-    second = await projects.deploy("a", project="b-c")
+    second = await projects.deploy("a", project=B_C)
     assert url(second) != url(first)
-    await projects.apps.delete(DeleteRequest(app_id=make.identifier("a", project="b-c")))
+    await projects.apps.delete(DeleteRequest(app_id=make.identifier("a", project=B_C)))
     projects.clock.ahead = dt.timedelta(hours=25)
-    assert url(await projects.deploy("a", project="b-c")) == url(first)
+    assert url(await projects.deploy("a", project=B_C)) == url(first)
 
 
 async def test_a_deleted_app_that_comes_back_has_its_old_label_at_once_a17_4(projects, make):

@@ -11,9 +11,10 @@ from collections.abc import Iterable
 from urllib.parse import urlsplit
 
 from wingbeat.apps.backend import AppId
-from wingbeat.apps.names import labels, path_of
-from wingbeat.control.rpc.errors import Taken
+from wingbeat.apps.names import InternalName, labels, path_of
+from wingbeat.control.rpc.errors import InvalidRequest, Taken
 from wingbeat.database import Connection
+from wingbeat.execution.discovery import is_alias
 
 _OWNER = "org = ? AND project = ? AND domain = ? AND name = ?"
 
@@ -38,17 +39,59 @@ def claim(c: Connection, address: str, app: AppId, *, free_before: int) -> bool:
     )
 
 
-def claim_label(c: Connection, app: AppId, *, free_before: int) -> str:
-    """A label for a new app, and its path. Raises Taken where another organisation has an app on that path."""
+def claim_label(c: Connection, app: AppId, *, free_before: int, internal: InternalName | None = None) -> str:
+    """A label for a new app, and its path. Raises Taken where another organisation has an app on that path, and Taken
+    or InvalidRequest if its `internal` name would not lead to it."""
     if not claim(c, path_of(app), app, free_before=free_before):
         raise Taken(
             f"the address {path_of(app)} belongs to another app, or did until recently; choose another name for the "
             "app, and deploy it again: flyte deploy ..."
         )
-    for label in labels(app):
+    candidates = list(labels(app)) if internal is None else _discoverable_labels(c, app, internal)
+    for label in candidates:
         if claim(c, label, app, free_before=free_before):
             return label
+    if internal is not None and not internal.alias:
+        raise _internal_name_taken(app, internal)
     raise Taken(f"all host name labels for the app {app} are in use; choose another name for it: flyte deploy ...")
+
+
+def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> list[str]:
+    """Those under which service discovery reaches the app, and no other in its place. Raises Taken, InvalidRequest."""
+    found = [label for label in labels(app) if internal.leads_to(label)]
+    if not found:
+        raise InvalidRequest(
+            f"service discovery would look up the app {app.name!r} as {internal.name!r}, which no Service can be "
+            "called: the app's name must begin with a letter, and not have '--' after its second character. Choose "
+            "another name, and deploy it again: flyte deploy ..."
+        )
+    if any(map(is_alias, found)):
+        raise InvalidRequest(
+            f"the app name {app.name!r} has a form that is reserved for service discovery; choose one that does not "
+            "begin with 'app-', and deploy it again: flyte deploy ..."
+        )
+    # DNS ignores case, so these have the same alias.
+    twins = "project = ? AND domain = ? AND lower(name) = ?"
+    if c.query(f"SELECT 1 FROM apps WHERE {twins}", (app.project, app.domain, app.name.lower())):
+        raise _internal_name_taken(app, internal)
+    return found
+
+
+def _internal_name_taken(app: AppId, internal: InternalName) -> Taken:
+    return Taken(
+        f"service discovery would look up the app {app.name!r} as {internal.name!r}, but that name belongs to another "
+        "app or its tag, or did until recently; choose another name for the app, and deploy it again: flyte deploy ..."
+    )
+
+
+def discovery_warning(label: str, internal: InternalName | None) -> str:
+    """For an app whose label `claim_label` would not grant today. Empty if service discovery reaches it."""
+    if internal is None or internal.leads_to(label):
+        return ""
+    return (
+        f"service discovery does not reach it: env.endpoint looks up {internal.name!r}, which is another app's name "
+        "or nobody's. Deploy it under another name, or call it by its URL"
+    )
 
 
 def claim_more(c: Connection, app: AppId, label: str, addresses: Iterable[str], *, free_before: int, at: int) -> None:

@@ -14,6 +14,7 @@ import msgspec
 from wingbeat.apps import addresses, policy, records, specs
 from wingbeat.apps.backend import AppId, Observation, Revision, Share
 from wingbeat.apps.conditions import S, Told, extend, judge
+from wingbeat.apps.names import tag_label
 from wingbeat.apps.reconciler import AppReconciler
 from wingbeat.apps.records import AppRecord, RevisionRecord
 from wingbeat.apps.settings import AppSettings
@@ -108,7 +109,8 @@ class Lifecycle:
                 )
         free_before = to_micros(at) - int(self._settings.quarantine_seconds * 1e6)
         if old is None:
-            label, number, conditions = addresses.claim_label(c, app, free_before=free_before), 1, []
+            label = addresses.claim_label(c, app, free_before=free_before, internal=self._settings.internal_name(app))
+            number, conditions = 1, []
         else:
             label, number, conditions = old.label, old.revision, old.conditions
         traffic = old.traffic if old else ()
@@ -173,7 +175,7 @@ class Lifecycle:
         base = f".{self._settings.addresses.base_domain}"
         own = specs.custom_domain(specs.parse(made.spec).ingress)
         hosts = dict.fromkeys([*(host.removesuffix(base) for host in made.hosts), *([own] if own else [])])
-        return [*hosts, *(f"{share.tag}-{label}" for share in traffic if share.tag)]
+        return [*hosts, *(tag_label(share.tag, label) for share in traffic if share.tag)]
 
     async def share(self, app: AppId, shares: Sequence[Share]) -> AppRecord:
         """Have these revisions get their parts of the requests, and addresses of their own for their tags, until
@@ -187,7 +189,7 @@ class Lifecycle:
             if record is None or record.deleting:
                 raise missing_app(app)
             kept = {old.number: old for old in records.revisions(c, app)}
-            check(app.name, shares, kept.keys())
+            check(app.name, shares, kept.keys(), label=record.label)
             made = {
                 n: specs.revision(app, specs.parse(kept[n].spec), self._settings, known=True)
                 for n in (record.revision, *(share.revision for share in shares))

@@ -2,7 +2,8 @@
 
 The rules of the first kind of label and of the URL are those of Flyte's own server, byte for byte, so that
 addresses stay when a deployment moves between the two. That label is ambiguous (`a-b` + `c` and `a` + `b-c`) and not
-always a legal one, so whoever hands labels out keeps a registry (`addresses.py`) and falls back to the second kind.
+always a legal one, so whoever hands labels out keeps a registry (`addresses.py`) and falls back to the second kind,
+unless service discovery would then miss the app.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ import re
 import unicodedata
 from collections.abc import Iterator
 
+import msgspec
+
 from wingbeat.apps.backend import AppId
 from wingbeat.execution import go_lower
 
@@ -21,10 +24,22 @@ MAX_LABEL = 63
 _CUT = 54
 """With a dash and eight hex digits: 63."""
 MAX_UNIQUE_LABEL = 52
-"""Leaves room for a tag of ten characters and a dash before it."""
+"""Leaves room for a tag of ten characters and a dash before it. Flyte's kind of label may leave less."""
 MIN_HASH, MAX_HASH = 10, 30
 
 _LABEL = re.compile(r"[a-z]([-a-z0-9]*[a-z0-9])?")
+
+
+class InternalName(msgspec.Struct, frozen=True):
+    """The DNS label that service discovery looks up for an app on a cluster. A new app gets only a label to which it
+    leads."""
+
+    name: str
+    alias: bool
+    """The back end creates this name beside the app's Service. Otherwise it must be that Service's own."""
+
+    def leads_to(self, label: str) -> bool:
+        return self.alias or label == self.name
 
 
 def service_name(project: str, domain: str, name: str) -> str:
@@ -68,6 +83,11 @@ def labels(app: AppId) -> Iterator[str]:
         yield first
     for digits in range(MIN_HASH, MAX_HASH + 1, 5):
         yield unique_label(app, digits)
+
+
+def tag_label(tag: str, label: str) -> str:
+    """The label of an app's tag, in its public host name and in the cluster. Knative forms it the same way."""
+    return f"{tag}-{label}"
 
 
 def public_url(label: str, base_domain: str, *, scheme: str = "", port: int = 0) -> str:

@@ -335,7 +335,8 @@ class AppReconciler:
             stored = (spec, specs.parse_meta(record.meta))
             ignored = dict.fromkeys(each.warning for part in stored for each in review(part, self._settings.mode))
             failure = record.restart_failure and f"the restart failed: {record.restart_failure}"
-            told = told.noting(lost, *ignored, "restarting" if record.restart else failure)
+            missed = addresses.discovery_warning(record.label, self._settings.internal_name(record.id))
+            told = told.noting(lost, missed, *ignored, "restarting" if record.restart else failure)
         last, served = record.conditions[-1] if record.conditions else None, None
         if isinstance(news, Observation) and record.running:
             served = news.serving or None

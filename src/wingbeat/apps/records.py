@@ -12,6 +12,7 @@ from flyteidl2.app.app_definition_pb2 import Meta
 from wingbeat.apps.addresses import key
 from wingbeat.apps.backend import AppId, Share
 from wingbeat.apps.conditions import Condition
+from wingbeat.apps.traffic import without_unusable_tags
 from wingbeat.database import Connection, Database
 from wingbeat.database.old_events import decode_app_status
 from wingbeat.database.paging import Page
@@ -115,7 +116,7 @@ def _record(row: Sequence[Any]) -> AppRecord:
         created_at=from_micros(row[13]),
         updated_at=from_micros(row[14]),
         started_at=optional_time(row[15]),
-        traffic=msgspec.json.decode(row[16], type=tuple[Share, ...]),
+        traffic=without_unusable_tags(msgspec.json.decode(row[16], type=tuple[Share, ...]), row[4]),
         restart=restart,
         restart_failure=restart_failure,
     )

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from wingbeat.apps.backend import AppId, Revision
-from wingbeat.apps.names import path_of, public_url
+from wingbeat.apps.names import InternalName, path_of, public_url
 from wingbeat.execution import Contract
 from wingbeat.execution.fields import Mode
 
@@ -102,6 +102,15 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
         if self.project_namespace is None:
             return self.contract
         return msgspec.structs.replace(self.contract, apps_namespace=self.project_namespace(project))
+
+    def internal_name(self, app: AppId) -> InternalName | None:
+        """What service discovery looks up for the app. None where it uses the app's path, which cannot collide."""
+        contract = self.contract_of(app.project)
+        if contract.apps_address or not contract.apps_namespace:
+            return None
+        url = contract.discovery_pattern(app.project, app.domain).format(app_fqdn=app.name)
+        name = (urlsplit(url).hostname or "").partition(".")[0]
+        return InternalName(name, alias=bool(contract.alias_pattern(app.project, app.domain)))
 
     @property
     def mode(self) -> Mode:

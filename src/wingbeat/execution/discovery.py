@@ -54,6 +54,11 @@ def gateway_prefix(project: str, domain: str, key: bytes) -> str:
     return f"app-{hmac.digest(key, f'apps of {project}/{domain}'.encode(), 'sha256').hex()[:24]}-"
 
 
+def is_alias(name: str) -> bool:
+    """Whether a name in the cluster has the form of those that begin with `alias_prefix` or `gateway_prefix`."""
+    return bool(re.match(r"app-([0-9a-f]{16}|[0-9a-f]{24})-", name))
+
+
 def path_pattern(address: str, project: str, domain: str) -> str:
     """The pattern on one computer: needs no name resolution, and knows names of any length. `address` is the URL of
     the internal listener."""

@@ -53,6 +53,14 @@ class Contract(msgspec.Struct, frozen=True):
             prefix = gateway_prefix(project, domain, self.signing_key)
         return prefix and f"http://{prefix}{{app_fqdn}}.{self.apps_namespace}.svc.cluster.local"
 
+    def discovery_pattern(self, project: str, domain: str) -> str:
+        """Where the tasks and apps of a project and domain find its apps; empty if there are none."""
+        if self.apps_address:
+            return path_pattern(self.apps_address, project, domain)
+        if pattern := self.alias_pattern(project, domain):
+            return pattern
+        return host_pattern(project, domain, namespace=self.apps_namespace) if self.apps_namespace else ""
+
 
 def default_variables(contract: Contract) -> dict[str, str]:
     """Those that any other source overrides."""
@@ -87,12 +95,8 @@ def _environment(
     )
     if contract.public_url:
         env[LINKS_VARIABLE] = contract.public_url
-    if contract.apps_address:
-        env[PATTERN_VARIABLE] = path_pattern(contract.apps_address, project, domain)
-    elif pattern := contract.alias_pattern(project, domain):
+    if pattern := contract.discovery_pattern(project, domain):
         env[PATTERN_VARIABLE] = pattern
-    elif contract.apps_namespace:
-        env[PATTERN_VARIABLE] = host_pattern(project, domain, namespace=contract.apps_namespace)
     return env
 
 

@@ -31,6 +31,7 @@ from wingbeat.apps.knative.ingress import MOVED
 from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.forward_auth import CALLER_TOKEN, UNAVAILABLE, AuthRequest, AuthResponse
 from wingbeat.apps.local.wording import KEY_HEADER, NOBODY
+from wingbeat.apps.names import tag_label
 from wingbeat.apps.settings import AppSettings
 from wingbeat.database import Connection, Database, DatabaseUnavailable
 
@@ -187,15 +188,17 @@ class Admission:
         spec = specs.parse(record.spec)
         if spec.ingress.private and not alias:
             return None
-        tags = {f"{share.tag}-{record.label}.{base}": f"{share.tag}-" for share in record.traffic if share.tag}
+        tags = {f"{tag_label(share.tag, record.label)}.{base}": share for share in record.traffic if share.tag}
+        label, tagged = record.label, 0
+        if share := tags.get(host):
+            label, tagged = tag_label(share.tag, record.label), share.revision
         protected = self._settings.requires_auth and not spec.security_context.allow_anonymous
         timeout = spec.timeouts.request_timeout.ToTimedelta().total_seconds()
         before, now = (
-            f"{tags.get(host, '')}{record.label}.{contract.apps_namespace}.svc.cluster.local"
+            f"{label}.{contract.apps_namespace}.svc.cluster.local"
             for contract in (self._settings.contract, self._settings.contract_of(record.id.project))
         )
         h2c, timeout = specs.speaks_h2c(record.id, spec), timeout or Timeouts().request
-        tagged = next((share.revision for share in record.traffic if f"{share.tag}-" == tags.get(host)), 0)
         target = partial(_Target, counted_as=Target(record.id, tagged).name)
         if alias:  # Only the app's own project knows this name.
             return target(record.id, now, None, h2c, timeout)

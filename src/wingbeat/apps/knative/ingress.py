@@ -19,6 +19,7 @@ from wingbeat.apps.knative.certificates import copy_name
 from wingbeat.apps.knative.objects import INGRESSES as INGRESSES
 from wingbeat.apps.knative.objects import KOURIER, SERVICES, Object
 from wingbeat.apps.knative.template import Json
+from wingbeat.apps.names import tag_label
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
 from wingbeat.kubernetes.client import MERGE
@@ -44,7 +45,7 @@ class Gateway(msgspec.Struct, frozen=True):
 
     def hosts(self, revision: Revision) -> list[str]:
         """The app's public host names, its own first."""
-        tags = [f"{share.tag}-{revision.label}" for share in revision.shares if share.tag]
+        tags = [tag_label(share.tag, revision.label) for share in revision.shares if share.tag]
         own = [f"{label}.{self.base_domain}" for label in (revision.label, *tags)]
         return list(dict.fromkeys([*own, *revision.hosts])) if revision.public else []
 
