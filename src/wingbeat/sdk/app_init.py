@@ -20,7 +20,7 @@ import threading
 import time
 from typing import Any
 
-from .freezes import FROZEN_SECONDS, FreezeDetector, children
+from .freezes import ESTABLISHED, FROZEN_SECONDS, LISTENING, FreezeDetector, children, tcp_sockets
 from .readiness import bytes_needed, problem, requests, retry_delay
 
 HOLD_SECONDS = 1.5
@@ -32,6 +32,19 @@ def say(text: str) -> None:
     os.write(2, f"wingbeat: {text}\n".encode())
 
 
+def proxy_is_draining(serving: list[int], other: list[int]) -> bool:
+    """Whether Knative's queue-proxy, which has these ports, is shutting down and still has requests.
+
+    Connections to the app cannot tell, because the proxy keeps idle ones. But as the preStop hook returns, it closes
+    its listeners, in any order, with their idle connections, and exits after its last request. If it has closed none,
+    the hook was cut short, as at a stop, or only the app's container is being restarted. Then nothing is waited for."""
+    sockets = tcp_sockets(os.getpid())
+    listening = {port for port, state, _ in sockets if state == LISTENING}
+    if listening.intersection(serving) and listening.issuperset(other):
+        return False
+    return any(state == ESTABLISHED and port in serving for port, state, _ in sockets)
+
+
 class Init:
     """Runs the app's command. Its readiness port responds with 200 only while the app has responded and is not frozen.
 
@@ -40,11 +53,12 @@ class Init:
     def __init__(self, settings: dict[str, Any], command: list[str]) -> None:
         self._settings, self._port = settings, int(os.environ["PORT"])
         self._ready = threading.Event()
+        self._shutting_down = False
         self._terminated: set[int] = set()
         self._main = os.posix_spawnp(command[0], command, os.environ, setsigdef=(signal.SIGPIPE, signal.SIGXFSZ))
 
     def run(self) -> int:
-        signal.signal(signal.SIGTERM, lambda *_: self._terminate())
+        signal.signal(signal.SIGTERM, lambda *_: self._shut_down())
         signal.signal(signal.SIGALRM, lambda *_: self._kill(self._settings["out_of_time"]))
         for number in _FORWARDED:
             signal.signal(number, lambda number, _: _send(self._main, number))
@@ -61,6 +75,25 @@ class Init:
                 if self._terminated:
                     self._terminate()
         return code
+
+    def _shut_down(self) -> None:
+        if not self._shutting_down:
+            self._shutting_down = True
+            self._await_requests()
+            self._terminate()
+
+    def _await_requests(self) -> None:
+        """Knative's preStop hook returns 30 seconds after the last request began, whether or not that has finished."""
+        seconds, ports = self._settings["drain_seconds"], self._settings["proxy_ports"]
+        if not proxy_is_draining(**ports):
+            return
+        say(f"shutting down: waiting up to {seconds:g} s for open requests")
+        deadline = time.monotonic() + seconds
+        while proxy_is_draining(**ports):
+            if time.monotonic() >= deadline:
+                say(f"requests are still open after {seconds:g} s; sending SIGTERM")
+                return
+            time.sleep(0.1)
 
     def _terminate(self) -> None:
         """`fserve` signals only the shell of its command. That exits at once, and the command becomes our child."""

@@ -12,6 +12,8 @@ from collections.abc import Collection
 FROZEN_SECONDS = 30.0
 """A replica that stays frozen for this long is killed."""
 RESCAN_SECONDS = 5.0
+ESTABLISHED, LISTENING = "01", "0A"
+"""States of a TCP socket, as /proc writes them."""
 
 
 class FreezeDetector:
@@ -32,14 +34,20 @@ class FreezeDetector:
         return [pid for pid in self._pids if _is_frozen(pid) and self._listens(pid)]
 
     def _listens(self, pid: int) -> bool:
-        tables = (_read(f"/proc/{self._network or pid}/net/{name}") for name in ("tcp", "tcp6"))
-        rows = [line.split() for table in tables for line in table.splitlines()[1:]]
-        sockets = {f"socket:[{row[9]}]" for row in rows if row[3] == "0A" and int(row[1][-4:], 16) in self._ports}
+        found = tcp_sockets(self._network or pid)
+        sockets = {f"socket:[{inode}]" for port, state, inode in found if state == LISTENING and port in self._ports}
         for name in _list(f"/proc/{pid}/fd"):
             with contextlib.suppress(OSError):
                 if os.readlink(f"/proc/{pid}/fd/{name}") in sockets:
                     return True
         return False
+
+
+def tcp_sockets(pid: int) -> list[tuple[int, str, str]]:
+    """The local port, state and inode of each TCP socket in the network namespace of a process."""
+    tables = (_read(f"/proc/{pid}/net/{name}") for name in ("tcp", "tcp6"))
+    rows = [line.split() for table in tables for line in table.splitlines()[1:]]
+    return [(int(row[1][-4:], 16), row[3], row[9]) for row in rows]
 
 
 def children(pid: int) -> list[int]:

@@ -2,8 +2,10 @@
 
 import contextlib
 import http.client
+import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -18,6 +20,8 @@ from tests.support.waiting import until
 
 from wingbeat.apps.knative import launch, objects
 from wingbeat.apps.local.ports import free_port
+from wingbeat.sdk import app_init
+from wingbeat.sdk.bundle import bundle
 from wingbeat.sdk.freezes import children
 
 from .test_template import container, convert, downloading  # noqa: F401
@@ -53,6 +57,22 @@ def test_a_service_of_an_earlier_release_keeps_its_template_until_its_next_revis
     new = written(convert(number=2), old)
     assert new["spec"]["containers"][0]["args"][0] == "python3" and written(convert(number=2), new) == new
     assert written(convert(), written(convert())) == written(convert())
+
+
+@pytest.mark.parametrize("name", ["plain", "mounted"])
+def test_a_template_of_release_0_4_0_stays_until_the_next_revision(convert, name):
+    old = json.loads(Path(__file__).with_name("templates-0.4.0.json").read_text())[name]
+    made = convert(container=container(args=old["args"]))
+    assert (made.deployment_id, written(made, old["template"])) == (old["deployment_id"], old["template"])
+    following = convert(container=container(args=old["args"]), number=2)
+    new = written(following, old["template"])
+    assert {each["args"][2] for each in new["spec"]["containers"]} == {bundle(Path(app_init.__file__))}
+    assert written(following, new) == new
+
+
+def test_another_command_is_written_even_under_the_same_number(convert):
+    new = written(convert(container=container(args=["fserve", "--", "other"])), written(convert()))
+    assert new["spec"]["containers"][0]["args"][-1] == "other"
 
 
 def test_one_that_hides_files_of_its_image_does_not(convert):
@@ -151,6 +171,75 @@ def test_the_command_behind_fserve_gets_sigterm_and_the_request_timeout(
     os.kill(children(process.pid)[0], signal.SIGTERM)
     process.wait(60)
     assert said in containers.log()
+
+
+class QueueProxy:
+    """The sockets of Knative's sidecar: its listeners, and one client's connection."""
+
+    def __init__(self, stack):
+        self.listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
+        self.ports = [each.getsockname()[1] for each in self.listeners]
+        stack.enter_context(socket.create_connection(("127.0.0.1", self.ports[0])))
+        self.connection = stack.enter_context(self.listeners[0].accept()[0])
+
+
+@pytest.fixture
+def proxy(monkeypatch):
+    with contextlib.ExitStack() as stack:
+        made = QueueProxy(stack)
+        monkeypatch.setattr(launch, "PROXY_PORTS", {"serving": made.ports[:1], "other": made.ports[1:]}, raising=False)
+        yield made
+
+
+def terminated(containers, convert, **fields):
+    """A container that has got SIGTERM. Its app has no handler, and echoes what it gets on a kept connection."""
+    port = free_port()
+    (containers.folder / "echo.py").write_text(
+        f"import socket\nserver = socket.create_server(('127.0.0.1', {port}))\nprint('listening', flush=True)\n"
+        "client = server.accept()[0]\nwhile True: client.sendall(client.recv(9))"
+    )
+    process = containers.start(running(convert, "python3 echo.py", **fields))
+    until(lambda: "listening" in containers.log(), 60, containers.log)
+    connection = socket.create_connection(("127.0.0.1", port), 60)
+    os.kill(children(process.pid)[0], signal.SIGTERM)
+    return process, connection
+
+
+@in_a_container
+@pytest.mark.parametrize("closed", [0, 1], ids=["serving port first", "another port first"])
+def test_sigterm_waits_for_the_requests_that_the_proxy_is_draining(containers, convert, proxy, closed):
+    proxy.listeners[closed].close()
+    process, connection = terminated(containers, convert)
+    with connection:
+        until(lambda: "open requests" in containers.log() or process.poll() is not None, 60, containers.log)
+        connection.sendall(b"alive?")
+        assert connection.recv(9) == b"alive?"
+        proxy.connection.close()
+        process.wait(60)
+
+
+@in_a_container
+def test_idle_connections_do_not_delay_it(containers, convert, proxy):
+    """A stop or a failed liveness probe signals the app while the proxy still listens and keeps its connections."""
+    process, connection = terminated(containers, convert)
+    with connection:
+        process.wait(60)
+    assert "open requests" not in containers.log()
+
+
+@in_a_container
+def test_a_stream_delays_it_by_the_request_timeout_at_most(containers, convert, proxy, monkeypatch):
+    monkeypatch.setattr(launch, "drain_seconds", lambda *_: 0.1, raising=False)
+    proxy.listeners[0].close()
+    process, connection = terminated(containers, convert)
+    with connection:
+        process.wait(60)
+    assert "requests are still open" in containers.log()
+
+
+@pytest.mark.parametrize(("request_timeout", "grace", "seconds"), [(300, 600, 300), (300, 300, 260), (20, 20, 0)])
+def test_the_wait_leaves_the_app_time_to_exit_within_the_grace_period(request_timeout, grace, seconds):
+    assert launch.drain_seconds(request_timeout, grace) == seconds
 
 
 @in_a_container

@@ -1,7 +1,8 @@
 """Puts `wingbeat.sdk.app_init` in front of the SDK's `fserve`, when a Service is written. Pure.
 
 That is no part of a revision's hash, so an upgrade makes no new revision. A Service that an earlier release wrote keeps
-its template until the app is deployed with a change, unless that template hides files of the image.
+its template, with that release's init process or none, until the app is deployed with a change, unless that template
+hides files of the image.
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ SIDECAR = "wingbeat-files"
 READINESS_PORT = 28012
 UNROUTE_SECONDS = 30
 """Knative keeps a terminating pod's app running for at least this long, and the pod's grace period includes that."""
+PROXY_PORTS = {"serving": [8012, 8013, 8112], "other": [8022, 9090]}
+"""Of Knative's queue-proxy: those for HTTP/1, h2c and TLS, and those of its admin and metrics servers."""
 _VOLUMES = "/.wingbeat"
 
 
@@ -34,11 +37,15 @@ def template(revision: Revision, current: Json) -> Json:
         return revision.template
     result = copy.deepcopy(revision.template)
     own = primary_container(result["spec"], parse(revision.spec).pod.primary_container_name)
+    part = "command" if own.get("command") else "args"  # The image's entry point stays in front.
     covered = [each for each in own.get("volumeMounts") or [] if each["name"].startswith(MOUNT_VOLUME)]
     before = current.get("metadata") or {}
     role = "replaces" if current else "first"
+    written: list[str] = []
     if (before.get("labels") or {}).get(NUMBER) == str(revision.number):
         role = (before.get("annotations") or {}).get(INIT, "first" if covered else "")
+        by_name = {each.get("name"): each for each in current["spec"]["containers"]}
+        written = by_name.get(own["name"], {}).get(part) or []
     if not role:
         return revision.template
 
@@ -55,6 +62,8 @@ def template(revision: Revision, current: Json) -> Json:
         "readiness_port": port,
         "h2c": revision.h2c,
         "replaces": role == "replaces",
+        "proxy_ports": PROXY_PORTS,
+        "drain_seconds": drain_seconds(revision.timeouts.request, result["spec"]["timeoutSeconds"]),
         "exit_seconds": seconds,
         "out_of_time": shutdown.out_of_time(seconds),
         "folders": {each["mountPath"]: f"{_VOLUMES}/{each['name']}" for each in covered},
@@ -67,12 +76,20 @@ def template(revision: Revision, current: Json) -> Json:
         bundle(Path(app_init.__file__)),
         base64.b64encode(json.dumps(settings).encode()).decode(),
     ]
-    part = "command" if own.get("command") else "args"  # The image's entry point stays in front.
-    own[part] = [*init, *own[part]]
+    command = own[part]
+    if written[len(init) :] == command:  # Another init process would replace the revision's pods.
+        init = written[: len(init)]
+    own[part] = [*init, *command]
     if covered:
         _add_sidecar(result["spec"], own, {part: init}, [each["name"] for each in covered])
         own["ports"] = own.get("ports") or [{"containerPort": revision.port}]  # It marks the container that serves.
     return result
+
+
+def drain_seconds(request: float, grace: float) -> float:
+    """How long SIGTERM waits for open requests: the request timeout, if the app can then still exit within `grace`.
+    Knative takes that from the template's timeout."""
+    return max(0.0, min(request, grace - UNROUTE_SECONDS - shutdown.SHORT_SECONDS))
 
 
 def _add_sidecar(pod: Json, own: Json, command: Json, volumes: list[str]) -> None:
