@@ -12,7 +12,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from flyte.io import File
+from flyte.app._parameter import SerializableParameterCollection
+from flyte.io import Dir, File
 from flyteidl2.app.app_definition_pb2 import TimeoutConfig
 from flyteidl2.core.literals_pb2 import KeyValuePair
 from google.protobuf.duration_pb2 import Duration
@@ -73,6 +74,14 @@ def test_a_template_of_release_0_4_0_stays_until_the_next_revision(convert, name
 def test_another_command_is_written_even_under_the_same_number(convert):
     new = written(convert(container=container(args=["fserve", "--", "other"])), written(convert()))
     assert new["spec"]["containers"][0]["args"][-1] == "other"
+
+
+def test_a_dir_that_is_a_volume_gets_the_final_slash_without_which_the_sdk_tests_its_parent(convert):
+    args = downloading((Dir, "/models"), (Dir, "/models/a"), (Dir, "/mnt/b/"), (Dir, "/tmp/c"), (File, "/models/d"))
+    words = written(convert(container=container(args=args)))["spec"]["containers"][0]["args"]
+    given, sent = (SerializableParameterCollection.from_transport(each[-2]).parameters for each in (args, words))
+    given[0].dest = "/models/"
+    assert sent == given
 
 
 def test_one_that_hides_files_of_its_image_does_not(convert):

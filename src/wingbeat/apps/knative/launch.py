@@ -16,6 +16,7 @@ from wingbeat.apps import shutdown
 from wingbeat.apps.backend import Revision
 from wingbeat.apps.knative.objects import GRACE, NUMBER
 from wingbeat.apps.knative.template import MOUNT_VOLUME, Json, primary_container
+from wingbeat.apps.mounts import with_final_slashes
 from wingbeat.apps.specs import parse
 from wingbeat.sdk import app_init
 from wingbeat.sdk.bundle import bundle
@@ -76,9 +77,11 @@ def template(revision: Revision, current: Json) -> Json:
         bundle(Path(app_init.__file__)),
         base64.b64encode(json.dumps(settings).encode()).decode(),
     ]
-    command = own[part]
-    if written[len(init) :] == command:  # Another init process would replace the revision's pods.
-        init = written[: len(init)]
+    volumes = [each.get("mountPath", "") for each in own.get("volumeMounts") or []]
+    command = with_final_slashes(own[part], volumes)
+    if with_final_slashes(written[len(init) :], volumes) == command:
+        # Any change would replace the revision's pods.
+        init, command = written[: len(init)], written[len(init) :]
     own[part] = [*init, *command]
     if covered:
         _add_sidecar(result["spec"], own, {part: init}, [each["name"] for each in covered])
