@@ -65,6 +65,17 @@ def test_a_container_is_the_only_one_and_keeps_its_image_command_and_port(conver
     assert made.template["spec"]["enableServiceLinks"] is False
 
 
+@pytest.mark.parametrize(
+    ("enforced", "requested", "limited", "limit"),
+    [(True, "400Mi", "", "400Mi"), (True, "400Mi", "1Gi", "1Gi"), (True, "", "", None), (False, "400Mi", "", None)],
+)
+def test_a_memory_request_without_a_limit_is_the_limit(convert, enforced, requested, limited, limit):
+    requests, limits = ([ENTRY(name=Resources.MEMORY, value=size)] if size else [] for size in (requested, limited))
+    asked = container(resources=Resources(requests=requests, limits=limits))
+    (own,) = convert(container=asked, on=TemplateSettings(memory_limits=enforced)).template["spec"]["containers"]
+    assert own.get("resources", {}).get("limits", {}).get("memory") == limit
+
+
 def test_an_image_may_know_itself_what_it_runs(convert):
     made = convert(container=Container(image="nginx"))
     assert not {"command", "args"} & made.template["spec"]["containers"][0].keys()

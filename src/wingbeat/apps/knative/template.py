@@ -59,6 +59,8 @@ class TemplateSettings(msgspec.Struct, frozen=True, kw_only=True):
     secrets_webhook: bool = False
     """A webhook in the cluster puts secrets into pods that carry Flyte's annotations for it."""
     pods: PodSettings = PodSettings()
+    memory_limits: bool = False
+    """An app that requests memory and sets no limit gets its request as the limit, as a task does."""
 
 
 class Templates:
@@ -97,6 +99,8 @@ class Templates:
             pod, labels = apply_platform(pod, labels, pods, primary=primary, extended=extended)
         except PermanentPluginError as error:
             raise InvalidRequest(f"the app {app.name!r} cannot run as a pod: {error.message}") from None
+        if self._settings.memory_limits:
+            _limit_memory(primary_container(pod, primary))
         _mount_volumes(pod, primary, revision)
         _secure_containers(pod)
         account = spec.security_context.run_as.k8s_service_account or self._settings.default_service_account
@@ -214,6 +218,12 @@ def _with_gpu(container: Json, gpu: str) -> None:
         container["resources"] = {**asked, **({"requests": requests} if requests else {}), "limits": limits}
         if not limits:
             del container["resources"]["limits"]
+
+
+def _limit_memory(container: Json) -> None:
+    resources = container.get("resources") or {}
+    if request := (resources.get("requests") or {}).get("memory"):
+        resources["limits"] = {"memory": request, **(resources.get("limits") or {})}
 
 
 def _secure_containers(pod: Json) -> None:

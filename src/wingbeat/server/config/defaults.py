@@ -20,6 +20,7 @@ class _Default(NamedTuple):
 
 
 _DEFAULTS = {
+    "apps_memory_limits": _Default("off", lambda _: "on"),
     "apps_preflights": _Default("off", lambda _: "on"),
     "cache_disk": _Default(0, lambda settings: shutil.disk_usage(settings.data_dir).total // 4),
     "keep_audit": _Default(0.0, lambda _: 365 * 86400.0),

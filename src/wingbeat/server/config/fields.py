@@ -413,6 +413,11 @@ class ServeFields:
         0.0, description="Time to keep serving requests after SIGTERM. The leader lease is released at once."
     )
     apps_url: str = Field("", description="Base URL for apps; each app gets a subdomain. Default: as Knative assigns.")
+    apps_memory_limits: Literal["auto", "on", "off"] = Field(
+        "auto",
+        description="Whether an app's memory request is also its limit, unless it sets one. auto: on, but off in an "
+        "installation from release 0.4 or earlier.",
+    )
     apps_gateway_port: Port = Field(
         0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."
     )

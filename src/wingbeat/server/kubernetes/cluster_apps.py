@@ -136,6 +136,7 @@ def cluster_apps(
                     gpu=pods.accelerator("NVIDIA_GPU").resource_name,
                     secrets_webhook=pods.secrets_webhook,
                     pods=pods,
+                    memory_limits=settings.apps_memory_limits != "off",
                 )
             ),
         ),
