@@ -60,11 +60,8 @@ def _discoverable_labels(c: Connection, app: AppId, internal: InternalName) -> l
     """Those under which service discovery reaches the app, and no other in its place. Raises Taken, InvalidRequest."""
     found = [label for label in labels(app) if internal.leads_to(label)]
     if not found:
-        raise InvalidRequest(
-            f"service discovery would look up the app {app.name!r} as {internal.name!r}, which no Service can be "
-            "called: the app's name must begin with a letter, and not have '--' after its second character. Choose "
-            "another name, and deploy it again: flyte deploy ..."
-        )
+        # No Service can have that name, so it leads to no other app. This one works by its URL, and gets a warning.
+        return list(labels(app))
     if any(map(is_alias, found)):
         raise InvalidRequest(
             f"the app name {app.name!r} has a form that is reserved for service discovery; choose one that does not "
