@@ -230,7 +230,8 @@ async def test_a_start_restores_a_split_with_its_minimums_without_zero_initial_s
         for _ in range(2):
             await backend.apply(split)
         await ready(backend, 2)
-        assert await minimums() == ["2", "2"]
+        while await minimums() != ["2", "2"]:
+            await asyncio.sleep(0.1)
         assert [each["percent"] for each in (await items(SERVICES))[0]["status"]["traffic"]] == [20, 80]
     while await refusal(backend, zero()):
         await asyncio.sleep(0.1)

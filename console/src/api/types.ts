@@ -115,6 +115,8 @@ export interface AppView {
   restart_failure: string;
   statistics: AppStatistics | null;
   warning: string;
+  stopping: boolean;
+  leftovers: string[];
 }
 
 export interface AttemptUsage {

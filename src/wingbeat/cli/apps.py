@@ -161,9 +161,7 @@ def _say(server: Server, app: Json) -> None:
 
 @apps.command()
 @click.argument("app")
-@click.option(
-    "--timeout", default="10m", metavar="DURATION", help="How long to wait. 0 is no limit. Default: 10m."
-)
+@click.option("--timeout", default="10m", metavar="DURATION", help="How long to wait. 0 is no limit. Default: 10m.")
 @click.option("--json", "as_json", is_flag=True, help="Print only the result on standard output, as JSON.")
 @_on_server
 def wait(server: Server, app: str, timeout: str, as_json: bool) -> None:

@@ -162,7 +162,8 @@ def _is_left_over(revision: Object, service: Object, in_use: set[str]) -> bool:
     """Knative keeps the pods of a revision that never had a route. One that has served it drains and scales down."""
     if revision.metadata.name in in_use or service.routes_to(revision) or not (revision.number or revision.is_stop):
         return False
-    return not revision.is_ready or not revision.was_routed or revision.metadata.annotations.get(INITIAL) == "0"
+    never_ran = revision.is_stop or revision.metadata.annotations.get(INITIAL) == "0"
+    return never_ran or not revision.is_ready or not revision.was_routed
 
 
 def _shorter_grace(pods: Sequence[Pod], *, stopped: bool) -> dict[str, int]:
