@@ -65,6 +65,14 @@ def test_a_changed_question_is_asked_even_if_its_reuse_is_requested(project):
 
 
 @slow
+def test_the_reuse_of_a_task_does_not_carry_its_answer_to_another_question(project):
+    first = project.run("delegated", "--amount", "100")
+    project.edit("Go on?", "Delete it?")
+    project.run("delegated", "--amount", "100", recover=first, reuse="review")
+    assert project.asked == 1
+
+
+@slow
 @pytest.mark.parametrize("task", ["trained", "trained_and_delegated", "asked_first"])
 def test_a_model_that_is_trained_again_needs_another_approval(project, task):
     first = project.run(task)

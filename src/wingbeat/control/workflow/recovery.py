@@ -188,8 +188,9 @@ class Recovery:
             if plan.overwrites_cache and (below.cached or old.cache_status == CacheStatus.HIT):
                 return Taken(stale="its result came from the cache, which this run overwrites")
             stale = await self._staleness.of_task(root, origin, spec, below, pickled=match.pickled)
-            if not stale and below.answered and (void := await self._answers.why_void(root, record, old)):
-                stale = f"it asks a question, and {void}"
+            if below.answered and (void := stale or await self._answers.why_void(root, record, old)):
+                # Even if its reuse is requested. When it runs, each of its conditions is judged by itself.
+                return Taken(stale=stale or f"it asks a question, and {void}")
             if image := moving_image(spec, below):
                 doubt = f"`{record.name}` was reused, although the tag of the image {image} may have moved"
             if match.rewritten:  # Outside the storage, it may also be a folder that later tasks write to.
