@@ -1,6 +1,7 @@
 """The masking of a run's secrets at the edges: pages of logs, rotation, and a store that is down."""
 
 import pytest
+from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.rpc.errors import NotNow
@@ -48,6 +49,14 @@ async def test_a_secret_that_is_written_in_pieces_is_held_back_until_it_is_whole
             position, more = page["next"], page["more"]
             shown += "".join(text for _, text, _, _ in page["lines"])
     assert shown == "is *** or cor"
+
+
+async def test_a_run_that_a_task_started_masks_the_secrets_of_that_tasks_run(served):
+    starter = await served.make.root(spec_digest=await declaring(served, "a"))
+    relation = {"related_to": {"name": starter.run}, "relation_type": "RELATION_TYPE_SPAWN"}
+    started = await served.make.root("started", run_spec=RunSpec(relation=relation).SerializeToString())
+    mask = await RunMasks(served.make.records, Store(a=SECRET).find).of(started.run_id)
+    assert mask.text(f"is {SECRET}") == "is ***"
 
 
 async def test_the_mask_grows_with_the_run_and_outlasts_rotation_and_an_outage(served, monkeypatch):

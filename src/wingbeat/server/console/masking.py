@@ -2,7 +2,7 @@
 
 A task's process masks only its own secrets, and only in its log and errors. But a value travels: to a child as an
 input, from there into that child's log, and to a sibling as a return value. So a report masks the secrets of *all*
-tasks of its run. Stored data is not changed.
+tasks of its run, and of the runs that it came from. Stored data is not changed.
 
 Get the mask after reading what it applies to, so that it covers the newest task. Apply it before shortening a text.
 """
@@ -10,6 +10,7 @@ Get the mask after reading what it applies to, so that it covers the newest task
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import time
 from collections import OrderedDict
@@ -17,6 +18,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 from msgspec.structs import replace
 
@@ -25,10 +27,12 @@ from wingbeat.database import RecordNotFound, Records
 from wingbeat.database.queries import BY_CREATION
 from wingbeat.logs.base import Entry
 from wingbeat.machine.forkserver.masking import Masker
-from wingbeat.resources import ActionRecord, ActionType, AttemptRecord, ErrorInfo, RunId
+from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, AttemptRecord, ErrorInfo, RunId
 from wingbeat.text import TERMINAL_CODES
 
 KEPT_RUNS = 256
+LINEAGE = 8
+"""Runs whose secrets are masked in the report on one."""
 REREAD_SECONDS = 2.0
 """A client that follows a run asks several times a second, and on a cluster each read goes to the API server."""
 COMMIT_DELAY = 60 * 10**6
@@ -151,8 +155,8 @@ NO_MASK = Mask()
 class _RunSecrets:
     """What has been found out about one run. It only grows."""
 
-    since: int = -(2**62)
-    """The specs of all actions that were created before this time are in `digests`."""
+    since: dict[RunId, int] = field(default_factory=dict)
+    """For the run and those that it came from: the specs of their actions from before this time are in `digests`."""
     digests: set[str] = field(default_factory=set)
     read_at: dict[tuple[str, str], float] = field(default_factory=dict)
     """By group and key of each declared secret. It is infinitely long ago until the first read succeeds."""
@@ -180,12 +184,26 @@ class RunMasks:
         if len(self._runs) > KEPT_RUNS:
             self._runs.popitem(last=False)
         async with known.lock:
-            await self._read_specs(run, known)
+            if not known.since:
+                known.since = dict.fromkeys(await self._lineage(run), -(2**62))
+            for each in known.since:
+                await self._read_specs(each, known)
             await self._read_values(run, known, self._find)
             return known.mask
 
+    async def _lineage(self, run: RunId) -> list[RunId]:
+        """The run, and those whose tasks started it or whose inputs and results it took over."""
+        runs = [run]
+        with contextlib.suppress(RecordNotFound):
+            while len(runs) < LINEAGE:
+                root = await self._records.get(runs[-1].action(ROOT_ACTION))
+                if not (name := RunSpec.FromString(root.run_spec).relation.related_to.name):
+                    break
+                runs.append(replace(run, run=name))
+        return runs
+
     async def _read_specs(self, run: RunId, known: _RunSecrets) -> None:
-        key = (run.org, run.project, run.domain, run.run, known.since)
+        key = (run.org, run.project, run.domain, run.run, known.since[run])
         specs = await self._records.database.read(lambda c: c.query(_SPECS, key))
         for digest, _ in specs:
             if digest and digest not in known.digests:
@@ -193,7 +211,7 @@ class RunMasks:
                     known.read_at.setdefault((secret.group, secret.key), -math.inf)
                 known.digests.add(digest)
         if specs:
-            known.since = max(created for _, created in specs) - COMMIT_DELAY
+            known.since[run] = max(created for _, created in specs) - COMMIT_DELAY
 
     async def _declared(self, digest: str) -> Iterable[Any]:
         try:
