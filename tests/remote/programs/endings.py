@@ -32,6 +32,14 @@ async def fails(x: int) -> float:
     return await divide(x)
 
 
+@env.task
+async def translates() -> float:
+    try:
+        return await divide(0)
+    except errors.RuntimeUserError:
+        raise ValueError("its own error") from None
+
+
 @env.task(timeout=1)
 async def times_out() -> None:
     await asyncio.Event().wait()
@@ -87,7 +95,7 @@ def question_of(run):
 def main():
     flyte.init_from_config(sys.argv[1], root_dir=Path(__file__).parent)
     failed, late, empty, starter = flyte.run(fails, 0), *map(flyte.run, (times_out, returns_nothing, starts_a_run))
-    aborted, answered = flyte.run(asks), flyte.run(asks)
+    aborted, answered, translated = flyte.run(asks), flyte.run(asks), flyte.run(translates)
 
     check(aborted, errors.RuntimeUserError, "has not finished; call wait()")
     aborted.abort("not needed")
@@ -95,7 +103,7 @@ def main():
     asyncio.run(early.inputs())  # The SDK now has None in its cache of outputs.
     question = question_of(answered)
     flyte.remote.Condition.get("number", run_name=answered.name, action_name=question.pb2.metadata.parent).signal(7)
-    for run in (failed, late, empty, starter, aborted, answered):
+    for run in (failed, late, empty, starter, aborted, answered, translated):
         run.wait(quiet=True)
 
     assert asyncio.run(watch(failed)) == failed.phase == "failed"
@@ -105,6 +113,8 @@ def main():
     check(failed, errors.RuntimeUserError, "because it failed", *cause)
     with raises(errors.RuntimeUserError, f"Action {child.name} of run {failed.name}", *cause):
         asyncio.run(asyncio.run(child.details()).outputs())
+    with raises(errors.RuntimeUserError, "Task divide", "Then task translates failed", "its own error"):
+        translated.outputs()
     check(late, errors.TaskTimeoutError, "because it timed out", "Task times_out")
     check(aborted, errors.ActionAbortedError, "not needed")
     assert (tuple(empty.outputs()), empty.output_literals()) == ((None,), {}), empty.outputs()

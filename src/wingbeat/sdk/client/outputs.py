@@ -55,15 +55,18 @@ class _Server:
         return response
 
     async def first_failure(self) -> str:
-        """The task that failed first, and its traceback. Empty if the server does not say."""
+        """The task that failed first, and a parent that raised another error, with their tracebacks.
+        Empty if the server does not say."""
         run = self._id.run
         scope = f"{quote(run.project, safe='')}/{quote(run.domain, safe='')}"
         query = urlencode({"run": run.name, "action": self._id.name})
         url = f"{self._session.endpoint.rstrip('/')}/wingbeat/v1/{scope}/outcome?{query}"
         try:
             response = await self._session.http_client.get(url, headers=self._credentials)
-            first = json.loads(response.content)["failures"][0]
-            return f"Task {first['task']} (action {first['action']}) failed first:\n{first['traceback']}"
+            first, *later = json.loads(response.content)["failures"]
+            parts = [f"Task {first['task']} (action {first['action']}) failed first:\n{first['traceback']}"]
+            parts += [f"Then task {each['task']} failed:\n{each['traceback']}" for each in later]
+            return "\n".join(parts)
         except Exception:  # This must not hide the action's own error.
             return ""
 
