@@ -29,7 +29,7 @@ def install() -> None:
             app = await original(self, *args, **kwargs)
         except RuntimeError as error:
             with contextlib.suppress(Exception):
-                error.args = (f"{error} {await _status(self)}".strip(),)
+                error.args = (safe(f"{error} {await _status(self)}", multiline=True).strip(),)
             raise
         finally:
             if reporter:
