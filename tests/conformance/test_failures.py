@@ -174,3 +174,9 @@ def test_a_parent_catches_the_timeout_of_its_child_r21_42(outcome):
     assert outcome.outputs == ["MaxRuntimeExceededError"]
     child = next(name for name, action in outcome.actions.items() if action["name"].endswith("endless"))
     assert "terminating: abort" not in outcome.logs(child)
+
+
+@pytest.mark.parametrize(("task", "what"), [("long_queue", "queue name"), ("long_condition", "condition name")])
+def test_a_call_that_the_server_refuses_is_an_error_of_the_parents_code(server, task, what):
+    error = server.go("refused_children", task)["root"]["error"]
+    assert error["code"] == "InvalidSpec" and what in error["message"]

@@ -68,6 +68,7 @@ REQUESTS = {
     "secret name": lambda p, m: p.secrets.create_secret(
         CreateSecretRequest(id={"name": "a" * 501}, secret_spec={"string_value": "a"})
     ),
+    "the domain of a deployment": deploy(domain=LONG),
     "project name": lambda p, m: p.projects.create_project(CreateProjectRequest(project={"id": "p", "name": LONG})),
     "label key of a project": lambda p, m: p.projects.update_project(
         UpdateProjectRequest(project={"id": "default", "labels": {"values": {LONG: ""}}})

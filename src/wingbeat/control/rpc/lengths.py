@@ -41,6 +41,7 @@ _LIMITS: dict[str, dict[str, _Limit]] = {
     "actions.Action": {"parent_action_name": _PARENT, "group": _GROUP},
     "app.Meta": {"labels": _LABELS},
     "app.Spec": {"cluster_pool": _QUEUE},
+    "common.ProjectIdentifier": {"organization": _ORG, "name": _SCOPE["project"], "domain": _SCOPE["domain"]},
     "common.RunIdentifier": {"org": _ORG, **_SCOPE, "name": _Limit("run name")},
     "common.TriggerName": {"name": _Limit("trigger name"), "task_name": _Limit("task name")},
     "core.Identifier": _TASK,

@@ -7,6 +7,7 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from flyteidl2.common.identifier_pb2 import ProjectIdentifier
 from flyteidl2.common.list_pb2 import Sort
 from flyteidl2.project.project_service_connect import ProjectService
 from flyteidl2.project.project_service_pb2 import (
@@ -68,6 +69,7 @@ class Projects:
 
     async def check(self, org: str, project: str, domain: str) -> None:
         """Raises Missing for a project or domain that does not exist, NotNow for an archived project."""
+        check_lengths(ProjectIdentifier(organization=org, name=project, domain=domain))
         rows = await self._db.read(
             lambda c: c.query("SELECT state FROM projects WHERE org = ? AND id = ?", (org, project))
         )

@@ -36,6 +36,7 @@ from .history import QUESTION_PREFIX
 from .idleness import adopt_orphans
 from .journal import say
 from .launch import CALL_IN_PROGRESS, Launch, digest_of
+from .matching import has_code
 from .past import Options, Past, read_past
 from .paths import NEED as PATHS_NEED
 from .paths import install as install_paths
@@ -154,13 +155,23 @@ async def submit(original: Any, controller: Any, action: Any) -> Any:
     action.action_id.name = call.name
     try:
         await call.launch.journal.commit()
-        return await original(controller, action)
+        return _unless_refused(await original(controller, action))
     except asyncio.CancelledError:
         call.set_busy(True)
         if call.earlier:  # The SDK aborts only the children that this process has started.
             action.mark_started()
         await call.launch.journal.commit()  # with what has led to the cancellation
         raise
+
+
+def _unless_refused(action: Any) -> Any:
+    """The SDK takes a child that the server has refused for a system failure, so its parent would run again in vain."""
+    error = getattr(action, "client_err", None)
+    while error is not None and not has_code(error, "INVALID_ARGUMENT"):
+        error = error.__cause__
+    if error is not None:
+        raise import_module("flyte.errors").NonRecoverableError(error.message, code="InvalidSpec")
+    return action
 
 
 async def begin_trace(original: Any, controller: Any, interface: Any, function: Any, /, *a: Any, **k: Any) -> Any:
@@ -279,7 +290,7 @@ async def wait_for_condition(original: Any, controller: Any, action: Any) -> Any
     async with branch.launch.enter(branch, f"wait() of condition {action.condition.name!r}") as call:
         await branch.launch.identify(call, action.name, action.name)
         await branch.launch.journal.commit()
-        return await original(controller, action)
+        return _unless_refused(await original(controller, action))
 
 
 async def sleep(original: Any, seconds: float) -> None:
