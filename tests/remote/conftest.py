@@ -6,7 +6,7 @@ from tests.conformance.conftest import Server
     scope="module",
     params=["--no-auth", pytest.param("--auth", marks=[pytest.mark.slow, pytest.mark.needs("bubblewrap")])],
 )
-def served(request, tmp_path_factory):
+def served(request, tmp_path_factory, starts_processes):
     """A server and a client's configuration. With `--auth`, the client uses TLS and cannot see the data folder."""
     root = tmp_path_factory.mktemp("served")
     server = Server(root / "data", root / "home", request.param)
