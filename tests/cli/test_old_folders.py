@@ -171,7 +171,6 @@ def test_with_data_dir_a_configuration_without_that_server_chooses_nothing(optio
     assert stopped(sent) == (LOCAL, scope)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--auth", "--isolation", "host")], ids=["open", "auth"])
 def test_an_upgraded_server_before_and_after_its_owner_opts_in(options, data, home, unused_port, starts_processes):  # noqa: F811
     used_by("0.3", data)
