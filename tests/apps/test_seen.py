@@ -162,11 +162,27 @@ async def test_the_verbs_of_the_command_do_what_they_say(serving, site, make):
     assert (await ask(site, "stop", **web))["state"] == "stopped"
     assert (await ask(site, "start", **web))["state"] != "stopped"
     await serving.deploy("web", make.spec(greeting="grace"))
+    await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE, revision=2)
     parts = (await ask(site, "traffic", **web, shares=[{"revision": 1, "percent": 90, "tag": "old"}]))["traffic"]
     assert [(part["revision"], part["percent"]) for part in parts] == [(2, 10), (1, 90)]
     assert parts[1]["tags"] == {"old": "http://old-web-default-development.localhost:30081"}
     assert (await ask(site, "rollback", **web))["revision"] == 3
     assert (await serving.get("web")).spec.container.env[0].value == "ada"
+
+
+async def test_a_split_says_why_a_starting_revision_has_no_traffic_yet(serving, make, tmp_path):
+    await serving.deploy("web")
+    await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
+    await serving.deploy("web", make.spec("import time; time.sleep(600)"))
+    await serving.until("web", S.DEPLOYMENT_STATUS_DEPLOYING, revision=2)
+    server = HttpServer(Application([], app_verbs(serving.serving)))
+    _, port = await server.start()
+    command = ["wingbeat", "apps", "traffic", "default/development/web", "1=90"]
+    command += ["--endpoint", f"http://127.0.0.1:{port}", "--data-dir", tmp_path]
+    done = await asyncio.to_thread(run_command, command, env=dict(os.environ), timeout=90)
+    await server.stop(1)
+    assert done.stdout.splitlines() == ["revision 2    0 %", "revision 1  100 %"]
+    assert "Revision 2 is starting, and gets its share once it is ready." in done.stderr
 
 
 async def test_what_the_command_asks_wrongly_is_answered_in_words(serving, site):

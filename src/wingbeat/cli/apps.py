@@ -265,6 +265,8 @@ def traffic(server: Server, app: str, parts: tuple[str, ...], tags: tuple[str, .
             echo(f"  {tag}  {url or 'has no URL on this server'}")
     if found["state"] == "failed":
         echo(f"Warning: revision {found['revision']} has failed; see: wingbeat apps logs {app}", err=True)
+    elif found["state"] in ("waiting", "starting") and found["serving"] not in (0, found["revision"]):
+        echo(f"Revision {found['revision']} is {found['state']}, and gets its share once it is ready.", err=True)
 
 
 def _numbers(text: str, form: str) -> tuple[int, int]:
