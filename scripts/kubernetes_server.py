@@ -227,7 +227,7 @@ class ApiServer:
 
     def request(self, method: str, path: str, body: Any = None) -> bytes:
         """One call, for what a test needs before it has a client. Raises urllib.error.HTTPError."""
-        tls = ssl.create_default_context()
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # A default context would load all of the system's certificates.
         tls.check_hostname = False
         tls.verify_mode = ssl.CERT_NONE
         headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
