@@ -67,6 +67,23 @@ def test_only_the_sdks_reports_of_a_failure_are_dropped_also_across_pages():
     assert shown == ["mine 1", "[r][a0] [flyte] WARNING mine 2", "  mine 3", *REPORT[-2:]]
 
 
+@pytest.mark.parametrize(
+    "tail",
+    [
+        ["[flyte] WARNING Flyte runtime started for action abc with run name r", "allocating"],
+        ["[r][abc] [flyte] WARNING slow", "[r][abc] [flyte] ERROR Server reported failure for action d", "allocating"],
+    ],
+)
+def test_a_parents_report_is_dropped_although_it_quotes_the_log_of_a_killed_child(tail):
+    lines = [
+        *("[r][a0] [flyte] ERROR Task failed with error: it ran out of memory; its last lines:", *tail),
+        *("Traceback (most recent call last):", '  File "flyte/_task.py", line 1, in execute'),
+        *("flyte.errors.OOMError: it ran out of memory; its last lines:", *tail),
+        *("mine 1", "[r][a0] [flyte] WARNING mine 2"),
+    ]
+    assert [text for _, text, _ in LogReader().read([(1, line, False, True) for line in lines])] == lines[-2:]
+
+
 def test_the_sdks_routine_warnings_in_a_job_are_not_shown():
     lines = [f"[flyte] WARNING Flyte runtime {what} for action a0 with run name r" for what in ("started", "completed")]
     assert list(LogReader().read([(1, line, False, True) for line in lines])) == []

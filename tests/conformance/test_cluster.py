@@ -77,3 +77,9 @@ def test_tasks_observe_the_same_in_sandboxes_as_in_pods_but_for_the_documented_d
     in_pods = observe(server, tmp_path / "pods")
     assert {name: value for name, value in in_pods.items() if value == in_sandboxes[name]} == SAME
     assert {name: (in_sandboxes[name], in_pods[name]) for name in in_pods.keys() - SAME} == DIFFERENT
+
+
+def test_a_memory_kill_of_a_child_is_shown_without_the_traceback_of_its_parent(server):
+    done = server.run("wingbeat", "run", "greedy.py", "main", check=False, timeout=600)
+    assert done.code == 1 and "OOMKilled" in done.text and "allocating" in done.text, done.text
+    assert "Traceback" not in done.text, done.text

@@ -60,7 +60,9 @@ class LogReader:
             yield self._at, safe(as_displayed(text)), False
 
     def _is_shown(self, line: str) -> bool:
-        if record := _SDK_RECORD.match(line):
+        # The error of a killed child quotes the end of its log, which has records of the SDK too.
+        is_quoted = self._within == "message" or (self._within == "after" and line in self._message)
+        if not is_quoted and (record := _SDK_RECORD.match(line)):
             self._within = "message" if record[1].startswith(_EXCEPTION) else "dump" if _DUMP.match(record[1]) else ""
             self._message = []
             return not self._within and not record[1].startswith(_ROUTINE)
