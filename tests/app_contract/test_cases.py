@@ -8,7 +8,7 @@ from socket import create_connection
 import httpx
 import pytest
 
-from .back_ends import PATIENCE, UNVERIFIED, OneMachine, Slurm, seen
+from .back_ends import PATIENCE, UNVERIFIED, Knative, OneMachine, Slurm, seen
 from .conftest import on
 from .differences import expected, keeps_sessions
 
@@ -108,6 +108,19 @@ def test_a_mounted_parameter_is_beside_the_files_of_the_image(back_end, deploy):
     assert app.get()["models"] == {"vocabulary.txt": "wren\n", "weights.txt": "trained"}
 
 
+def test_a_directory_is_mounted_without_a_final_slash(back_end, deploy):
+    back_end.server.flyte("run", "--follow", "mounted.py", "export", timeout=PATIENCE)
+    app = deploy(program="mounted", image=back_end.image_with("streamlit"), directory=True)
+    assert app.get()["models"]["weights.txt"] == "exported"
+
+
+@pytest.mark.parametrize("back_end", [on(Knative.name)], indirect=True)
+def test_an_app_that_exceeds_its_memory_request_fails_and_the_status_says_so(deploy):
+    app = deploy()
+    assert app.deploy(version=2, env={"MODE": "greedy"}, check=False).code != 0
+    assert "memory" in app.status()["message"] and app.get()["version"] == 1
+
+
 def test_a_preflight_reaches_a_protected_app_and_nothing_else_does(deploy):
     app = deploy()
     origin, method = {"origin": "https://page.example.org"}, {"access-control-request-method": "GET"}
@@ -124,6 +137,13 @@ def test_a_key_goes_beside_the_apps_own_authorization(back_end, deploy):
         response = caller.get("/who", headers={"x-wingbeat-key": back_end.key, "authorization": "Bearer its-own"})
     received = response.json()["headers"]
     assert received["authorization"] == "Bearer its-own" and back_end.key not in str(received)
+
+
+def test_a_client_cannot_claim_another_address(deploy):
+    claims = {"x-forwarded-for": "192.0.2.1", "x-real-ip": "192.0.2.1", "forwarded": "for=192.0.2.1"}
+    with deploy().client() as caller:
+        received = caller.get("/who", headers=claims).json()["headers"]
+    assert "192.0.2.1" not in str(received) and received["x-forwarded-proto"] == "https"
 
 
 def test_a_restart_brings_a_rotated_secret_and_loses_no_request(back_end, deploy):

@@ -38,6 +38,7 @@ async def test_an_upgraded_installation_keeps_its_defaults(tmp_path, location, u
         defaults = await with_installation_defaults(load_settings({"data_dir": tmp_path}), database)
         assert defaults.slurm_quotas == ("auto" if upgraded else "on")
         assert defaults.apps_preflights == ("off" if upgraded else "on")
+        assert defaults.apps_forwarding_headers == ("keep" if upgraded else "strip")
         assert defaults.apps_memory_limits == ("off" if upgraded else "on")
         new = shutil.disk_usage(tmp_path).total // 4, 365 * 86400, "keep"
         assert await values() == ((0, 0, "overwrite") if upgraded else new)

@@ -97,6 +97,8 @@ class AppSettings(msgspec.Struct, frozen=True, kw_only=True):
     """On a cluster with a namespace per project."""
     place: Callable[[Revision, Any], Revision] | None = None
     """With a batch scheduler; see `BatchScheduler.place`."""
+    forwarding_headers: str = "keep"
+    """For the gateway on a cluster: `strip`, `last` or `keep`, as in the setting `apps_forwarding_headers`."""
 
     def contract_of(self, project: str) -> Contract:
         if self.project_namespace is None:

@@ -9,6 +9,7 @@ import grpc
 import h2.connection
 import h2.events
 import httpx
+import msgspec
 import pytest
 import websockets
 from flyteidl2.app.app_definition_pb2 import IngressConfig, SecurityContext, Spec
@@ -51,9 +52,10 @@ async def serving(start):
 @pytest.fixture
 def gateway_to(serving, tmp_path):
     @contextlib.asynccontextmanager
-    async def run(upstream, login=None, drain=10, recorder=None):
+    async def run(upstream, login=None, drain=10, recorder=None, **settings):
         apps, port = serving.serving, free_port()
-        check = admission.Admission(serving.db, apps.keys, apps.settings, login, f"127.0.0.1:{upstream}")
+        settings = msgspec.structs.replace(apps.settings, **settings)
+        check = admission.Admission(serving.db, apps.keys, settings, login, f"127.0.0.1:{upstream}")
         server = HttpServer(Application([Authorization(check.check)]))
         try:
             async with (
@@ -160,6 +162,18 @@ async def test_a_client_cannot_set_the_user_or_steer_the_gateway(serving, make, 
         assert (await client.get("/", headers=closed)).status_code == 401
         probe = await client.get("/", headers=closed | {"k-network-probe": "probe", "k-network-hash": "abc"})
         assert (probe.status_code, probe.headers["k-network-hash"], probe.content) == (200, "abc", b"")
+
+
+@pytest.mark.parametrize("policy", ["strip", "last", "keep"])
+async def test_forwarding_headers_reach_an_app_only_as_far_as_they_are_trusted(serving, make, gateway_to, policy):
+    await serving.deploy("web", make.spec(security_context=ANONYMOUS))
+    names = ("forwarded", "x-real-ip", "x_forwarded_for", "x-forwarded-host", "x_forwarded_proto", "true-client-ip")
+    claims = dict.fromkeys(names, "192.0.2.1") | {"x-forwarded-for": "192.0.2.1, 198.51.100.7"}
+    async with running(mirror) as port, gateway_to(port, forwarding_headers=policy) as client:
+        seen = (await client.get("/", headers=claims | {"x-forwarded-proto": "https"})).json()["headers"]
+    expected = {"strip": {}, "last": {"x-forwarded-for": "198.51.100.7"}, "keep": claims}[policy]
+    assert {name: seen[name] for name in claims if name in seen} == expected
+    assert seen["x-forwarded-proto"] == "https"
 
 
 async def test_streams_outlive_the_request_timeout(serving, make, gateway_to):

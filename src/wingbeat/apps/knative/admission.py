@@ -30,6 +30,7 @@ from wingbeat.apps.knative.gateway import PREFLIGHT, PROTOCOL
 from wingbeat.apps.knative.ingress import MOVED
 from wingbeat.apps.local.envoy.parts import Target
 from wingbeat.apps.local.forward_auth import CALLER_TOKEN, UNAVAILABLE, AuthRequest, AuthResponse
+from wingbeat.apps.local.forwarding import FORWARDING
 from wingbeat.apps.local.wording import KEY_HEADER, NOBODY
 from wingbeat.apps.names import tag_label
 from wingbeat.apps.settings import AppSettings
@@ -40,6 +41,7 @@ CACHE_SECONDS = 1.0
 DNS_SECONDS, DNS_WAIT_SECONDS = 30.0, 8.0
 """How often an address is refreshed, and how long a request waits for the DNS record of a new app."""
 _ALIAS = re.compile(r"app-[0-9a-f]{24}-([-a-z0-9]+)\.[-a-z0-9]+\.svc\.cluster\.local")
+_FORWARDING = re.compile(FORWARDING)
 _CREDENTIALS = ("authorization", "cookie", KEY_HEADER)
 Login = Callable[[AuthRequest], Awaitable[AuthResponse]]
 
@@ -130,6 +132,7 @@ class Admission:
         headers = access.with_cookie(headers, target.editor.cookie if target.editor else "")
         kept = {name.decode(): value.decode() for name, value in headers}
         changes = {name: kept.get(name, "") for name in _CREDENTIALS if kept.get(name) != sent.get(name)}
+        changes |= _forwarding_changes(sent, self._settings.forwarding_headers)
         if PREFLIGHT in sent and not preflight:
             changes[PREFLIGHT] = ""
         endless = _is_stream(sent) and not preflight
@@ -231,6 +234,17 @@ def _login_request(request: Request, target: _Target, scheme: str, decision: acc
         keys="yes" if target.keys else "",
         delegate="yes" if target.act_as_caller else "",
     )
+
+
+def _forwarding_changes(sent: dict[str, str], policy: str) -> dict[str, str]:
+    """Kourier passes on a client's own forwarding headers, and only the operator knows whether a proxy before it
+    overwrites them. The scheme stays, because nothing else tells an app that Kourier has terminated TLS."""
+    if policy == "keep":
+        return {}
+    changes = {name: "" for name in sent if name != "x-forwarded-proto" and _FORWARDING.fullmatch(name)}
+    if policy == "last" and "x-forwarded-for" in sent:
+        changes["x-forwarded-for"] = sent["x-forwarded-for"].rpartition(",")[2].strip()
+    return changes
 
 
 def _is_stream(headers: dict[str, str]) -> bool:

@@ -148,7 +148,7 @@ def _chain(check_port: int, loggers: list[Json]) -> Json:
     routes = [_probe(), _forward("http1"), _forward("h2c"), _options(unchecked), unchecked]
     return connection_manager(
         "gateway",
-        # Kourier is the edge, so its forwarding headers reach the app unchanged.
+        # Kourier is the edge, and the check decides which of its forwarding headers reach the app.
         use_remote_address=False,
         skip_xff_append=True,
         max_request_headers_kb=96,

@@ -20,6 +20,7 @@ class _Default(NamedTuple):
 
 
 _DEFAULTS = {
+    "apps_forwarding_headers": _Default("keep", lambda _: "strip"),
     "apps_memory_limits": _Default("off", lambda _: "on"),
     "apps_preflights": _Default("off", lambda _: "on"),
     "cache_disk": _Default(0, lambda settings: shutil.disk_usage(settings.data_dir).total // 4),

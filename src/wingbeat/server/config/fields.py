@@ -418,6 +418,12 @@ class ServeFields:
         description="Whether an app's memory request is also its limit, unless it sets one. auto: on, but off in an "
         "installation from release 0.4 or earlier.",
     )
+    apps_forwarding_headers: Literal["auto", "strip", "last", "keep"] = Field(
+        "auto",
+        description="What the app gateway does with `X-Forwarded-For`, `X-Real-IP` and similar headers. last: apps get "
+        "only the last entry of `X-Forwarded-For`. auto: strip, but keep in an installation from release 0.4 or "
+        "earlier.",
+    )
     apps_gateway_port: Port = Field(
         0, description="Port of the app gateway, behind the Service `wingbeat-apps`. 0: Knative publishes apps itself."
     )

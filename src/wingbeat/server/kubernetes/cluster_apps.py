@@ -128,6 +128,7 @@ def cluster_apps(
             user=process_user(),
             requires_auth=settings.apps_auth == "on" or (settings.apps_auth == "auto" and settings.auth),
             preflights=settings.apps_preflights != "off",
+            forwarding_headers=settings.apps_forwarding_headers,
             own_names=tuple(filter(None, (urlsplit(each).hostname for each in own_urls))),
             custom_domains=settings.apps_own_domains,
             cluster=Templates(
