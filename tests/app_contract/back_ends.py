@@ -67,13 +67,17 @@ class OneMachine:
         return "127.0.0.1"
 
     def running(self, app):
-        """What the operating system, Slurm or Kubernetes still has of its replicas."""
+        """What the operating system or Kubernetes still has of its replicas."""
         found, mark = [], f'"origin": "{app.url[:-1]}"'.encode()
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 is_server = b"plain_server.py" in (process / "cmdline").read_bytes()
                 found += [process.name] * (is_server and mark in (process / "environ").read_bytes())
         return found
+
+    def allocations(self, app):
+        """Its jobs. Slurm lists one until its epilog has ended, which is after the replica."""
+        return []
 
     def freeze(self, app):
         app.get("/signal", number=19)
@@ -107,7 +111,7 @@ class Slurm(OneMachine):
     def own_host(self):
         return self.server.cluster.shell("getent hosts login", "root@node1").split()[0]
 
-    def running(self, app):
+    def allocations(self, app):
         return [job["name"] for job in self.server.cluster.jobs() if app.name in job["name"]]
 
     def freeze(self, app):

@@ -14,6 +14,7 @@ def stop(app):
     assert app.back_end.running(app) != []
     app.command("stop", app.name)
     assert app.back_end.running(app) == []
+    app.until(lambda: app.back_end.allocations(app) == [])
 
 
 def traffic(app):
