@@ -185,6 +185,33 @@ async def test_a_split_says_why_a_starting_revision_has_no_traffic_yet(serving, 
     assert "Revision 2 is starting, and gets its share once it is ready." in done.stderr
 
 
+@pytest.mark.parametrize(
+    ("verb", "other", "said"),
+    [("stop", "start", "started it"), ("start", "stop", "stopped it"), ("start", "deploy", "deployed revision 2")],
+)
+async def test_a_command_fails_if_another_overtakes_it(serving, make, tmp_path, monkeypatch, verb, other, said):
+    async def view_and_overtake(app):
+        monkeypatch.setattr(serving.serving, "view", view)
+        found = await view(app)
+        if other == "deploy":
+            await serving.deploy("web", make.spec(greeting="grace"))
+        else:
+            await getattr(serving.serving.lifecycle, other)(app)
+        return found
+
+    await serving.deploy("web")
+    await serving.until("web", S.DEPLOYMENT_STATUS_ACTIVE)
+    view = serving.serving.view
+    monkeypatch.setattr(serving.serving, "view", view_and_overtake)
+    server = HttpServer(Application([], app_verbs(serving.serving)))
+    _, port = await server.start()
+    command = ["wingbeat", "apps", verb, "default/development/web"]
+    command += ["--endpoint", f"http://127.0.0.1:{port}", "--data-dir", tmp_path]
+    done = await asyncio.to_thread(run_command, command, env=dict(os.environ), timeout=90)
+    await server.stop(1)
+    assert done.returncode == 1 and f"another command has {said}" in done.stderr
+
+
 async def test_what_the_command_asks_wrongly_is_answered_in_words(serving, site):
     web = {"project": "default", "domain": "development", "name": "web"}
     assert "app 'web' not found" in (await ask(site, "stop", 404, **web))["error"]

@@ -144,9 +144,24 @@ def _change(server: Server, verb: str, app: str, **fields: Any) -> Json:
     return server.ask(verb, **identity, **fields)
 
 
-def _say(server: Server, app: Json) -> None:
+def _check_not_overtaken(server: Server, changed: Json, app: Json) -> None:
+    """`changed` is the server's reply to this command's own change, and `app` is the status now."""
+    stopped = app["state"] == "stopped"
+    if stopped != (changed["state"] == "stopped"):
+        other = "stopped it" if stopped else "started it"
+    elif not stopped and app["revision"] != changed["revision"]:
+        other = f"deployed revision {app['revision']}"
+    else:
+        return
+    name = full_name(app["app"])
+    show = command("wingbeat", "apps", "show", name, *server.options)
+    raise CliError(f"the change of {name} did not finish, because another command has {other}", show, EXIT_FAILED)
+
+
+def _say(server: Server, changed: Json) -> None:
     """What has become of an app. One that starts or stops is waited for; Ctrl-C leaves it to itself."""
-    app = Wait(server, app["app"], seconds=parse_seconds(WAIT_LIMIT)).until_settled()
+    app = Wait(server, changed["app"], seconds=parse_seconds(WAIT_LIMIT)).until_settled()
+    _check_not_overtaken(server, changed, app)
     if is_changing(app):
         name = full_name(app["app"])
         logs = command("wingbeat", "apps", "logs", name, *server.options)
@@ -210,7 +225,9 @@ def restart(server: Server, app: str) -> None:
     """Replace an app's replicas without downtime, for example after rotating a secret.
 
     Waits for the new replicas. If they fail to start, the old ones keep serving and the command exits with 1."""
-    found = Wait(server, _change(server, "restart", app)["app"], seconds=None).until_settled()
+    changed = _change(server, "restart", app)
+    found = Wait(server, changed["app"], seconds=None).until_settled()
+    _check_not_overtaken(server, changed, found)
     name, kept = full_name(found["app"]), ", so the old ones keep serving" if found["replicas"] else ""
     if failure := found["restart_failure"]:
         logs = command("wingbeat", "apps", "logs", name, *server.options)
