@@ -75,6 +75,13 @@ def test_a_running_app_tells_what_its_back_end_has_to_say():
     assert judge(APP, True, 1, running).message == "running; limited to one replica"
 
 
+@pytest.mark.parametrize("state", [ReplicaState.FAILED, ReplicaState.DEPLOYING])
+def test_a_revision_that_is_down_is_not_said_to_keep_serving(state):
+    down = Replica(app=APP, revision=1, name="a", state=state)
+    both = Observation(revisions=seen(R, D).revisions, serving=1, replicas=(down,))
+    assert judge(APP, True, 2, both).message == "revision 1 keeps the traffic, but has no ready replica"
+
+
 def test_a_broken_update_says_which_revision_keeps_serving():
     assert judge(APP, True, 2, seen(R, F, serving=1, reason="ProbeFailed")).message == (
         "revision 1 keeps serving; ProbeFailed"

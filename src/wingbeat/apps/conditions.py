@@ -103,12 +103,20 @@ def judge(app: AppId, running: bool, revision: int, seen: Observation) -> Told:
     text = _sentence(newest)
     if 0 < seen.serving < revision:
         # In front: lines of a log may be what ends the text.
-        text = "; ".join(filter(None, (f"revision {seen.serving} keeps serving", text)))
+        text = "; ".join(filter(None, (_stand_in(seen), text)))
     if newest.phase is RevisionPhase.FAILED:
         return Told(S.DEPLOYMENT_STATUS_FAILED, _FAILURES.get(newest.reason, Status.SUBSTATE_UNSPECIFIED), text)
     if newest.phase is RevisionPhase.DEPLOYING:
         return Told(S.DEPLOYMENT_STATUS_DEPLOYING, Status.INITIALIZING, text or STARTING, text)
     return Told(S.DEPLOYMENT_STATUS_PENDING, message=text or WAITING, note=text)
+
+
+def _stand_in(seen: Observation) -> str:
+    """The revision that has the traffic may be down too, as when both lack their database."""
+    states = {each.state for each in seen.replicas if each.revision == seen.serving}
+    if ReplicaState.ACTIVE not in states and states - {ReplicaState.DRAINING, ReplicaState.STOPPED}:
+        return f"revision {seen.serving} keeps the traffic, but has no ready replica"
+    return f"revision {seen.serving} keeps serving"
 
 
 def _ready(seen: Observation) -> tuple[int, str]:

@@ -43,6 +43,12 @@ def test_a_crash_loop_does_not_pause_while_the_apps_container_runs_and_counts_as
     assert status(decode_pod(json.dumps(body).encode()), ready="True")[0] is RevisionPhase.FAILED
 
 
+@pytest.mark.parametrize("restarts", [1, 2])
+def test_output_that_the_kubelet_has_cut_begins_with_a_whole_line(restarts, monkeypatch):
+    monkeypatch.setitem(CRASH, "terminated", {"exitCode": 1, "message": "x" * 2048 + "\nKeyError: 1"})
+    assert status(pod(BACKOFF, restarts))[1].endswith("it exited with code 1:\nKeyError: 1")
+
+
 def test_a_memory_kill_is_named():
     killed = {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}
     assert "memory limit" in status(pod(killed, restarts=2), ready="False", reason="ExitCode137")[1]

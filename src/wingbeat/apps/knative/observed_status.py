@@ -15,6 +15,7 @@ from wingbeat.apps.backend import (
 )
 from wingbeat.apps.knative.objects import GROUP, LEAST, NUMBER, VISIBILITY, Object
 from wingbeat.plugins.pod import Condition, Pod
+from wingbeat.plugins.pod.ending import last_words
 from wingbeat.plugins.pod.nodes import node_lost, unreachable
 
 PROXY = "queue-proxy"
@@ -153,7 +154,7 @@ def crash_loop(pod: Pod) -> Failure | None:
             continue
         if ended.reason == "OOMKilled":
             return Failure("OutOfMemory", "it exceeded its memory limit; raise it with Resources(memory=...)")
-        return Failure("CrashLoop", _exited(ended.exit_code, ended.message.strip()))
+        return Failure("CrashLoop", _exited(ended.exit_code, "\n".join(last_words(ended))))
     return None
 
 
@@ -204,7 +205,8 @@ def pod_state(pod: Pod) -> tuple[ReplicaState, str]:
     waiting = next((each.state.waiting for each in own if each.state.waiting and each.state.waiting.reason), None)
     if waiting is not None and waiting.reason not in ("ContainerCreating", "PodInitializing"):
         ended = next((each.last_state.terminated for each in own if each.last_state.terminated), None)
-        text = f"{waiting.reason}: {(ended.message if ended else '') or waiting.message}".rstrip(": \n")
+        detail = _exited(ended.exit_code, "\n".join(last_words(ended))) if ended else waiting.message
+        text = f"{waiting.reason}: {detail}".rstrip(": \n")
         return ReplicaState.FAILED if waiting.reason in _CRASHED else ReplicaState.PENDING, text
     if status.phase == "Running":
         ready = all(each.ready for each in status.container_statuses)
