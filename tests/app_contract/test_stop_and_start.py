@@ -1,11 +1,13 @@
 """A stop ends every replica, a start restores what served, and the status says what is true."""
 
+import json
 import signal
 import socket
 
 import pytest
 
-from .back_ends import PATIENCE
+from .back_ends import PATIENCE, Knative
+from .conftest import on
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -49,6 +51,19 @@ def test_traffic_can_go_to_a_revision_that_was_not_in_use_at_a_stop(deploy):
     assert app.get()["version"] == 2
     app.command("traffic", app.name, "1=100")
     app.until(lambda: app.get()["version"] == 1)
+
+
+@pytest.mark.parametrize("back_end", [on(Knative.name)], indirect=True)
+def test_a_stop_makes_no_pod_and_never_gives_one_a_long_grace_period(back_end, deploy):
+    """The kubelet runs Knative's pre-stop hook with the first grace period that it sees."""
+    app, api, pods = deploy(replicas=(2, 2)), back_end.server.api, "/api/v1/namespaces/flyte/pods"
+    version = json.loads(api.request("GET", pods))["metadata"]["resourceVersion"]
+    stop(app)
+    history = api.request("GET", f"{pods}?watch=1&timeoutSeconds=2&resourceVersion={version}")
+    events = [(each["type"], each["object"]["metadata"]) for each in map(json.loads, history.splitlines())]
+    own = [(kind, about) for kind, about in events if about["name"].startswith(f"{app.name}-")]
+    assert {kind for kind, _ in own} == {"MODIFIED", "DELETED"}
+    assert max(about.get("deletionGracePeriodSeconds", 0) for _, about in own) == 1
 
 
 def test_a_stop_ends_a_revision_that_never_answers(deploy):

@@ -20,6 +20,7 @@ from wingbeat.kubernetes.direct import DirectPool, Response
 log = structlog.get_logger("wingbeat.kubernetes")
 
 MERGE = "application/merge-patch+json"
+STRATEGIC = "application/strategic-merge-patch+json"
 JSON = "application/json"
 IN_FLIGHT = 32
 """Concurrent requests, each on its own TLS connection. Watches and leases do not count."""

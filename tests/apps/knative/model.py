@@ -17,6 +17,7 @@ from wingbeat.kubernetes import ApiError
 KINDS = ("good", "crashing", "hanging", "large")
 STATE, REVISION, GENERATION = (f"{GROUP}/{name}" for name in ("routingState", "revision", "configurationGeneration"))
 GRACE_SECONDS = 300
+REPLICA_SET = {"kind": "ReplicaSet", "uid": "replicas"}
 
 
 def condition(type, status, reason="", message=""):
@@ -38,6 +39,8 @@ class Cluster:
         self.broken = set()
         """Arguments of containers that now crash, whatever their kind."""
         self.pods_made = 0
+        self.drained = []
+        """Pods that the garbage collector deleted. The kubelet runs their pre-stop hook with its long grace period."""
         self.route = []
         self._route_condition = condition("RoutesReady", "Unknown")
         self._routed_spec = None
@@ -60,6 +63,10 @@ class Cluster:
             raise ApiError(404, "NotFound", f"{kind} {name} not found")
         if method in ("POST", "PUT"):
             found = self._write_service(body)
+        elif method == "PATCH" and kind == "pods":
+            owners = found["metadata"]["ownerReferences"]
+            owners += [each for each in body["metadata"]["ownerReferences"] if each not in owners]
+            self._changed(kind, found)
         elif method == "PATCH":
             for part, changes in body["metadata"].items():
                 merged = found["metadata"].get(part, {}) | changes
@@ -215,16 +222,26 @@ class Cluster:
         about = revision["metadata"]
         name = f"{about['name']}-{next(self._numbers)}"
         own = {"name": name, "labels": about["labels"] | {REVISION: about["name"]}, "annotations": about["annotations"]}
+        own["ownerReferences"] = [REPLICA_SET]
         self.pods[name] = copy.deepcopy({"metadata": own, "spec": revision["spec"], "status": {"phase": "Pending"}})
         self.pods_made += 1
         self._changed("pods", self.pods[name])
+
+    def _collect(self, pod):
+        """Its ReplicaSet is gone. With another owner, it only loses the reference."""
+        if pod["metadata"]["ownerReferences"] == [REPLICA_SET]:
+            self.drained.append(pod["metadata"]["name"])
+            self._terminate(pod, GRACE_SECONDS)
+        else:
+            pod["metadata"]["ownerReferences"].remove(REPLICA_SET)
+            self._changed("pods", pod)
 
     def _run(self, pod):
         about, arguments = pod["metadata"], pod["spec"]["containers"][0]["args"]
         if "deletionTimestamp" in about:
             return lambda: self._changed("pods", self.pods.pop(about["name"]), gone=True)
         if about["labels"][REVISION] not in self.revisions:
-            return partial(self._terminate, pod, GRACE_SECONDS)
+            return partial(self._collect, pod) if REPLICA_SET in about["ownerReferences"] else None
         kind = "crashing" if tuple(arguments) in self.broken else arguments[0]
         if kind == "large":
             waits = {"phase": "Pending", "conditions": [condition("PodScheduled", "False", "Unschedulable", "no room")]}

@@ -166,6 +166,7 @@ async def play(seed, folder, commands=None):
     async with new_world(seed, folder) as world:
         for command in commands or sequence(seed, LENGTH):
             made = world.cluster.pods_made
+            world.cluster.drained.clear()
             await world.perform(*command)
             if world.rng.random() < 0.2:
                 await world.advance(world.rng.randrange(30))
@@ -174,6 +175,7 @@ async def play(seed, folder, commands=None):
                 world.states = states
             await world.check_at_rest()
             assert command[0] not in ("stop", "kill") or world.cluster.pods_made == made, "a new pod"
+            assert command[0] != "stop" or not world.cluster.drained, "a stop waits for the pre-stop hook"
 
 
 async def play_crash(seed, folder):
@@ -210,6 +212,20 @@ async def test_commands_that_overtake_each_other_end_as_the_last_ones_say(seed, 
 @pytest.mark.parametrize("seed", SEEDS[:4])
 async def test_an_app_that_keeps_crashing_after_it_has_served_is_failed_and_stays_so(seed, tmp_path):
     await play_crash(seed, tmp_path)
+
+
+@pytest.mark.parametrize("seed", SEEDS[:4])
+async def test_a_start_during_a_stop_leaves_no_pod_without_a_revision(seed, tmp_path):
+    async with new_world(seed, tmp_path) as world:
+        await world.perform("deploy", "good")
+        await world.check_at_rest()
+        (old,) = world.cluster.revisions
+        await world.perform("stop")
+        while old in world.cluster.revisions:
+            await world.advance(1)
+        await world.perform("start")
+        await world.check_at_rest()
+        assert world.cluster.live(old) == []
 
 
 FAILED_ROLLOUT = [("deploy", "good"), ("deploy", "crashing"), ("stop", None), ("start", None)]

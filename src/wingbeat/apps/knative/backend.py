@@ -38,7 +38,7 @@ from wingbeat.apps.knative.template import Json
 from wingbeat.apps.recorder import Recorder
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.kubernetes import ApiError, Client, ObjectCache, Unreachable
-from wingbeat.kubernetes.client import MERGE
+from wingbeat.kubernetes.client import MERGE, STRATEGIC
 from wingbeat.plugins.pod import Pod, decode_pod
 from wingbeat.supervisor import supervise
 
@@ -217,28 +217,32 @@ class KnativeBackend:
             uid = old.metadata.uid if (old := self._apps.get(app)) and not old.stopped else ""
         self._written[app] = step.template.number, step.traffic
         if uid:
-            await self._write_parts(step)
+            await self._write_parts(step, revision.label, uid)
             await self.addresses.route(revision, step.traffic, uid, publish=publish)
         return None
 
     def _plan(self, app: AppId, wanted: Revision | None, name: str) -> Plan:
         return plan(app, wanted, Observed(self._apps.get(app), self._revisions.of(name), self._pods.of(name)))
 
-    async def _write_parts(self, step: Plan) -> None:
+    async def _write_parts(self, step: Plan, service: str, uid: str) -> None:
         """The writes of a plan other than the Service. An object that is gone needs none."""
+        owner = {"apiVersion": SERVICES.api_version, "kind": "Service", "name": service, "uid": uid}
+        for name in step.adopt:
+            await self._patch_metadata(PODS.path(self._namespace, name), {"ownerReferences": [owner]}, STRATEGIC)
         for name in step.delete:
             await self._remove(REVISIONS.path(self._namespace, name))
         for name, seconds in step.grace.items():
             await self._remove(PODS.path(self._namespace, name), grace=seconds)
         for name, mark in step.marks.items():
-            body = {"metadata": {"annotations": {restarts.MARK: mark or None}}}
-            try:
-                await self._client.request(
-                    "PATCH", REVISIONS.path(self._namespace, name), body=body, content_type=MERGE
-                )
-            except ApiError as error:
-                if error.status != 404:
-                    raise
+            changes = {"annotations": {restarts.MARK: mark or None}}
+            await self._patch_metadata(REVISIONS.path(self._namespace, name), changes, MERGE)
+
+    async def _patch_metadata(self, path: str, changes: Json, content_type: str) -> None:
+        try:
+            await self._client.request("PATCH", path, body={"metadata": changes}, content_type=content_type)
+        except ApiError as error:
+            if error.status != 404:
+                raise
 
     async def _withdraw(self, revision: Revision) -> None:
         """Remove Knative's own public routes first, so that they go even if the new template is refused."""
@@ -306,7 +310,7 @@ class KnativeBackend:
             name = old.metadata.name
             await self.addresses.unroute(app, name)  # A DomainMapping would publish even a private Service.
             await self._retrying(partial(self._write_stop, name))
-            await self._write_parts(self._plan(app, None, name))
+            await self._write_parts(self._plan(app, None, name), name, old.metadata.uid)
 
     async def _write_stop(self, name: str) -> None:
         old = objects.parse(await self._client.request("GET", self._path(name)))

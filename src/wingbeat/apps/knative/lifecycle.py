@@ -6,6 +6,10 @@ any request wake a revision that has a route. Hence:
 - A stop replaces the template by one that cannot become a pod. Once Knative has that revision, all others are deleted.
 - A revision that is needed and missing is made again, by writing its template until Knative has it. The newest is last.
 
+The garbage collector would delete a revision's pods with their long grace period, and the kubelet does not shorten a
+pre-stop hook that has begun, which takes 30 seconds. So a stop first makes the Service a second owner of the pods. They
+then outlive their ReplicaSet, and are deleted with a short grace period when nothing can replace them.
+
 Invariants:
 
 - A stopped app has no revision that can run its code, once `Plan.status.stopping` is false.
@@ -47,12 +51,14 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """Whether another revision can serve while that one starts."""
     traffic: list[Json] = []
     """The Service's `spec.traffic`. Empty leaves it to Knative, which chooses the last revision that became ready."""
+    adopt: tuple[str, ...] = ()
+    """Names of pods that get the Service as another owner, before any revision is deleted."""
     delete: tuple[str, ...] = ()
     """Names of Knative's revisions."""
     marks: dict[str, str] = {}
     """The new `restarts.MARK` of Knative's revisions, by name."""
     grace: dict[str, int] = {}
-    """Terminating pods whose grace period is to be shortened, by name."""
+    """The grace periods with which to delete pods, by name. Some are already terminating, with a longer one."""
     status: Observation = Observation()
 
 
@@ -89,7 +95,13 @@ def _stop(revisions: list[Object], pods: Sequence[Pod], status: Observation) -> 
     """Knative never returns to an earlier template, so what came before a stop's revision stays deleted."""
     last_stop = max((index for index, each in enumerate(revisions) if each.is_stop), default=0)
     doomed = tuple(each.metadata.name for each in revisions[:last_stop])
-    return Plan(delete=doomed, grace=_shorter_grace(pods, stopped=True), status=status)
+    live = [pod for each in revisions[:last_stop] for pod in observed_status.live_pods(each, pods)]
+    adopt = tuple(pod.metadata.name for pod in live if _owners(pod) == {"ReplicaSet"})
+    return Plan(adopt=adopt, delete=doomed, grace=_shorter_grace(pods, stopped=True), status=status)
+
+
+def _owners(pod: Pod) -> set[str]:
+    return {each.kind for each in pod.metadata.owner_references}
 
 
 def _is_usable(revision: Object, wanted: Revision) -> bool:
@@ -173,6 +185,8 @@ def _shorter_grace(pods: Sequence[Pod], *, stopped: bool) -> dict[str, int]:
         limit = str(STOP_GRACE_SECONDS) if stopped else pod.metadata.annotations.get(GRACE, "")
         if limit.isdecimal() and (pod.metadata.deletion_grace_period_seconds or 0) > int(limit):
             found[pod.metadata.name] = int(limit)
+        elif pod.metadata.deletion_timestamp is None and _owners(pod) == {"Service"}:  # Also if a start has followed.
+            found[pod.metadata.name] = STOP_GRACE_SECONDS
     return found
 
 

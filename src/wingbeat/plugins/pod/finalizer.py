@@ -7,11 +7,11 @@ of them takes over releases the pod. `server/kubernetes/finalizers.py` removes i
 from __future__ import annotations
 
 from wingbeat.kubernetes import ApiError, Client
+from wingbeat.kubernetes.client import STRATEGIC
 from wingbeat.plugins.pod.build import FINALIZER
 from wingbeat.plugins.pod.pods import Pod
 from wingbeat.plugins.pod.watch import PODS
 
-_STRATEGIC = "application/strategic-merge-patch+json"
 """It changes one entry of the list, so it cannot conflict with others, such as Kueue."""
 
 
@@ -32,7 +32,7 @@ async def _patch(client: Client, namespace: str, pod: Pod, field: str) -> None:
     """Does nothing if the pod is gone, replaced by another of its name, or too late to be held."""
     body = {"metadata": {"uid": pod.metadata.uid, field: [FINALIZER]}}
     try:
-        await client.request("PATCH", PODS.path(namespace, pod.metadata.name), body=body, content_type=_STRATEGIC)
+        await client.request("PATCH", PODS.path(namespace, pod.metadata.name), body=body, content_type=STRATEGIC)
     except ApiError as error:
         if error.status not in (404, 409) and not (error.status == 422 and "metadata." in error.message):
             raise
