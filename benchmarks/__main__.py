@@ -56,6 +56,7 @@ PROGRAMS = (
     "models",
     "ray_serve",
     "rollout",
+    "knative_stop",
     "executor",
     "live_pods",
     "namespaces",
