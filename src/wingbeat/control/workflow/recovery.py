@@ -11,7 +11,6 @@ counterpart that was itself reused has its children in the run that computed it.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections import OrderedDict
 from collections.abc import Collection
@@ -21,8 +20,6 @@ from typing import Any
 import msgspec
 import structlog
 from flyteidl2.common.run_pb2 import RelationType
-from flyteidl2.task.common_pb2 import Outputs
-from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 
 from wingbeat.auth import Role, caller
@@ -37,6 +34,7 @@ from wingbeat.control.workflow.answers import Answers
 from wingbeat.control.workflow.counterparts import Counterparts, Match, result_of
 from wingbeat.control.workflow.recovery_plan import check_names, names_of, plan_of
 from wingbeat.control.workflow.staleness import Staleness, moving_image, origin_of
+from wingbeat.control.workflow.trace_reuse import TraceReuse
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.resources import (
     ROOT_ACTION,
@@ -60,12 +58,8 @@ from wingbeat.storage.protocol import EntryUnusable
 log = structlog.get_logger("wingbeat.control")
 
 REMEMBERED_RUNS = 256
-CHECKS_AT_ONCE = 32
-"""Looks into the storage at the same time, when the traces of an action are taken over."""
 EARLIER_RUNS = 5
 """Of a chain of recoveries, in which a call is looked for."""
-NONE_BYTES = 1024
-"""Outputs that are larger hold more than None."""
 ASKED = "you asked for it"
 
 
@@ -102,6 +96,7 @@ class Recovery:
         self._counterparts = Counterparts(records, storage)
         self._staleness = Staleness(db, records, storage)
         self._answers = Answers(records, self._staleness, self._would_run)
+        self.traces = TraceReuse(records, storage, self._staleness, self._loss)
         self._records = records
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -232,32 +227,6 @@ class Recovery:
             return True
         return bool(await self._loss(call))
 
-    async def traces(self, id: ActionId, where: str, run_spec: Any = None) -> list[ActionRecord]:
-        """Records for the traces that succeeded below the namesakes of the action `id`. Their names derive from its
-        name, so those of other counterparts are of no use. `run_spec` is needed before the run has a record."""
-        if not (places := [each for each in _places(id, where) if each.action == id.action]):
-            return []
-        stored = (await self._root(id)).run_spec if run_spec is None else run_spec.SerializeToString()
-        old = {each.id.action: each for place in reversed(places) for each in await self._records.children(place)}
-        at = now()
-        return [
-            msgspec.structs.replace(
-                record,
-                id=id.run_id.action(name),
-                phase=ActionPhase.RECOVERED,
-                recovered_from=result_of(record),
-                created_at=at,
-                started_at=at,
-                ended_at=at,
-                updated_at=at,
-            )
-            for name, record in old.items()
-            if record.action_type == ActionType.TRACE
-            and record.phase in wire.SUCCESS_PHASES
-            and record.output_uri
-            and name not in plan_of(stored).forced
-        ]
-
     async def prepare(self, action: TaskAction, record: ActionRecord, spec: bytes, taken: Taken) -> list[ActionRecord]:
         """For an action that will run: returns the traces that it need not make again, which have to be stored with it
         because the SDK asks for them once. Adds to `taken` why the others run."""
@@ -269,22 +238,7 @@ class Recovery:
         annotations.pop(ANNOTATION_CACHE_OVERWRITE, None)
         if plan.overwrites_cache or plan.rerun & names_of(record):  # A cache hit would not be a rerun.
             annotations[ANNOTATION_CACHE_OVERWRITE] = "true"
-        traces = await self.traces(record.id, taken.source, RunSpec.FromString(root.run_spec))
-        kinds = {(origin_of(each).run, each.name, each.spec_digest): each for each in traces}
-        stale = {kind: await self._staleness.of_trace(root, each, spec) for kind, each in kinds.items()}
-        slots = asyncio.Semaphore(CHECKS_AT_ONCE)
-
-        async def is_kept(trace: ActionRecord) -> bool:
-            reason = "" if trace.name in plan.reuse else stale[origin_of(trace).run, trace.name, trace.spec_digest]
-            async with slots:
-                reason = ASKED if trace.name in plan.rerun else reason or await self._loss(trace)
-                if not reason and await self._returned_none(trace):
-                    reason = "it returned None"
-            if reason:
-                taken.traces[trace.name] = reason
-            return not reason
-
-        return [each for each, kept in zip(traces, await asyncio.gather(*map(is_kept, traces)), strict=True) if kept]
+        return await self.traces.kept(root, record, _places(record.id, taken.source), spec, taken.traces)
 
     async def explain(self, record: ActionRecord, taken: Taken) -> None:
         """Record why the stored action, and its traces, run: on it, and once per name on its run and in the log."""
@@ -328,17 +282,6 @@ class Recovery:
         except (DataLost, OutsideStorage, EntryUnusable) as error:
             return f"the outputs of run {origin_of(record).run} are incomplete: {error}"
         return ""
-
-    async def _returned_none(self, trace: ActionRecord) -> bool:
-        """The SDK takes that for a trace without a record, and runs it again."""
-        variables = TraceSpec.FromString(await self._specs.of(trace)).interface.outputs.variables
-        if len(variables) != 1 or not variables[0].value.type.HasField("union_type"):
-            return False
-        try:
-            literals = Outputs.FromString(await self._storage.get(trace.output_uri, limit=NONE_BYTES)).literals
-        except ValueError:
-            return False
-        return all(each.value.scalar.union.value.scalar.HasField("none_type") for each in literals)
 
     async def _has_inventory(self, record: ActionRecord) -> bool:
         try:

@@ -114,16 +114,12 @@ class Staleness:
         return f"`{record.name}` had a cache hit from other code" if verdict.compared and verdict.code else ""
 
     async def of_trace(self, root: ActionRecord, trace: ActionRecord, task_spec: bytes) -> str:
-        """`task_spec` is the new one of its task."""
+        """Judges only the code and environment. `task_spec` is the new one of the trace's task."""
         old_spec = await self._spec_of_parent(origin := origin_of(trace))
         verdict = await self._verdict(root, origin, old_spec, task_spec)
         reason = verdict.traces.get(trace.name, verdict.code)
         if verdict.pickles and not reason and b"PythonPickle" in await self._specs.of(trace):
             return f"{verdict.pickles}, and an input or output is a pickle"
-        if not reason and (other := await self._other_values(root, origin, trace.parent)):
-            reason = (
-                "" if trace.name in await self._code.isolated_traces(task_spec) else f"{other}, and it may see that"
-            )
         if reason or old_spec == task_spec:
             return reason
         if may_move(image := code_of(task_spec).image):
@@ -160,13 +156,6 @@ class Staleness:
         if reason := changed_image(old, new, {call.environment, *below.environments}) or below.stale:
             return reason
         return await self._of_descendant(root, call, old_caller, below)
-
-    async def _other_values(self, root: ActionRecord, origin: ActionId, task: str) -> str:
-        """Why the variables of the action `task` may differ from those in the earlier run, even with the same code."""
-        if rerun := plan_of(root.run_spec).rerun:
-            return f"`{min(rerun)}` runs again"
-        earlier = await self._get(replace(origin, action=ROOT_ACTION)) if task == ROOT_ACTION else None
-        return _OTHER_INPUTS if earlier and await self._same_inputs(earlier, root) is False else ""
 
     async def _same_inputs(self, earlier: ActionRecord, record: ActionRecord) -> bool | None:
         """None if they cannot be read."""
