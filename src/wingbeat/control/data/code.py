@@ -21,7 +21,8 @@ from google.protobuf.json_format import MessageToDict
 
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data import bundles
-from wingbeat.control.edits.comparison import Edits, Verdict, compare, isolated_traces
+from wingbeat.control.edits.comparison import compare, isolated_traces
+from wingbeat.control.edits.verdicts import Edits, Ignoring, Verdict
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 
@@ -32,6 +33,8 @@ _MAX_IMAGE_CACHE_BYTES = 1 << 20
 _REMEMBERED_PAIRS = 256
 _LOGGING = ("LOG_LEVEL", "LOG_FORMAT", "USER_LOG_LEVEL", "FLYTE_RESET_ROOT_LOGGER")
 _PLATFORM = ("_F_", "_U_", "WINGBEAT_")
+_IMAGE_PARTS = frozenset({"the image", "the list of images"})
+_ENVIRONMENT_PARTS = frozenset({"the list of secrets", "the plugin configuration", "the pod template"})
 
 
 class Code(msgspec.Struct, frozen=True):
@@ -89,6 +92,19 @@ def code_of(spec: bytes) -> Code:
     )
 
 
+def changed_part(old: Code, new: Code, ignoring: Ignoring = Ignoring.NOTHING) -> str:
+    """What differs besides the bundles, as a reason. Without a bundle the code is in the image, which then counts."""
+    ignored = _IMAGE_PARTS if ignoring >= Ignoring.IMAGE and old.bundle else frozenset()
+    if ignoring is Ignoring.ENVIRONMENT:
+        ignored |= _ENVIRONMENT_PARTS
+    for what, value in old.parts.items():
+        if what not in ignored and new.parts[what] != value:
+            return f"{what} changed"
+    if not old.bundle and old.version != new.version:  # The image's tag may have moved.
+        return "the version changed"
+    return "" if ignoring is Ignoring.ENVIRONMENT else changed_variable(old.variables, new.variables)
+
+
 def changed_variable(old: dict[str, str], new: dict[str, str]) -> str:
     """As a reason. Those of the SDK and the server only steer how a task runs."""
     names = (each for each in sorted({*old, *new}) if each not in _LOGGING and not each.startswith(_PLATFORM))
@@ -141,24 +157,21 @@ class CodeComparison:
         self._comparisons: Operations[Edits] = Operations()
         self._parsing = asyncio.Lock()  # One pair at a time bounds the memory.
 
-    async def verdict(self, old_spec: bytes, new_spec: bytes) -> Verdict:
+    async def verdict(self, old_spec: bytes, new_spec: bytes, ignoring: Ignoring = Ignoring.NOTHING) -> Verdict:
         """It does not cover the images of the tasks that this one calls. Raises StorageUnavailable."""
         if not old_spec:
             return Verdict.of_all("the earlier code is no longer recorded", compared=False)
         if old_spec == new_spec:
             return Verdict()
         old, new = code_of(old_spec), code_of(new_spec)
-        verdict = (await self._edits_between(old, new)).of(*new.entry) if old.bundle != new.bundle else Verdict()
-        reason = next((f"{what} changed" for what, value in old.parts.items() if new.parts[what] != value), "")
-        if not old.bundle and old.version != new.version:  # The code is in the image, whose tag may have moved.
-            reason = reason or "the version changed"
-        if reason := reason or changed_variable(old.variables, new.variables):
+        verdict = (await self.edits(old, new)).of(*new.entry, ignoring) if old.bundle != new.bundle else Verdict()
+        if reason := changed_part(old, new, ignoring):
             return Verdict.of_all(verdict.code if reason == "the signature changed" and verdict.code else reason)
         return verdict
 
     async def edit_of(self, entry: tuple[str, str], old: Code, new: Code) -> str:
         """How the edits between the bundles of `old` and `new` affect the task `entry`. Raises StorageUnavailable."""
-        return "" if old.bundle == new.bundle else (await self._edits_between(old, new)).of(*entry).code
+        return "" if old.bundle == new.bundle else (await self.edits(old, new)).of(*entry).code
 
     async def isolated_traces(self, spec: bytes) -> frozenset[str]:
         """Those that see nothing of their task but their own inputs. Raises StorageUnavailable."""
@@ -176,7 +189,10 @@ class CodeComparison:
                     self._isolated.popitem(last=False)
             return self._isolated[key]
 
-    async def _edits_between(self, old: Code, new: Code) -> Edits:
+    async def edits(self, old: Code, new: Code) -> Edits:
+        """For all tasks of the two bundles, which may be the same. Raises StorageUnavailable."""
+        if not old.bundle and not new.bundle:
+            return Edits(Verdict())
         if not old.bundle or not new.bundle:
             return Edits(Verdict.of_all("the way in which the code is shipped changed"))
         if (key := f"{old.bundle} {new.bundle}") not in self._edits:

@@ -8,6 +8,7 @@ from functools import cached_property
 
 from wingbeat.control.edits.modules import FUNCTIONS, Import, Module, Statement, digest_of
 from wingbeat.control.edits.program import Closure, Program, describe
+from wingbeat.control.edits.verdicts import Edits, TaskEdits, Verdict
 from wingbeat.control.edits.vocabulary import Reach
 
 NAMED = 3
@@ -28,42 +29,6 @@ class Bundle:
         return Program(self.sources)
 
 
-@dataclass(frozen=True)
-class Verdict:
-    """Why results of one task may differ. An empty reason means that the edits cannot have affected them."""
-
-    code: str = ""
-    """For the task, with everything that it calls."""
-    settings: str = ""
-    """The same, if resources, retries and timeouts count."""
-    own: str = ""
-    """Without the tasks and traces that it calls."""
-    traces: Mapping[str, str] = field(default_factory=dict)
-    """For the traces that can be judged by themselves. The others have the reason `code`."""
-    pickles: str = ""
-    """For an input that is a pickle."""
-    ambiguous: bool = False
-    """Whether another `sys.path` could select other modules."""
-    compared: bool = True
-    """False if it is not known whether anything has changed."""
-
-    @classmethod
-    def of_all(cls, reason: str, *, compared: bool = True) -> Verdict:
-        return cls(reason, reason, reason, compared=compared)
-
-
-@dataclass(frozen=True)
-class Edits:
-    """The result of a comparison. It keeps no source."""
-
-    otherwise: Verdict
-    """For a task that was not found."""
-    verdicts: Mapping[tuple[str, str], Verdict] = field(default_factory=dict)
-
-    def of(self, module: str, name: str) -> Verdict:
-        return self.verdicts.get((module, name), self.otherwise)
-
-
 def compare(old: Bundle, new: Bundle) -> Edits:
     if changed := _differing(old.data, new.data):
         return Edits(Verdict.of_all(f"the {'file' if len(changed) == 1 else 'files'} {_listed(changed)} changed"))
@@ -81,7 +46,7 @@ def compare(old: Bundle, new: Bundle) -> Edits:
         if isinstance(each.node, FUNCTIONS) and each.node.decorator_list
     }
     unknown = Verdict.of_all(f"{_listed(changed)} changed, and the task is not a decorated function of the bundle")
-    return Edits(unknown, {root: verdict for root in sorted(roots) if (verdict := pair.verdict(*root))})
+    return Edits(unknown, {root: TaskEdits((verdict,)) for root in sorted(roots) if (verdict := pair.verdict(*root))})
 
 
 def isolated_traces(bundle: Bundle, module: str, name: str) -> frozenset[str]:

@@ -23,7 +23,7 @@ from wingbeat.control.data.code import (
 from wingbeat.control.data.input_digests import InputDigests, exact
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
-from wingbeat.control.edits.comparison import Verdict
+from wingbeat.control.edits.verdicts import Verdict
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.recovery_plan import names_of, plan_of
 from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery, Records, get_record, list_attempts

@@ -1,0 +1,81 @@
+"""The result of comparing two bundles. It keeps no source."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+
+class Ignoring(enum.IntEnum):
+    """What a verdict leaves out, in a task's specification and in the source that declares it."""
+
+    NOTHING = 0
+    IMAGE = 1
+    ENVIRONMENT = 2
+    """The image, environment variables, list of secrets, pod template and plugin configuration."""
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """Why results of one task may differ. An empty reason means that the edits cannot have affected them."""
+
+    code: str = ""
+    """For the task, with everything that it calls."""
+    settings: str = ""
+    """The same, if resources, retries and timeouts count."""
+    own: str = ""
+    """Without the tasks and traces that it calls."""
+    traces: Mapping[str, str] = field(default_factory=dict)
+    """For the traces whose reason is not `code`."""
+    pickles: str = ""
+    """For an input that is a pickle."""
+    ambiguous: bool = False
+    """Whether another `sys.path` could select other modules."""
+    compared: bool = True
+    """False if it is not known whether anything has changed."""
+
+    @classmethod
+    def of_all(cls, reason: str, *, compared: bool = True) -> Verdict:
+        return cls(reason, reason, reason, compared=compared)
+
+    def of_trace(self, name: str) -> str:
+        """A trace's code is unchanged if its function and its task's own code are."""
+        return self.traces.get(name, self.code)
+
+
+@dataclass(frozen=True)
+class Imports:
+    """What a task, with everything that it calls, takes from outside the bundle and the standard library."""
+
+    libraries: frozenset[str] | None = None
+    """The top-level modules that its code uses, tries to import or looks for. None if it can import any."""
+    unresolved: frozenset[str] = frozenset()
+    """The imports that it runs, such as `shop.rules.RATE`. Any prefix of a name may be the module."""
+
+
+@dataclass(frozen=True)
+class TaskEdits:
+    verdicts: tuple[Verdict, ...]
+    """Indexed by `Ignoring`. The last one also stands for those that are missing."""
+    imports: Imports = Imports()
+
+
+@dataclass(frozen=True)
+class Edits:
+    otherwise: Verdict
+    """For a task that was not found."""
+    tasks: Mapping[tuple[str, str], TaskEdits] = field(default_factory=dict)
+    """By module and name, for each function of both bundles whose decorators may make it a task."""
+
+    @classmethod
+    def not_compared(cls, why: str) -> Edits:
+        return cls(Verdict.of_all(f"nothing was compared, because {why}", compared=False))
+
+    def of(self, module: str, name: str, ignoring: Ignoring = Ignoring.NOTHING) -> Verdict:
+        task = self.tasks.get((module, name))
+        return task.verdicts[min(ignoring, len(task.verdicts) - 1)] if task else self.otherwise
+
+    def imports_of(self, module: str, name: str) -> Imports:
+        task = self.tasks.get((module, name))
+        return task.imports if task else Imports()
