@@ -1,0 +1,284 @@
+"""Pieces of workflows as people write them. They say what can change, and know nothing of how a recovery decides.
+
+In the sources, `$n` makes names unique, `$k` is the constant that an edit changes, and `$deployed` is the name of a
+separately deployed task. A body is part of a task that has the numbers `x` and `scale`, and gives `x` a new value.
+"""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Pattern:
+    definitions: str
+    body: str
+    changes: tuple[str, ...] = ("edit",)
+    """Those that can affect it, besides other inputs."""
+    imports: tuple[str, ...] = ()
+
+
+STEP = """
+@env.task
+async def step$n(x: int) -> int:
+    return x + $k
+"""
+TABLE = """
+def table$n():
+    connection = sqlite3.connect(f"{OUTSIDE}/table$n.db", isolation_level=None)
+    connection.execute("CREATE TABLE IF NOT EXISTS rows (id PRIMARY KEY, value)")
+    return connection
+
+@env.task
+async def extract$n(x: int) -> str:
+    table$n().execute("REPLACE INTO rows VALUES (1, ?)", (x + $k,))
+    return "rows"
+
+@env.task
+async def total$n(name: str) -> int:
+    return table$n().execute(f"SELECT sum(value) FROM {name}").fetchone()[0]
+"""
+EXPORT = """
+@env.task
+async def export$n(x: int) -> flyte.io.File:
+    pathlib.Path("rows$n.txt").write_text(str(x + $k))
+    return await flyte.io.File.from_local("rows$n.txt")
+"""
+LATEST = 'flyte.remote.Task.get("$deployed", auto_version="latest")'
+
+PATTERNS = {
+    "task": Pattern(STEP, "x = await step$n(x)"),
+    "fan-out": Pattern(STEP, "x = sum(await asyncio.gather(step$n(x), step$n(1), step$n(1)))"),
+    "table": Pattern(TABLE, "x = await total$n(await extract$n(x))", imports=("sqlite3",)),
+    "table between parents": Pattern(
+        TABLE
+        + """
+@env.task
+async def load$n(x: int) -> None:
+    await extract$n(x)
+
+@env.task
+async def summary$n() -> int:
+    return await total$n("rows")
+""",
+        "await load$n(x)\nx = await summary$n()",
+        imports=("sqlite3",),
+    ),
+    "table from a trace": Pattern(
+        TABLE
+        + """
+@flyte.trace
+async def store$n(x: int):
+    table$n().execute("REPLACE INTO rows VALUES (1, ?)", (x + $k,))
+""",
+        'await store$n(x)\nx = await total$n("rows")',
+        imports=("sqlite3",),
+    ),
+    "file": Pattern(
+        EXPORT
+        + """
+@env.task
+async def read$n(file: flyte.io.File) -> int:
+    return int(pathlib.Path(await file.download()).read_text())
+""",
+        "x = await read$n(await export$n(x))",
+        ("edit", "lost files"),
+    ),
+    "downloaded file": Pattern(
+        EXPORT
+        + """
+@flyte.trace
+async def summarize$n(path: str) -> int:
+    return int(pathlib.Path(path).read_text())
+""",
+        'await (await export$n(x)).download("copy$n.txt")\nx = await summarize$n("copy$n.txt")',
+        ("edit", "lost files"),
+    ),
+    "frame": Pattern(
+        """
+@pandas.api.extensions.register_dataframe_accessor("taxed$n")
+class Taxed$n:
+    def __init__(self, frame):
+        self.total = int(frame.price.sum()) + $k
+
+@env.task
+async def prices$n(x: int) -> pandas.DataFrame:
+    return pandas.DataFrame({"price": [x, 2]})
+
+@env.task
+async def bill$n(frame: pandas.DataFrame) -> int:
+    return frame.taxed$n.total
+""",
+        "x = await bill$n(await prices$n(x))",
+        ("edit", "lost files"),
+        ("pandas",),
+    ),
+    "context variable": Pattern(
+        """
+MODEL$n = contextvars.ContextVar("model")
+
+@flyte.trace
+async def ask$n() -> int:
+    return MODEL$n.get() + $k
+""",
+        "MODEL$n.set(x + scale)\nx = await ask$n()",
+        imports=("contextvars",),
+    ),
+    "cached settings": Pattern(
+        """
+class Settings$n(pydantic.BaseModel):
+    model: int = 0
+    offset: int = $k
+
+@functools.cache
+def settings$n():
+    return Settings$n()
+
+@flyte.trace
+async def ask$n() -> int:
+    return settings$n().model + settings$n().offset
+""",
+        "chosen = settings$n()\nchosen.model = x\nx = await ask$n()",
+        imports=("functools", "pydantic"),
+    ),
+    "custom context": Pattern(
+        """
+@flyte.trace
+async def here$n() -> int:
+    return int(flyte.get_custom_context()["tenant"])
+
+@env.task
+async def there$n() -> int:
+    return int(flyte.get_custom_context()["tenant"]) + $k
+""",
+        "with flyte.custom_context(tenant=str(x)):\n    x = await there$n() + 3 * await here$n()",
+    ),
+    "Pydantic registry": Pattern(
+        """
+RULES$n = {}
+
+class Rule$n(pydantic.BaseModel):
+    @classmethod
+    def __pydantic_init_subclass__(cls, **options):
+        RULES$n[cls.__name__] = cls
+
+class Vat$n(Rule$n):
+    rate: int = $k
+
+@env.task
+async def apply$n(x: int) -> int:
+    return x + sum(rule().rate for rule in RULES$n.values())
+""",
+        "x = await apply$n(x)",
+        imports=("pydantic",),
+    ),
+    "Pydantic validator": Pattern(
+        """
+def adjust$n(value):
+    return value + $k
+
+class Order$n(pydantic.BaseModel):
+    amount: typing.Annotated[int, pydantic.AfterValidator(adjust$n)]
+
+@env.task
+async def order$n(x: int) -> int:
+    return Order$n(amount=x).amount
+""",
+        "x = await order$n(x)",
+        imports=("pydantic", "typing"),
+    ),
+    "attrs registry": Pattern(
+        """
+FEES$n = []
+
+class Fee$n:
+    @classmethod
+    def __attrs_init_subclass__(cls):
+        FEES$n.append(cls)
+
+@attrs.define
+class Postage$n(Fee$n):
+    cents: int = $k
+
+@env.task
+async def charge$n(x: int) -> int:
+    return x + sum(fee().cents for fee in FEES$n)
+""",
+        "x = await charge$n(x)",
+        imports=("attrs",),
+    ),
+    "Click group": Pattern(
+        """
+@click.group()
+def tool$n():
+    pass
+
+@tool$n.command("shift")
+@click.option("--by", default=$k)
+def shift$n(by):
+    return by
+
+@env.task
+async def invoke$n(x: int) -> int:
+    return x + tool$n(["shift"], standalone_mode=False)
+""",
+        "x = await invoke$n(x)",
+        imports=("click",),
+    ),
+    "Click entry point": Pattern(
+        STEP
+        + """
+@click.command()
+def launch$n():
+    flyte.run(main, scale=1)
+""",
+        "x = await step$n(x)",
+        imports=("click",),
+    ),
+    "deployed task": Pattern(
+        "",
+        f"rate$n = await {LATEST}(x=1)\n"
+        "@flyte.trace\nasync def rated$n() -> int:\n    return rate$n\n"
+        "x += await rated$n()",
+        ("deployment",),
+    ),
+    "started run": Pattern(
+        f"""
+@env.task
+async def delegate$n(x: int) -> int:
+    run = await flyte.run.aio({LATEST}, x=x)
+    await run.wait.aio(quiet=True)
+    return (await run.outputs.aio())[0]
+""",
+        "x = await delegate$n(x)",
+        ("deployment",),
+    ),
+    "secret": Pattern(
+        """
+database$n = flyte.TaskEnvironment("database", secrets=flyte.Secret("$secret", as_env_var="DATABASE"))
+env.add_dependency(database$n)
+
+@database$n.task
+async def query$n(x: int) -> int:
+    return x + len(os.environ["DATABASE"])
+""",
+        "x = await query$n(x)",
+        ("secret",),
+        ("os",),
+    ),
+    "module outside the bundle": Pattern(
+        """
+@env.task
+async def price$n(x: int) -> int:
+    from $package.rules import RATE
+
+    return x + RATE
+""",
+        "x = await price$n(x)",
+        ("unbundled file",),
+    ),
+    "question": Pattern(
+        STEP,
+        'pathlib.Path(OUTSIDE, "dashboard").write_text(str(await step$n(x)))\n'
+        'question = await flyte.new_condition.aio("review", prompt="What does the dashboard say?", data_type=int)\n'
+        "x = await question.wait.aio()",
+    ),
+}
