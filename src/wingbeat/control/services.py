@@ -45,7 +45,7 @@ from wingbeat.control.rpc.identity import IdentityApi, process_user
 from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.domains import DomainApi
 from wingbeat.control.tenancy.projects import ProjectApi, Projects
-from wingbeat.control.tenancy.secrets import SecretApi, SecretKeeper, Vault
+from wingbeat.control.tenancy.secrets import SecretApi, SecretKeeper, SecretReader, Vault
 from wingbeat.control.tenancy.stored_settings import SettingsApi
 from wingbeat.control.workflow.actions import ActionsApi, QueueApi, StateApi
 from wingbeat.control.workflow.callbacks import Callbacks, Webhooks
@@ -57,6 +57,7 @@ from wingbeat.control.workflow.feed import Feed
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.run_logs import RunLogsApi
 from wingbeat.control.workflow.runs import RunApi
+from wingbeat.control.workflow.secret_versions import SecretVersions
 from wingbeat.control.workflow.submit import Submission
 from wingbeat.control.workflow.task_queues import LostQueues
 from wingbeat.control.workflow.tracked import TrackedRunApi, TrackedRuns
@@ -112,7 +113,9 @@ class ControlPlane:
         )
         self.webhooks = Webhooks(self.callbacks)
         self.inventories = Inventories(storage, partial(stored_outputs, db, settings.org))
-        recovery = Recovery(records, storage, db, self.inventories)
+        reader = secrets if isinstance(secrets, SecretReader) else self.vault
+        versions = SecretVersions(db, reader.current, self.vault.derive("versions of secrets"))
+        recovery = Recovery(records, storage, db, self.inventories, versions)
         self.notifier = Notifier(
             db,
             endpoint=settings.public_url or settings.endpoint,

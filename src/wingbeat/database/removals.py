@@ -44,7 +44,7 @@ def remove_run(c: Connection, run: RunId, folders: Sequence[str], *, records: bo
         if c.query(f"SELECT 1 FROM taskactions WHERE {_RUN} LIMIT 1", key):
             return False
         names = c.query(f"SELECT name, spec_digest FROM actions WHERE {_RUN}", key)
-        for table in ("notifications", "attempt_samples", "action_labels", "attempts", "actions"):
+        for table in ("notifications", "run_facts", "attempt_samples", "action_labels", "attempts", "actions"):
             c.execute(f"DELETE FROM {table} WHERE {_RUN}", key)
         c.next_revision()
         for name, _ in names:

@@ -20,6 +20,7 @@ from wingbeat.resources import (
     ErrorInfo,
     TaskId,
 )
+from wingbeat.resources.records import Rerun
 
 Row = tuple[Any, ...]
 
@@ -28,7 +29,7 @@ _GIVEN = (
     "org, project, domain, run, name, parent, group_name, action_type, created_at, spec_digest, task_org, "
     "task_project, task_domain, task_name, task_version, task_type, display_name, environment, input_uri, "
     "run_output_base, run_spec, labels, created_by, source, trigger_name, trigger_revision, recovered_from, "
-    "artifacts_due"
+    "artifacts_due, rerun"
 )
 _STATE = ", ".join(ActionState.__struct_fields__)
 PARENT, TYPE, ARTIFACTS_DUE = 5, 7, 27
@@ -46,6 +47,7 @@ UPDATE_WITH_ATTEMPT = f"{_SET_STATE}, newest_attempt = ? WHERE {KEY}"
 PHASES = {int(phase): phase for phase in ActionPhase}
 TYPES = {int(type): type for type in ActionType}
 _CACHE_STATUSES = {int(status): status for status in CacheStatus}
+_RERUNS = {int(kind): kind for kind in Rerun}
 
 _error = msgspec.json.Decoder(ErrorInfo)
 _labels = msgspec.json.Decoder(dict[str, str])
@@ -80,6 +82,7 @@ def to_row(record: ActionRecord, digest: str, revision: int) -> Row:
         record.trigger_revision,
         record.recovered_from,
         int(record.artifacts_due),
+        int(record.rerun),
         int(record.phase),
         record.attempts,
         int(record.cache_status),
@@ -131,6 +134,7 @@ def to_record(row: Row) -> ActionRecord:
         trigger_revision=row[25],
         recovered_from=row[26],
         artifacts_due=bool(row[ARTIFACTS_DUE]),
+        rerun=_RERUNS[row[28]],
         phase=PHASES[phase],
         attempts=attempts,
         cache_status=_CACHE_STATUSES[cache_status],

@@ -25,6 +25,19 @@ class ActionType(enum.IntEnum):
     CONDITION = 3
 
 
+class Rerun(enum.IntEnum):
+    """How a task that a recovery runs relates to the earlier calls of its parent. The numbers are stored."""
+
+    NONE = 0
+    """It was reused, or its parent repeats no earlier action."""
+    REPEAT = 1
+    """It had succeeded, with these or with other inputs."""
+    RETRY = 2
+    """It had not succeeded."""
+    NEW = 3
+    """It had not been called."""
+
+
 TRACKED = 4
 """Where a run comes from (`flyteidl2.workflow.RunSource`) that takes place outside and is only told of here."""
 
@@ -161,6 +174,7 @@ class ActionRecord(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     trigger_revision: int = 0
     # Recovery: the identity (as `run/action`) whose outputs this one reuses.
     recovered_from: str = ""
+    rerun: Rerun = Rerun.NONE
     artifacts_due: bool = False
     """Whether artifacts among its outputs are to be registered once it has ended."""
     revision: int = 0

@@ -3,13 +3,14 @@ that a copy of the database alone tells nothing."""
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import hmac
 import os
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -32,7 +33,7 @@ from wingbeat.control.rpc.lengths import check_lengths
 from wingbeat.database import Database
 from wingbeat.database.paging import UNLIMITED, Page, SortKey
 from wingbeat.database.times import from_micros
-from wingbeat.resources import normalize_org
+from wingbeat.resources import RunId, normalize_org
 from wingbeat.storage.keyfile import load_key
 
 _NAME = re.compile(r"[-a-zA-Z0-9_]+")
@@ -69,6 +70,13 @@ class SecretKeeper(Protocol):
 
     async def list(self, org: str, project: str, domain: str, *, limit: int, offset: int) -> Sequence[KeptSecret]:
         """By name. An empty project or domain is any."""
+
+
+@runtime_checkable
+class SecretReader(Protocol):
+    """A `SecretKeeper` whose values the server can read, so that a recovery notices when one changes."""
+
+    async def current(self, run: RunId, group: str, key: str) -> bytes | None: ...
 
 
 class Vault:
@@ -158,6 +166,13 @@ class Vault:
             f"secret {name!r} not found in project {project}, domain {domain} or globally; create it with: flyte "
             f"create secret {_arguments((org, project, domain, name))}"
         )
+
+    async def current(self, run: RunId, group: str, key: str) -> bytes | None:
+        """What a task of the run gets for a secret. None if that task fails instead."""
+        for name in filter(_NAME.fullmatch, (f"{group}_{key}", key) if group else (key,)):
+            with contextlib.suppress(Missing, KeyUnusable):
+                return await self.resolve(run.org, run.project, run.domain, name)
+        return None
 
 
 class SecretApi(SecretService):  # type: ignore[misc]

@@ -8,10 +8,14 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
+from flyteidl2.common.run_pb2 import RelationType
+from flyteidl2.task.run_pb2 import RunSpec
+
 from wingbeat.auth import Role, caller
 from wingbeat.control.settings import ControlSettings
 from wingbeat.database import RecordNotFound, Records
-from wingbeat.resources import ActionId
+from wingbeat.database.run_facts import Fact, add_fact
+from wingbeat.resources import ActionId, ActionRecord, RunId
 
 MAX_ID = 512
 MAX_CANDIDATES = 64
@@ -25,6 +29,22 @@ async def calling_task(records: Records, settings: ControlSettings, ctx: Any) ->
             if caller().may(Role.RUNNER, id.project) and not (await records.get(id)).phase.terminal:
                 return id
     return None
+
+
+async def record_start(records: Records, root: ActionRecord, starter: ActionId | None) -> None:
+    """Remember that a task has started the run `root`, so that a recovery can follow it. Without `starter`, the run's
+    relation may still name that task's run."""
+    id = root.id
+    relation = RunSpec.FromString(root.run_spec).relation
+    if starter is not None:
+        run, action = starter.run_id, starter.action
+    elif relation.relation_type == RelationType.RELATION_TYPE_SPAWN and relation.related_to.name.isprintable():
+        run, action = RunId(id.org, id.project, id.domain, relation.related_to.name), ""
+    else:
+        return
+    await records.database.write(
+        lambda c: add_fact(c, run, Fact.STARTED_RUN, action, f"{id.project}/{id.domain}/{id.run}")
+    )
 
 
 def _candidates(request_id: str, settings: ControlSettings) -> Iterator[ActionId]:

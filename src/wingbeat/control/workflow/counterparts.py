@@ -17,6 +17,7 @@ import msgspec
 
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.input_digests import InputDigests, exact, has_pickle
+from wingbeat.control.rpc import wire
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.resources import ActionId, ActionRecord, ActionType
 from wingbeat.storage import Storage
@@ -33,6 +34,8 @@ class Match(msgspec.Struct, frozen=True):
     """An input file that is no longer the one that `earlier` read."""
     was_called: bool = True
     """Whether the earlier parent called this task at all."""
+    had_succeeded: bool = False
+    """Without `earlier`: whether one of those calls succeeded."""
 
 
 class _Calls(msgspec.Struct):
@@ -44,6 +47,7 @@ class _Calls(msgspec.Struct):
     offered: dict[str, ActionRecord] = {}
     """By the name of the new action, whose request may be repeated."""
     used: set[str] = set()
+    has_success: bool = False
 
 
 class Counterparts:
@@ -71,9 +75,14 @@ class Counterparts:
         if earlier is None or result_of(earlier) in claimed:
             earlier = await self._next(calls, key, record, inputs, claimed)
         if earlier is None:
-            return Match(was_called=bool(calls.by_exact))
+            return Match(was_called=bool(calls.by_exact), had_succeeded=calls.has_success)
         calls.offered[record.id.action] = earlier
         return Match(earlier, pickled, await self._rewritten(earlier, await self._inputs(earlier)))
+
+    async def predict(self, earlier: ActionRecord) -> Match:
+        """What `find` gives for a call that repeats `earlier` with the same inputs."""
+        inputs = await self._inputs(earlier)
+        return Match(earlier, inputs is not None and has_pickle(inputs), await self._rewritten(earlier, inputs))
 
     async def _rewritten(self, earlier: ActionRecord, inputs: Any | None) -> str:
         return "" if inputs is None else await self._digests.rewritten(inputs, earlier.ended_at or earlier.created_at)
@@ -126,6 +135,7 @@ class Counterparts:
 
         same = [each for each in await self._records.children(below) if _kind(each) == _kind(record)]
         calls = _Calls(defaultdict(list), defaultdict(deque))
+        calls.has_success = any(each.phase in wire.SUCCESS_PHASES for each in same)
         for each, (digest, shape) in zip(same, await asyncio.gather(*map(digests, same)), strict=True):
             calls.by_exact[digest].append(each)
             if shape != digest:

@@ -146,6 +146,7 @@ class Enqueuer:
         action = child_action(id, parent, request, recover_from=taken.source)
         await self._normalize_key(action, request.task.spec.task_template)
         traces = await self._recovery.prepare(action, record, spec, taken)
+        await self._recovery.record_secrets(record, spec)
         try:
             await self._store.create(action, record=record, spec=spec, others=traces, anew=anew)
         except (Conflict, NotFound):

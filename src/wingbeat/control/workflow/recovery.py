@@ -1,8 +1,7 @@
 """Recovery: a run that reuses what succeeded in an earlier one, with the same or with edited code.
 
-A child is recorded as RECOVERED, and never runs, if it has a counterpart that succeeded (see `counterparts`), the edits
-cannot have affected it (`staleness`), and its data is complete (`catalog.inventory`). An answer to a condition also
-needs the same history (`answers`). The root action always runs: it is what decides which children there are.
+A child is recorded as RECOVERED, and never runs, if it has a counterpart (see `counterparts`) that `reuse_rules`
+accept. The root action always runs: it is what decides which children there are.
 
 Where to look is an annotation of each parent: its counterparts, newest first, each as `RUN`, or `RUN/ACTION` if the
 name differs. An older one counts only for calls that the newer ones never made, as when a fix failed early. A
@@ -20,11 +19,9 @@ from typing import Any
 import msgspec
 import structlog
 from flyteidl2.common.run_pb2 import RelationType
-from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 
 from wingbeat.auth import Role, caller
-from wingbeat.catalog.inventory import Checked, DataLost, Inventories, expects_inventory
-from wingbeat.catalog.operations import Operations
+from wingbeat.catalog.inventory import Inventories
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.rpc.clock import now
@@ -33,7 +30,10 @@ from wingbeat.control.rpc.names import missing_run
 from wingbeat.control.workflow.answers import Answers
 from wingbeat.control.workflow.counterparts import Counterparts, Match, result_of
 from wingbeat.control.workflow.recovery_plan import check_names, names_of, plan_of
-from wingbeat.control.workflow.staleness import Staleness, moving_image, origin_of
+from wingbeat.control.workflow.reruns import Reruns
+from wingbeat.control.workflow.reuse_rules import Repetition, ReuseRules
+from wingbeat.control.workflow.secret_versions import SecretVersions
+from wingbeat.control.workflow.staleness import Staleness
 from wingbeat.control.workflow.trace_reuse import TraceReuse
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.resources import (
@@ -43,24 +43,21 @@ from wingbeat.resources import (
     ActionPhase,
     ActionRecord,
     ActionType,
-    CacheStatus,
     Reason,
     RunId,
     TaskAction,
 )
 from wingbeat.resources.event_data import NotReused, ReuseWarning
+from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import LABEL_RERUN
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_RECOVER_FROM
-from wingbeat.sdk.walker import printable
-from wingbeat.storage import OutsideStorage, Storage
-from wingbeat.storage.protocol import EntryUnusable
+from wingbeat.storage import Storage
 
 log = structlog.get_logger("wingbeat.control")
 
 REMEMBERED_RUNS = 256
 EARLIER_RUNS = 5
 """Of a chain of recoveries, in which a call is looked for."""
-ASKED = "you asked for it"
 
 
 class Taken(msgspec.Struct):
@@ -85,18 +82,23 @@ class Recovery:
     """Decides from stored data alone, so a restart or another replica decides the same."""
 
     def __init__(
-        self, records: Records, storage: Storage, db: Database | None = None, inventories: Inventories | None = None
+        self,
+        records: Records,
+        storage: Storage,
+        db: Database | None = None,
+        inventories: Inventories | None = None,
+        secrets: SecretVersions | None = None,
     ) -> None:
         self.inventories = inventories or Inventories(storage)
-        self._checks: Operations[Checked | None] = Operations()
-        self._db = db
-        self._storage = storage
+        self._secrets = secrets
         self._specs = Specs(records)
         self._reported: OrderedDict[tuple[ActionId, Reason], None] = OrderedDict()
         self._counterparts = Counterparts(records, storage)
-        self._staleness = Staleness(db, records, storage)
-        self._answers = Answers(records, self._staleness, self._would_run)
-        self.traces = TraceReuse(records, storage, self._staleness, self._loss)
+        self._staleness = Staleness(db, records, storage, secrets)
+        self._rules = ReuseRules(db, records, storage, self._staleness, self.inventories)
+        self.reruns = Reruns(records, storage)
+        self._answers = Answers(records, self._staleness, self._predict)
+        self.traces = TraceReuse(records, storage, self._staleness, self._rules.loss)
         self._records = records
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -148,56 +150,55 @@ class Recovery:
         root = await self._root(record.id)
         asker = f"{root.id} {root.created_at} {record.parent}"
         found: list[ActionRecord] = []
-        taken, was_called = Taken(), False
-        for place in places:
+        taken, was_called, had_succeeded = Taken(), False, False
+        for index, place in enumerate(places):
             match = await self._counterparts.find(record, place, asker, claimed)
             was_called |= match.was_called
-            if match.earlier is not None:
-                if not found and (taken := await self._judge(root, record, spec, match, match.earlier)).event:
+            had_succeeded |= match.had_succeeded
+            if (old := match.earlier) is not None:
+                if not found and (taken := await self._judge(root, record, spec, match, old, places[:index])).event:
                     return taken
-                found.append(match.earlier)
+                found.append(old)
+        if found:
+            had_succeeded = any(each.phase in wire.SUCCESS_PHASES for each in found)
+        if not was_called:
+            record.rerun = Rerun.NEW
+        else:
+            record.rerun = Rerun.REPEAT if had_succeeded else Rerun.RETRY
         if not found:
             return Taken(stale="its inputs are new" if was_called else f"run {places[0].run} did not call it")
         sources = dict.fromkeys(result_of(each).removesuffix(f"/{record.id.action}") for each in found)
         return msgspec.structs.replace(taken, source=",".join(sources))
 
     async def _judge(
-        self, root: ActionRecord, record: ActionRecord, spec: bytes, match: Match, old: ActionRecord
+        self,
+        root: ActionRecord,
+        record: ActionRecord,
+        spec: bytes,
+        match: Match,
+        old: ActionRecord,
+        skipped: list[ActionId],
     ) -> Taken:
-        plan, origin, spec = plan_of(root.run_spec), origin_of(old), spec or await self._specs.of(old)
-        if old.phase not in wire.SUCCESS_PHASES:
-            return Taken(stale=f"it did not succeed in run {old.id.run}")
-        if plan.forced & {record.id.action, old.id.action} or plan.rerun & names_of(record):
-            return Taken(stale=ASKED)
-        doubt = report = ""
-        if record.action_type == ActionType.CONDITION:
-            if changed := await self._staleness.of_question(origin, spec):
-                return Taken(stale=changed)  # As with other inputs, the user cannot ask to reuse it.
-            stale = await self._answers.why_void(root, record, old)
-        else:
-            below = await self._staleness.descendants(root, origin)
-            if named := plan.rerun & below.names:
-                return Taken(stale=f"it calls `{min(named)}`")
-            if match.rewritten and self._storage.relative(match.rewritten) is not None:
-                return Taken(stale=f"its input {match.rewritten} has been written again")
-            if plan.overwrites_cache and (below.cached or old.cache_status == CacheStatus.HIT):
-                return Taken(stale="its result came from the cache, which this run overwrites")
-            stale = await self._staleness.of_task(root, origin, spec, below, pickled=match.pickled)
-            if below.answered and (void := stale or await self._answers.why_void(root, record, old)):
-                # Even if its reuse is requested. When it runs, each of its conditions is judged by itself.
-                return Taken(stale=stale or f"it asks a question, and {void}")
-            if image := moving_image(spec, below):
-                doubt = f"`{record.name}` was reused, although the tag of the image {image} may have moved"
-            if match.rewritten:  # Outside the storage, it may also be a folder that later tasks write to.
-                doubt = f"`{record.name}` was reused, although its input {printable(match.rewritten)} has changed since"
-        if stale and not plan.reuse & names_of(record):
-            return Taken(stale=stale)
-        if record.action_type == ActionType.TASK:
-            if loss := await self._loss(old):
-                return Taken(stale=loss, lost=True)
-            report = next((a.report_uri for a in reversed(await self._records.attempts(old.id)) if a.report_uri), "")
-        if stale or doubt:
-            await self._warn(root, f"`{record.name}` was reused as you asked, although {stale}" if stale else doubt)
+        call = Repetition(
+            old=old,
+            new=record,
+            spec=spec or await self._specs.of(old),
+            match=match,
+            writer=await self.reruns.before(record) or await self.reruns.since(old, skipped),
+            why_void=partial(self._answers.why_void, root, record, old),
+        )
+        decision = await self._rules.judge(root, call)
+        if decision.reason:
+            return Taken(stale=decision.reason, lost=decision.lost)
+        if decision.warning:
+            await self._warn(root, f"`{record.name}` was reused{decision.warning}")
+        if await self.reruns.in_same_map(record):
+            await self._warn(
+                root,
+                f"`{record.name}` was reused after other items of its map had run again; if those belong to an "
+                "earlier map, give each map its own group_name",
+            )
+        report = next((a.report_uri for a in reversed(await self._records.attempts(old.id)) if a.report_uri), "")
         record.recovered_from = result_of(old)
         at = now()
         return Taken(
@@ -214,18 +215,16 @@ class Recovery:
             )
         )
 
-    async def _would_run(self, root: ActionRecord, call: ActionRecord, caller: ActionRecord) -> bool:
-        """Predicts `_judge` for a `call` of an earlier run, which the new `caller` has yet to repeat."""
-        plan, below = plan_of(root.run_spec), await self._staleness.descendants(root, origin_of(call))
-        if call.phase not in wire.SUCCESS_PHASES or call.id.action in plan.forced:
-            return True
-        if plan.rerun & (names_of(call) | below.names):
-            return True
-        if plan.overwrites_cache and (below.cached or call.cache_status == CacheStatus.HIT):
-            return True
-        if not plan.reuse & names_of(call) and await self._staleness.of_next_call(root, call, caller):
-            return True
-        return bool(await self._loss(call))
+    async def _predict(self, root: ActionRecord, old: ActionRecord, caller: ActionRecord) -> bool:
+        """Whether a call of an earlier run, which the new `caller` has yet to repeat, will run."""
+        spec = await self._staleness.next_spec(old, await self._specs.of(caller))
+        call = Repetition(old=old, new=old, spec=spec, match=await self._counterparts.predict(old))
+        return bool((await self._rules.judge(root, call)).reason)
+
+    async def record_secrets(self, task: ActionRecord, spec: bytes) -> None:
+        """For every task that is about to run, so that its run can be recovered."""
+        if self._secrets is not None and task.action_type == ActionType.TASK:
+            await self._secrets.record(task.id.run_id, spec)
 
     async def prepare(self, action: TaskAction, record: ActionRecord, spec: bytes, taken: Taken) -> list[ActionRecord]:
         """For an action that will run: returns the traces that it need not make again, which have to be stored with it
@@ -267,28 +266,6 @@ class Recovery:
 
     async def _root(self, id: ActionId) -> ActionRecord:
         return await self._records.get(id.run_id.action(ROOT_ACTION))
-
-    async def _loss(self, record: ActionRecord) -> str:
-        """Why the outputs of a task or trace cannot be reused, or empty. Raises StorageUnavailable in an outage, and
-        the client then repeats its request."""
-        spec, expected = await self._specs.of(record), partial(self._has_inventory, record)
-        if record.action_type == ActionType.TRACE:
-            uri, interface = record.output_uri, TraceSpec.FromString(spec).interface
-        else:
-            uri = f"{record.output_uri.rstrip('/')}/outputs.pb"
-            interface = TaskSpec.FromString(spec).task_template.interface
-        try:
-            await self._checks.run(uri, partial(self.inventories.check, uri, interface, expected))
-        except (DataLost, OutsideStorage, EntryUnusable) as error:
-            return f"the outputs of run {origin_of(record).run} are incomplete: {error}"
-        return ""
-
-    async def _has_inventory(self, record: ActionRecord) -> bool:
-        try:
-            made = await self._records.get(origin_of(record)) if record.recovered_from else record
-        except RecordNotFound:
-            return False
-        return self._db is not None and await expects_inventory(self._db, made.ended_at or made.created_at)
 
 
 def _event(record: ActionRecord, reason: Reason) -> ActionEvent:

@@ -37,6 +37,7 @@ from wingbeat.control.rpc import listing, wire
 from wingbeat.control.rpc.admission import admit
 from wingbeat.control.rpc.errors import InvalidRequest, Missing, Unsupported
 from wingbeat.control.rpc.names import missing_action, missing_run
+from wingbeat.control.workflow.callers import record_start
 from wingbeat.control.workflow.endings import Aborts, Signals, payload_literal
 from wingbeat.control.workflow.feed import Feed, Predicate
 from wingbeat.control.workflow.groups import watch_groups
@@ -105,6 +106,8 @@ class RunApi(RunService):  # type: ignore[misc]
 
     async def create_run(self, request: Any, ctx: Any) -> Any:
         record = await self._submission.create_run(request)
+        starter = await self._calling_task(ctx) if self._calling_task else None
+        await record_start(self._records, record, starter)
         return CreateRunResponse(run=wire.run(record))
 
     async def abort_run(self, request: Any, ctx: Any) -> Any:

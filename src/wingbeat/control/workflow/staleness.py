@@ -25,8 +25,11 @@ from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
 from wingbeat.control.edits.verdicts import Verdict
 from wingbeat.control.rpc import wire
+from wingbeat.control.workflow.next_specs import is_deployed_separately, next_spec
 from wingbeat.control.workflow.recovery_plan import names_of, plan_of
+from wingbeat.control.workflow.secret_versions import SecretVersions
 from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery, Records, get_record, list_attempts
+from wingbeat.database.run_facts import Fact, facts_of
 from wingbeat.pacing import paced
 from wingbeat.resources import ROOT_ACTION, ActionId, ActionRecord, ActionType, CacheStatus, RunId, TaskId
 from wingbeat.resources.event_data import CacheHit, IncompleteOutputs
@@ -69,7 +72,10 @@ class Staleness:
     It always compares with the action that computed the result, which `recovered_from` names, however many recoveries
     lie between. Its answers follow from stored data alone."""
 
-    def __init__(self, db: Database | None, records: Records, storage: Storage) -> None:
+    def __init__(
+        self, db: Database | None, records: Records, storage: Storage, secrets: SecretVersions | None = None
+    ) -> None:
+        self._secrets = secrets
         self._db = db
         self._records = records
         self._specs = Specs(records)
@@ -81,10 +87,10 @@ class Staleness:
 
     async def descendants(self, root: ActionRecord, origin: ActionId) -> Descendants:
         """`root` is that of the recovering run, here and below."""
-        new = f"{root.id} {root.created_at}"
+        new = _identity(root)
         if origin.action not in (found := self._scanned.get((new, origin.run_id), {})):
             self._scanned.pop((new, origin.run_id), None)  # That run may have gone on since.
-            found = await self._scans.run(f"{new} {origin.run}", partial(self._scan, new, origin.run_id))
+            found = await self._scans.run(f"{new} {origin.run}", partial(self._scan, root, origin.run_id))
         return found.get(origin.action, _NONE)
 
     async def of_task(
@@ -120,12 +126,23 @@ class Staleness:
         reason = verdict.traces.get(trace.name, verdict.code)
         if verdict.pickles and not reason and b"PythonPickle" in await self._specs.of(trace):
             return f"{verdict.pickles}, and an input or output is a pickle"
+        reason = reason or await self._of_started_in_trace(root, origin)
         if reason or old_spec == task_spec:
             return reason
         if may_move(image := code_of(task_spec).image):
             return f"the tag of the image {image} may have moved"
         old = code_of(old_spec)
         return "" if trace.name in verdict.traces else changed_image(old, code_of(task_spec), old.images)
+
+    async def _of_started_in_trace(self, root: ActionRecord, origin: ActionId) -> str:
+        """A request does not name the trace that sends it, so the runs that were started meanwhile count."""
+        started = await self._records.database.read(lambda c: facts_of(c, origin.run_id, Fact.STARTED_RUN))
+        trace = await self._get(origin) if started else None
+        if trace is None or (task := await self._get(_parent_of(trace))) is None:
+            return ""
+        meanwhile = replace(task, created_at=trace.created_at, ended_at=trace.updated_at)
+        runs = started.get(trace.parent, set()) | started.get("", set())
+        return (await self._of_started(root, meanwhile, {"": runs}, (origin.run_id,))).stale
 
     async def of_question(self, origin: ActionId, spec: bytes) -> str:
         """`spec` is the new ConditionAction."""
@@ -145,17 +162,15 @@ class Staleness:
             return f"the input {printable(path)} has changed"
         return ""
 
-    async def of_next_call(self, root: ActionRecord, call: ActionRecord, caller: ActionRecord) -> str:
-        """Predicts `of_task` for a `call` of an earlier run, which the new `caller` has yet to repeat."""
-        if (old_caller := await self._get(_parent_of(call))) is None:
-            return "its caller is no longer recorded"
-        below = await self.descendants(root, origin_of(call))
-        old, new, own = [code_of(await self._specs.of(each)) for each in (old_caller, caller, call)]
-        if own.bundle == old.bundle and (reason := await self._code.edit_of(own.entry, old, new)):
-            return reason
-        if reason := changed_image(old, new, {call.environment, *below.environments}) or below.stale:
-            return reason
-        return await self._of_descendant(root, call, old_caller, below)
+    async def next_spec(self, call: ActionRecord, callers_spec: bytes) -> bytes:
+        """Predicts the TaskSpec or ConditionAction with which a caller will repeat a `call` of an earlier run."""
+        spec, caller = await self._specs.of(call), await self._get(_parent_of(call))
+        if caller is None or call.task is None:
+            return spec
+        old_callers_spec = await self._specs.of(caller)
+        if not is_deployed_separately(spec, old_callers_spec):
+            return next_spec(spec, call.environment, old_callers_spec, callers_spec)
+        return next(iter(await self._deployed_since(call.task, caller)), spec)
 
     async def _same_inputs(self, earlier: ActionRecord, record: ActionRecord) -> bool | None:
         """None if they cannot be read."""
@@ -175,40 +190,81 @@ class Staleness:
         paths = {(run | code_of(each).variables).get(SEARCH_PATH) for run, each in ((old, old_spec), (new, spec))}
         if verdict.ambiguous and len(paths) > 1:
             return Verdict.of_all("the module search path changed")
-        return Verdict.of_all(reason) if (reason := changed_variable(old, new)) else verdict
+        reason = changed_variable(old, new) or await self._changed_secret(root, origin.run_id, old_spec)
+        return Verdict.of_all(reason) if reason else verdict
 
-    async def _scan(self, new: str, run: RunId, visited: tuple[RunId, ...] = ()) -> dict[str, Descendants]:
-        """For each action of `run` that has ended. The root has none, because it always runs."""
-        if (new, run) in self._scanned or run in visited:
-            return self._scanned.get((new, run), {})
+    async def _changed_secret(self, root: ActionRecord, earlier: RunId, spec: bytes) -> str:
+        return await self._secrets.changed(_identity(root), earlier, spec) if self._secrets else ""
+
+    async def _scan(
+        self, new: ActionRecord, run: RunId, visited: tuple[RunId, ...] = (), *, whole: bool = False
+    ) -> dict[str, Descendants]:
+        """For each action of `run` that has ended. `new` is the root of the recovery. Without `whole`, the root of
+        `run` has only its started runs, because it always runs."""
+        scan = (_identity(new) + " whole" * whole, run)
+        if scan in self._scanned or run in visited:
+            return self._scanned.get(scan, {})
+        visited = (*visited, run)
         query = RecordQuery(org=run.org, project=run.project, domain=run.domain, run=run.run, order_by=(), limit=0)
         records = {each.id.action: each for each in await self._records.list(query)}
         found: dict[str, Descendants] = {}
         judged: dict[tuple[str, ...], str] = {}
+
+        def add_from(task: ActionRecord | None, descendant: Descendants) -> None:
+            for _ in records:  # Bounded, because a task chooses its children's parent.
+                if task is None:
+                    break
+                found.setdefault(task.id.action, Descendants()).add(descendant)
+                task = records.get(task.parent)
+
+        started = await self._records.database.read(lambda c: facts_of(c, run, Fact.STARTED_RUN))
         async for record in paced(records.values()):
+            if started and record.action_type == ActionType.TASK:
+                add_from(record, await self._of_started(new, record, started, visited))
             caller, root = records.get(record.parent), records.get(ROOT_ACTION)
-            if caller is None or root is None or not caller.parent:
+            if caller is None or root is None or not (caller.parent or whole):
                 continue
             own = await self._as_descendant(record)
             source, _, action = record.recovered_from.partition("/")
             below = Descendants()
             if source:
-                below = (await self._scan(new, replace(run, run=source), (*visited, run))).get(action, below)
+                below = (await self._scan(new, replace(run, run=source), visited)).get(action, below)
             key = (record.parent, record.name, record.spec_digest, source, *sorted(below.environments))
             if key not in judged:
-                judged[key] = await self._of_descendant(
-                    root, record, caller, Descendants(environments=below.environments)
-                )
+                environments = Descendants(environments=below.environments)
+                judged[key] = await self._of_descendant(new, root, record, caller, environments)
             own.stale = judged[key] or await self._of_hit(record)
             own.add(below)
-            for _ in records:  # Bounded, because a task chooses its children's parent.
-                found.setdefault(caller.id.action, Descendants()).add(own)
-                if (caller := records.get(caller.parent)) is None or not caller.parent:
-                    break
+            add_from(caller, own)
         found = {name: found.get(name, _NONE) for name, each in records.items() if each.phase.terminal}
-        self._scanned[new, run] = found
+        self._scanned[scan] = found
         if len(self._scanned) > _REMEMBERED:
             self._scanned.popitem(last=False)
+        return found
+
+    async def _of_started(
+        self, new: ActionRecord, task: ActionRecord, started: dict[str, set[str]], visited: tuple[RunId, ...] = ()
+    ) -> Descendants:
+        """The runs that a task has started count like its calls. `started` are the facts of its run. A run
+        whose starter is unknown counts for each task that was running at the time."""
+        found = Descendants()
+        own = started.get(task.id.action, set())
+        for name in sorted(own | started.get("", set())):
+            run = RunId(task.id.org, *name.split("/"))
+            if (root := await self._get(run.action(ROOT_ACTION))) is None:
+                found.add(Descendants(stale=f"the started run {run.run} is no longer recorded"))
+                continue
+            if name not in own and not task.created_at <= root.created_at <= (task.ended_at or root.created_at):
+                continue
+            whole = await self._as_descendant(root)
+            whole.stale = await self._of_descendant(new, root, root, task, _NONE) or await self._of_hit(root)
+            whole.add((await self._scan(new, run, visited, whole=True)).get(ROOT_ACTION, _NONE))
+            if run.project != new.id.project:  # The user may not be allowed to see its names.
+                is_stale = whole.stale or whole.moving_image
+                whole = Descendants(
+                    stale=f"the started run {name} may be outdated" if is_stale else "", answered=whole.answered
+                )
+            found.add(whole)
         return found
 
     async def _as_descendant(self, record: ActionRecord) -> Descendants:
@@ -223,9 +279,11 @@ class Staleness:
         )
 
     async def _of_descendant(
-        self, root: ActionRecord, record: ActionRecord, caller: ActionRecord, below: Descendants
+        self, new: ActionRecord, root: ActionRecord, record: ActionRecord, caller: ActionRecord, below: Descendants
     ) -> str:
-        """A result may have been reused despite an edit: by request, or by a release up to 0.3.0."""
+        """`new` is the root of the recovery, and `root` that of the run of `record`. That run may have reused a result
+        despite an edit: by request, or in a release up to 0.3.0."""
+        root = replace(new, run_spec=root.run_spec)
         callers_spec = await self._specs.of(caller)
         if record.action_type == ActionType.TRACE and record.recovered_from:
             return await self.of_trace(root, record, callers_spec)
@@ -236,19 +294,22 @@ class Staleness:
             reason := await self.of_task(root, origin_of(record), spec, below, pickled=False)
         ):
             return reason
-        own, callers = code_of(spec), code_of(callers_spec)
-        if record.task and (own.version != callers.version or (own.bundle != callers.bundle and not own.pickled)):
+        if reason := await self._changed_secret(new, origin_of(record).run_id, spec):
+            return reason
+        if record.task and is_deployed_separately(spec, callers_spec):
             return await self._of_deployed(record.task, spec, caller)
         return ""
 
     async def _of_deployed(self, task: TaskId, spec: bytes, caller: ActionRecord) -> str:
         """Only the caller's code knows whether it asks for this version or for the latest."""
-        deployed = await self._db.read(lambda c: current_specs(c, task, caller.created_at)) if self._db else []
-        for each in deployed:
+        for each in await self._deployed_since(task, caller):
             old = code_of(spec)
             if (await self._code.verdict(spec, each)).code or changed_image(old, code_of(each), old.images):
                 return f"the called task {task.name} has been deployed with other code since run {caller.id.run}"
         return ""
+
+    async def _deployed_since(self, task: TaskId, caller: ActionRecord) -> list[bytes]:
+        return await self._db.read(lambda c: current_specs(c, task, caller.created_at)) if self._db else []
 
     async def _get(self, id: ActionId) -> ActionRecord | None:
         with contextlib.suppress(RecordNotFound):
@@ -260,6 +321,11 @@ class Staleness:
 
     async def _spec_of_parent(self, id: ActionId) -> bytes:
         return await self._spec_of(_parent_of(record)) if (record := await self._get(id)) else b""
+
+
+def _identity(root: ActionRecord) -> str:
+    """With its start, since a pruned run's name can be used again."""
+    return f"{root.id} {root.created_at}"
 
 
 def moving_image(spec: bytes, below: Descendants) -> str:

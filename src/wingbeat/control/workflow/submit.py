@@ -209,6 +209,7 @@ class Submission:
             if rules:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
+        await self._recovery.record_secrets(record, spec)
         await self._recovery.explain(record, taken)
         ignored += await InputCheck(self._recovery.inventories, new_run=True).warnings(record.name, input_uri, inputs)
         ignored += unknown_queue(wanted.run_spec.queue, self._settings)

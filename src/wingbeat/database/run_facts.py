@@ -1,0 +1,37 @@
+"""What a recovery needs to know about a run besides its actions. Facts are only added, and are pruned with the run."""
+
+from __future__ import annotations
+
+import enum
+
+from msgspec.structs import astuple
+
+from wingbeat.database.protocol import Connection
+from wingbeat.resources import ROOT_ACTION, RunId
+
+
+class Fact(enum.StrEnum):
+    """Each kind maps names to sets of values."""
+
+    SECRET = "secret"
+    """From a secret to keyed digests of the values that it had. They never leave the server."""
+    STARTED_RUN = "started-run"
+    """From an action to the runs that it started, as PROJECT/DOMAIN/RUN. The name is empty if the action is unknown."""
+
+
+def add_fact(c: Connection, run: RunId, kind: Fact, name: str, value: str) -> None:
+    """Does nothing if the run has no record."""
+    c.execute(
+        "INSERT INTO run_facts (org, project, domain, run, kind, name, value) "
+        "SELECT org, project, domain, run, ?, ?, ? FROM actions "
+        "WHERE org = ? AND project = ? AND domain = ? AND run = ? AND name = ? ON CONFLICT DO NOTHING",
+        (kind.value, name, value, *astuple(run), ROOT_ACTION),
+    )
+
+
+def facts_of(c: Connection, run: RunId, kind: Fact) -> dict[str, set[str]]:
+    sql = "SELECT name, value FROM run_facts WHERE org = ? AND project = ? AND domain = ? AND run = ? AND kind = ?"
+    found: dict[str, set[str]] = {}
+    for name, value in c.query(sql, (*astuple(run), kind.value)):
+        found.setdefault(name, set()).add(value)
+    return found
