@@ -110,10 +110,10 @@ def test_a_new_deployment_of_an_earlier_call_needs_another_approval(project):
 
 
 @slow
-@pytest.mark.parametrize("task", ["started", "traced"])
-def test_a_call_that_a_recovery_always_repeats_needs_another_approval(project, task):
+@pytest.mark.parametrize(("task", "asked"), [("started", 1), ("traced", 0)])
+def test_a_started_run_needs_another_approval_but_a_trace_that_returned_none_does_not(project, task, asked):
     project.run(task, recover=project.run(task))
-    assert project.asked == 1
+    assert project.asked == asked
 
 
 @slow

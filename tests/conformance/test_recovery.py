@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-REPEATED = "notify synchronous unannotated optional unannotated bare_generator raises raises_for_value"
-"""A recovery is another run, and has only the SDK's records of traces."""
+REPEATED = "raises raises_for_value"
+"""A recovery gives failed traces another chance."""
 
 
 def ran(folder):
@@ -88,8 +88,5 @@ def test_traces_without_a_value_survive_a_restart_and_a_recovery(start_server, t
     assert server.finish(run)["root"]["error"]["message"].startswith("ran again: []")
     (tmp_path / "mended").touch()
     server.flyte("rerun", run, "--recover", "--name", "again")
-    # Those traces have run again, so the earlier answer is void.
-    (question,) = server.until("again", lambda actions: [a for a in actions if a["phase"] == "PAUSED"])
-    server.ask("signal", run="again", action=question["id"], value=False)
     assert server.finish("again")["outputs"] == [REPEATED]
     assert "has no output URI" not in server.logs("again")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from connectrpc.code import Code
 from connectrpc.errors import ConnectError
@@ -11,9 +13,11 @@ from flyteidl2.task.common_pb2 import OutputReferences, Outputs
 from flyteidl2.task.run_pb2 import RunSpec
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TraceAction
 from flyteidl2.workflow.run_service_pb2 import GetActionDetailsRequest
+from flyteidl2.workflow.state_service_pb2 import PutRequest
 
 from wingbeat.resources import ActionPhase
 from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
+from wingbeat.sdk.replay.contract import REUSE_KEY
 from wingbeat.storage import StorageUnavailable
 from wingbeat.stores import NotFound
 
@@ -113,6 +117,18 @@ async def test_a_child_whose_file_is_truncated_runs_and_says_why_but_not_in_an_o
     assert f"`child` is not reused: {why}" in await warnings(plane, "second", "a0")
 
 
+async def put_reuse(plane, run, parent="a0", **request):
+    state = json.dumps({REUSE_KEY: {"name": "draw", **request}})
+    response = await plane.state.put(PutRequest(action_id=plane.action_id(run, parent), state=state))
+    return json.loads(response.status.message)
+
+
+async def reuses_trace(plane, run, action="draw", parent="a0"):
+    """Asks as the hooks of a task do, whose other calls are parallel to the trace."""
+    offer = await put_reuse(plane, run, parent, action=action)
+    return offer and await put_reuse(plane, run, parent, action=action, accepted=offer["source"])
+
+
 async def test_a_trace_is_recovered_only_while_its_file_is_complete(plane):
     await plane.create("first")
     file = await returns_file(plane, uri := plane.storage.join("runs", "first", "draw", "outputs.pb"))
@@ -122,10 +138,10 @@ async def test_a_trace_is_recovered_only_while_its_file_is_complete(plane):
     await plane.control.inventories.close()
     await plane.storage.put(file, b"d")
     await plane.create("second", run_spec=recovers(plane, "first"))
-    assert await plane.control.records.children(plane.id("second")) == []
+    assert not await reuses_trace(plane, "second")
     await plane.storage.put(file, b"data")
     await plane.create("third", run_spec=recovers(plane, "first"))
-    assert len(await plane.control.records.children(plane.id("third"))) == 1
+    assert await reuses_trace(plane, "third")
 
 
 async def test_without_a_recovery_nothing_is_taken_over(plane):
@@ -174,7 +190,7 @@ async def test_an_answered_condition_is_not_asked_again_unless_it_is_forced(plan
     assert await runs(plane, "third", "ask")
 
 
-async def test_traces_are_there_before_their_action_runs(plane):
+async def test_a_trace_is_recorded_as_recovered_once_its_task_has_accepted_it(plane):
     await plane.create("first")
     for name in ("kept", "lost", "failed"):
         uri = plane.storage.join("runs", "first", name, "outputs.pb")
@@ -185,6 +201,12 @@ async def test_traces_are_there_before_their_action_runs(plane):
             "first", name, trace=TraceAction(name="draw", phase=phase, outputs=OutputReferences(output_uri=uri))
         )
     await plane.create("second", run_spec=recovers(plane, "first"))
+    assert await put_reuse(plane, "second", action="kept")
+    assert await plane.control.records.children(plane.id("second")) == []
+    for name in ("kept", "kept", "lost", "failed"):
+        assert await reuses_trace(plane, "second", name) == (name == "kept")
+    with pytest.raises(ConnectError, match="a result that was not offered"):
+        await put_reuse(plane, "second", action="other", accepted="first/a0")
     traces = await plane.control.records.children(plane.id("second"))
     assert [(t.id.action, t.phase, t.recovered_from) for t in traces] == [("kept", ActionPhase.RECOVERED, "first/kept")]
 

@@ -15,7 +15,7 @@ from flyteidl2.task.common_pb2 import OutputReferences
 from flyteidl2.task.task_definition_pb2 import TaskIdentifier
 from flyteidl2.task.task_service_pb2 import DeployTaskRequest
 from flyteidl2.workflow.run_definition_pb2 import ConditionAction, TaskAction, TraceAction
-from tests.control.test_recovery import OUTPUTS, recovers, runs
+from tests.control.test_recovery import OUTPUTS, recovers, reuses_trace, runs
 
 from wingbeat.control.data import bundles
 from wingbeat.control.data.blobs import bundle_uri
@@ -81,7 +81,8 @@ async def play(plane, run, spec, source="", *, child=None, prompt="Ship?"):
     if await runs(plane, run, "ask"):
         await plane.succeeds(run, "ask")
     await plane.storage.put(uri := plane.storage.join("runs", run, "draw", "outputs.pb"), b"")
-    await plane.enqueue(run, "draw", trace=TraceAction(name="draw", outputs=OutputReferences(output_uri=uri)))
+    if not await reuses_trace(plane, run):
+        await plane.enqueue(run, "draw", trace=TraceAction(name="draw", outputs=OutputReferences(output_uri=uri)))
     children = await plane.control.records.children(plane.id(run))
     return {each.id.action for each in children if each.phase is ActionPhase.RECOVERED}
 
@@ -157,14 +158,6 @@ async def test_the_variables_of_the_run_count_but_not_those_for_logging(plane, c
         assert await reasons(plane, run) == reason
 
 
-@pytest.mark.parametrize(("top", "kept"), [(b"", set()), (b"@flyte.trace\ndef draw(): ...\n", {"draw"})])
-async def test_with_other_inputs_only_a_trace_that_cannot_see_them_is_reused(plane, code, make, top, kept):
-    spec = await code({"flow.py": FLOW.replace(b"return RATE", b"draw()") + top})
-    await play(plane, "first", spec)
-    await plane.create("second", task_spec=spec, run_spec=recovers(plane, "first"), inputs=make.inputs(n=4))
-    assert {each.name for each in await plane.control.records.children(plane.id("second"))} == kept
-
-
 async def test_a_parent_that_caught_a_failure_runs_again_with_other_resources(plane, code):
     await play(plane, "first", old := await code())
     await call(plane, "first", "careful", old)
@@ -224,8 +217,8 @@ async def test_the_traces_of_a_child_follow_its_code(plane, code):
     await plane.enqueue("first", "draw", "child", trace=TraceAction(outputs=OutputReferences(output_uri=uri)))
     for run, files, kept in (("same", FILES, 1), ("edited", EDITED, 0)):
         await plane.create(run, run_spec=recovers(plane, "first"))
-        await call(plane, run, "child", await code(files))
-        assert len(await plane.control.records.children(plane.id(run, "child"))) == kept
+        await plane.enqueue(run, "child", task=TaskAction(spec=await code(files)))
+        assert await reuses_trace(plane, run, parent="child") == bool(kept)
 
 
 @pytest.mark.parametrize("version", ["d1", "d2"])

@@ -12,9 +12,9 @@ import flyte
 from flyte import remote
 
 
-async def submit(module, task, folder, variables):
-    runner = flyte.with_runcontext(copy_style="all", env_vars=variables)
-    return (await runner.run.aio(getattr(importlib.import_module(module), task), folder=folder)).name
+async def submit(module, task, folder, variables, labels=None, inputs=None):
+    runner = flyte.with_runcontext(copy_style="all", env_vars=variables, labels=labels)
+    return (await runner.run.aio(getattr(importlib.import_module(module), task), folder=folder, **inputs or {})).name
 
 
 async def phase(run):

@@ -75,14 +75,16 @@ def reply(prompt):
 class Run:
     """Submits `task(folder)`. The call with the label `hold` does not end, or get its answer, before `release`."""
 
-    def __init__(self, server, module, task, *, hold="", variables=None):
-        self.server, self.hold = server, hold
-        self.folder = server.new_folder(f"{module}-{task}")
+    def __init__(self, server, module, task, *, hold="", variables=None, folder=None, **options):
+        self.server, self.task, self.hold = server, task, hold
+        self.folder = folder or server.new_folder(f"{module}-{task}")
         self.details = None
         self._answered = set()
         if hold:
             (self.folder / f"{hold}.hold").touch()
-        self.name = server.ask("submit", module=module, task=task, folder=str(self.folder), variables=variables or {})
+        self.name = server.ask(
+            "submit", module=module, task=task, folder=str(self.folder), variables=variables or {}, **options
+        )
 
     # -- the ledger --------------------------------------------------------------------------------------------------
 

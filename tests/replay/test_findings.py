@@ -34,6 +34,12 @@ VARIABLES = {
     "pause": SUSPEND,
 }
 BOTH = ("stop", "suspension")
+EFFECTS = {
+    "temporary_database": "$TMPDIR/rows.db",
+    "temporary_subprocess": "$TMPDIR/rows.csv",
+    "changed_self": "`self`",
+}
+NOT_SUSPENDED = ("files_of_a_trace", "on_uvloop", "bare_threads", *EFFECTS)
 
 
 def runs(tasks, *disturbances):
@@ -60,7 +66,7 @@ def prepare(server, task, disturbance):
         return run
     assert run.reach_hold(), run.finish().error
     if disturbance == "suspension":
-        run.reach_suspension(or_refusal=task in ("files_of_a_trace", "on_uvloop"))
+        run.reach_suspension(or_refusal=task in NOT_SUSPENDED)
     return run
 
 
@@ -419,6 +425,41 @@ def test_files_that_a_trace_wrote_prevent_suspension(run):
 def test_files_that_a_trace_wrote_are_reported_after_a_restart(run):
     (report,) = run.reports()
     assert "download" in report
+
+
+@runs(" ".join(EFFECTS), "suspension")
+def test_other_effects_of_a_trace_prevent_suspension(run):
+    assert run.result == 1
+    assert EFFECTS[run.task] in refusal(run)
+
+
+@runs(" ".join(EFFECTS), "stop")
+def test_other_effects_of_a_trace_are_reported_after_a_restart(run):
+    (report,) = run.reports()
+    assert EFFECTS[run.task] in report
+
+
+@runs("own_folders", "strict stop")
+def test_the_folders_of_a_launch_do_not_make_a_call_differ(run):
+    assert (run.result, run.executions("upload"), run.reports()) == ("it", 4, [])
+
+
+@runs("changed_context", "stop")
+def test_a_changed_custom_context_is_reported(run):
+    (report,) = run.reports()
+    assert "send_mail now has another `tenant` in its custom_context" in report
+
+
+@runs("bare_threads", "suspension")
+def test_calls_in_threads_without_the_context_get_a_warning_and_prevent_suspension(run):
+    warned = re.findall(r"(\w+) was called in a thread without the task's context, so", "\n".join(run.events()))
+    assert (sorted(warned), run.executions("mail")) == (["send_letter", "send_mail"], 3)
+    assert "without the task's context" in refusal(run)
+
+
+@runs("threads_with_context", "strict stop")
+def test_calls_in_threads_with_a_copy_of_the_context_are_durable(run):
+    assert (run.error, [run.executions(f"mail{n}") for n in range(3)], run.reports()) == (None, [1, 1, 1], [])
 
 
 # -- retries ---------------------------------------------------------------------------------------------------------

@@ -10,9 +10,9 @@ import pytest
 
 from wingbeat.sdk.replay import traces
 from wingbeat.sdk.replay.comparison import Comparison, Pickled, describe, view_digest
-from wingbeat.sdk.replay.history import History, Record
+from wingbeat.sdk.replay.history import Folders, History, Record
 from wingbeat.sdk.replay.journal import Journal
-from wingbeat.sdk.replay.local_files import WorkingFolder, left_by
+from wingbeat.sdk.replay.local_files import LocalFiles, WorkingFolder, left_by
 from wingbeat.sdk.replay.pickles import dump
 from wingbeat.sdk.secret_values import masked
 
@@ -91,7 +91,7 @@ async def test_stored_data_is_compared_by_names_and_bytes_wherever_its_path_is(t
     comparison = Comparison(str(tmp_path))
     paths = [store(tmp_path, files) for files in ({"d/a": "1", "d/b/c": "2"}, other)]
     for wrap in (str, lambda path: [{"k": f"--data {path}/d"}], lambda path: Pickled(pickle.dumps({path}))):
-        old, new = [view_digest(await comparison.view({"x": wrap(path)}, "", unpickle=True)) for path in paths]
+        old, new = [view_digest(await comparison.view({"x": wrap(path)}, unpickle=True)) for path in paths]
         assert (old == new) is same
 
 
@@ -100,7 +100,7 @@ async def test_tracebacks_differ_by_their_errors_and_not_by_their_frames(tmp_pat
         return f'Traceback (most recent call last):\n  File "{file}", line 3, in f\n    g()\n    ^^^\n{error}\n'
 
     texts = text("/a/f.py", "E: 1"), text("/b/f.py", "E: 1"), text("/a/f.py", "E: 2")
-    first, moved, other = [await Comparison(str(tmp_path)).view({"x": each}, "") for each in texts]
+    first, moved, other = [await Comparison(str(tmp_path)).view({"x": each}) for each in texts]
     assert first == moved != other
 
 
@@ -136,10 +136,27 @@ def test_a_trace_leaves_the_files_that_it_has_not_stored(tmp_path):
     started, raw_data = time.time(), "s3://bucket/raw"
     (tmp_path / "named").touch()
     result = {"stored": f"{raw_data}/1/00/report.txt", "local": [tmp_path / "named", "/usr"]}
-    assert left_by(result, ["report.txt", "rows.csv"], started, raw_data, tmp_path) == ["rows.csv", f"{tmp_path}/named"]
+    assert left_by(result, ["report.txt", "rows.csv"], started, raw_data, Folders(str(tmp_path))) == [
+        "rows.csv",
+        f"{tmp_path}/named",
+    ]
 
 
 def test_a_result_above_the_limit_is_not_copied(monkeypatch):
     monkeypatch.setattr(traces, "LARGEST", 2**20)
     with traces._Spool(traces.INLINE) as file, pytest.raises(ValueError, match="larger than 1 MiB"):
         dump([bytes(2**19), pickle.PickleBuffer(bytes(2**19))], file)
+
+
+def test_a_file_counts_for_all_running_traces_unless_it_is_scratch_space(tmp_path):
+    for name in ("cwd", "tmp", "tmp/tmp_of_task"):
+        (tmp_path / name).mkdir()
+    files = LocalFiles(Folders(str(tmp_path / "cwd"), str(tmp_path / "tmp")), "/storage")
+    files.begin("first", ())
+    files.begin("second", ())
+    for name in ("tmp/tmp_of_task/rows", "tmp/tmp_scratch.csv", "cwd/brief"):
+        (tmp_path / name).touch()
+    files.begin("late", ())
+    (tmp_path / "cwd/brief").unlink()
+    assert files.end("first") == files.end("second") == (["$TMPDIR/tmp_of_task/rows"], [])
+    assert files.end("late") == ([], [])

@@ -115,7 +115,7 @@ class ControlPlane:
         self.inventories = Inventories(storage, partial(stored_outputs, db, settings.org))
         reader = secrets if isinstance(secrets, SecretReader) else self.vault
         versions = SecretVersions(db, reader.current, self.vault.derive("versions of secrets"))
-        recovery = Recovery(records, storage, db, self.inventories, versions)
+        recovery = Recovery(records, storage, db, self.inventories, versions, namespace=settings.namespace)
         self.notifier = Notifier(
             db,
             endpoint=settings.public_url or settings.endpoint,
@@ -176,7 +176,7 @@ class ControlPlane:
                 ActionsApi(enqueuer, self.watches, self.aborts, self.signals, records, user),
             ),
             (QueueServiceASGIApplication, QueueApi(enqueuer, self.aborts, user)),
-            (StateServiceASGIApplication, StateApi(self.watches, db)),
+            (StateServiceASGIApplication, StateApi(self.watches, db, enqueuer)),
             (TaskServiceASGIApplication, tasks),
             (TriggerServiceASGIApplication, triggers),
             (ProjectServiceASGIApplication, ProjectApi(db, self.projects)),

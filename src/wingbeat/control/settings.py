@@ -51,6 +51,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     slurm: bool = False
     resource_queue: str = ""
     """For tasks that request resources and name no queue."""
+    namespace: str = "flyte"
+    """Of the TaskActions. It is part of where their outputs go."""
 
     @property
     def runs_pods(self) -> bool:

@@ -13,6 +13,7 @@ from .needs import installed as installed
 from .needs import resolve as resolve
 from .needs import unmet
 from .replay.hooks import NEEDS as REPLAY_NEEDS
+from .replay.hooks import OPTIONAL as OPTIONAL_REPLAY
 from .replay.hooks import SUSPENSION_NEEDS
 from .reusable.execution import NEEDS
 
@@ -78,6 +79,7 @@ FEATURES = {
     "secret masking": Feature(MASKING_NEEDS, "tasks with secrets are refused", required=True),
     "reusable environments": Feature(NEEDS, "their tasks fail", required=True),
     "replay": Feature(REPLAY_NEEDS, "a task that is relaunched may repeat finished work, and does not say so"),
+    **{name: Feature(part.needs, part.without) for name, part in OPTIONAL_REPLAY.items()},
     "suspension": Feature(SUSPENSION_NEEDS, "tasks with `WINGBEAT_SUSPEND_AFTER` keep their process while they wait"),
     queues.FEATURE: Feature(queues.NEEDS, "a deployed task loses its `queue`, and an `override(queue=...)` of one"),
     "container task errors": Feature(

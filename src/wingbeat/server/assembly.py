@@ -349,6 +349,7 @@ class Assembly(ABC):
             run_base=self.storage.join("runs"),
             raw_data_prefix=self.storage.raw_data_prefix,
             default_project=settings.project,
+            namespace=settings.namespace,
             domains=tuple((name, name.capitalize()) for name in settings.domains),
             catch_up=settings.catch_up,
             keep_trigger_state=settings.trigger_state == "keep",

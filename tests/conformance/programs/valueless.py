@@ -6,64 +6,70 @@ from collections.abc import AsyncIterator, Iterator
 import flyte
 
 env = flyte.TaskEnvironment(name="valueless")
-ran = []
+LOG = pathlib.Path(".ran")
+"""In the folder of the launch. A variable or a visible file would be an effect, for which a recovery runs a trace."""
+
+
+def ran(name: str) -> None:
+    with LOG.open("a") as file:
+        print(name, file=file)
 
 
 @flyte.trace
 async def notify() -> None:
-    ran.append("notify")
+    ran("notify")
 
 
 @flyte.trace
 def synchronous() -> None:
-    ran.append("synchronous")
+    ran("synchronous")
 
 
 @flyte.trace
 async def unannotated(value: int | None):
-    ran.append("unannotated")
+    ran("unannotated")
     return value
 
 
 @flyte.trace
 async def optional() -> int | None:
-    ran.append("optional")
+    ran("optional")
 
 
 @flyte.trace
 async def raises() -> None:
-    ran.append("raises")
+    ran("raises")
     raise KeyError("caught")
 
 
 @flyte.trace
 async def raises_for_value() -> int:
-    ran.append("raises_for_value")
+    ran("raises_for_value")
     raise KeyError("caught")
 
 
 @flyte.trace
 def generator() -> Iterator[int]:
-    ran.append("generator")
+    ran("generator")
     yield from ()
 
 
 @flyte.trace
 def bare_generator():
-    ran.append("bare_generator")
+    ran("bare_generator")
     yield from ()
 
 
 @flyte.trace
 async def stream() -> AsyncIterator[int]:
-    ran.append("stream")
+    ran("stream")
     for item in ():
         yield item
 
 
 @flyte.trace
 async def zero() -> int:
-    ran.append("zero")
+    ran("zero")
     return 0
 
 
@@ -74,6 +80,7 @@ async def child() -> None:
 
 async def calls() -> str:
     """Returns the traces whose bodies ran in this launch."""
+    LOG.write_text("")
     assert [await notify(), synchronous(), await unannotated(None), await optional(), await child()] == [None] * 5
     assert [await unannotated(3), await zero()] == [3, 0]
     assert [*generator(), *bare_generator(), *[item async for item in stream()]] == []
@@ -83,7 +90,7 @@ async def calls() -> str:
         except KeyError:
             continue
         raise AssertionError("the error was lost")
-    return " ".join(ran)
+    return " ".join(LOG.read_text().split())
 
 
 @env.task(retries=1)

@@ -2,15 +2,20 @@
 
 import asyncio
 import contextlib
+import contextvars
 import datetime as dt
 import gzip
 import json
 import os
 import resource
+import sqlite3
+import subprocess
+import tempfile
 import time
 import traceback
 import uuid
 from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import flyte
@@ -546,3 +551,100 @@ async def retried_random_input(folder: str) -> str:
     await echo(f"{folder}/store", uuid.uuid4().hex)
     await may_fail(f"{folder}/approve")
     return "stored"
+
+
+# -- the task's process and folders ----------------------------------------------------------------------------------
+
+
+@flyte.trace
+def send_mail(at: str) -> str:
+    note(at, "start")
+    return uuid.uuid4().hex
+
+
+@env.task
+async def bare_threads(folder: str) -> str:
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(send_mail, [f"{folder}/mail"] * 3))
+    await asyncio.get_running_loop().run_in_executor(None, send_letter)
+    return await ship(folder, "it")
+
+
+@env.task
+def send_letter() -> None:
+    pass
+
+
+@env.task
+async def threads_with_context(folder: str) -> str:
+    with ThreadPoolExecutor(3) as pool:
+        futures = [pool.submit(contextvars.copy_context().run, send_mail, f"{folder}/mail{n}") for n in range(3)]
+    return await ship(folder, [each.result() for each in futures])
+
+
+def execute(statement):
+    with contextlib.closing(sqlite3.connect(Path(tempfile.gettempdir(), "rows.db"))) as database, database:
+        return database.execute(statement).fetchall()
+
+
+@flyte.trace
+async def insert_row() -> None:
+    execute("INSERT INTO rows VALUES (zeroblob(10000))")
+
+
+@flyte.trace
+async def touch_file() -> None:
+    subprocess.run(["touch", f"{tempfile.gettempdir()}/rows.csv"], check=True)
+
+
+@env.task
+async def temporary_database(folder: str) -> int:
+    execute("CREATE TABLE rows (n)")
+    await insert_row()
+    await ship(folder, "it")
+    return len(execute("SELECT 1 FROM rows"))
+
+
+@env.task
+async def temporary_subprocess(folder: str) -> int:
+    await touch_file()
+    await ship(folder, "it")
+    return len(list(Path(tempfile.gettempdir()).glob("*.csv")))
+
+
+class Agent:
+    cost = 0
+
+    @flyte.trace
+    async def think(self) -> str:
+        self.cost += 1
+        return "reply"
+
+
+@env.task
+async def changed_self(folder: str) -> int:
+    await (agent := Agent()).think()
+    await ship(folder, "it")
+    return agent.cost
+
+
+@flyte.trace
+async def upload_path(at: str, path: str, also: Path) -> None:
+    await work(at)
+
+
+@env.task
+async def own_folders(folder: str) -> str:
+    Path("own").mkdir()
+    Path("own/a.csv").write_text("rows")
+    stored = await File.from_local("own/a.csv"), await Dir.from_local("own")
+    paths = [await each.download() for each in stored] + [f"{tempfile.gettempdir()}/rows.csv", tempfile.mkdtemp()]
+    for path in paths:
+        await upload_path(f"{folder}/upload", path, Path(path))
+    return await ship(folder, "it")
+
+
+@env.task
+async def changed_context(folder: str) -> str:
+    with flyte.custom_context(tenant=uuid.uuid4().hex):
+        return await ship(folder, send_mail(f"{folder}/mail"))

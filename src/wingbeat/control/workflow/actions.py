@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Any
 
+import msgspec
 from flyteidl2.actions.actions_service_connect import ActionsService
 from flyteidl2.actions.actions_service_pb2 import (
     AbortResponse,
@@ -30,6 +31,7 @@ from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.control.workflow.differences import record_difference, report_in
 from wingbeat.control.workflow.endings import CANCELLED, Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
+from wingbeat.control.workflow.trace_reuse import request_in
 from wingbeat.control.workflow.watches import Watches
 from wingbeat.database import Database, Records
 from wingbeat.execution.fields import carry_over
@@ -117,13 +119,17 @@ class QueueApi(QueueService):  # type: ignore[misc]
 
 
 class StateApi(StateService):  # type: ignore[misc]
-    """The watch. No SDK writes states; the only one that is accepted is the report of a task's replay hooks."""
+    """The watch. No SDK writes states; the only ones that are accepted come from a task's replay hooks."""
 
-    def __init__(self, watches: Watches, db: Database | None = None) -> None:
+    def __init__(self, watches: Watches, db: Database | None = None, enqueuer: Enqueuer | None = None) -> None:
+        self._enqueuer = enqueuer
         self._watches = watches
         self._db = db
 
     async def put(self, request: Any, ctx: Any) -> Any:
+        if self._enqueuer is not None and (reuse := request_in(request.state)) is not None:
+            reply = await self._enqueuer.reuse_trace(wire.action_id(request.action_id), reuse)
+            return PutResponse(action_id=request.action_id, status={"message": msgspec.json.encode(reply).decode()})
         if self._db is None or (report := report_in(request.state)) is None:
             return await super().put(request, ctx)
         await record_difference(self._db, wire.action_id(request.action_id), report)

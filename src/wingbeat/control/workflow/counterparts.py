@@ -95,7 +95,7 @@ class Counterparts:
         return found if found.action_type == record.action_type else None
 
     async def _inputs(self, record: ActionRecord) -> Any | None:
-        return await self._digests.read(record.input_uri) if record.action_type == ActionType.TASK else None
+        return await self._digests.read(record.input_uri) if record.action_type != ActionType.CONDITION else None
 
     async def _next(
         self, calls: _Calls, key: str, record: ActionRecord, inputs: Any | None, claimed: Collection[str]

@@ -27,6 +27,7 @@ from wingbeat.control.rpc.names import check_action_name
 from wingbeat.control.workflow.endings import CANCELLED
 from wingbeat.control.workflow.recovery import Recovery, is_recovering
 from wingbeat.control.workflow.taskactions import child_action, child_record
+from wingbeat.control.workflow.trace_reuse import ReuseRequest, TraceOffer
 from wingbeat.control.workflow.warnings import ChildWarnings
 from wingbeat.database import (
     Connection,
@@ -145,10 +146,10 @@ class Enqueuer:
             await self._warnings.admit(parent, request, task)
         action = child_action(id, parent, request, recover_from=taken.source)
         await self._normalize_key(action, request.task.spec.task_template)
-        traces = await self._recovery.prepare(action, record, spec, taken)
+        await self._recovery.prepare(action, record, taken)
         await self._recovery.record_secrets(record, spec)
         try:
-            await self._store.create(action, record=record, spec=spec, others=traces, anew=anew)
+            await self._store.create(action, record=record, spec=spec, anew=anew)
         except (Conflict, NotFound):
             raise _gone(id, request.parent_action_name, "is being aborted") from None
         await self._recovery.explain(record, taken)
@@ -267,6 +268,15 @@ class Enqueuer:
         await self._db.write(job)
         if phase in wire.SUCCESS_PHASES and record.output_uri:
             self._recovery.inventories.record_later(record.output_uri, trace.spec.interface)
+        with contextlib.suppress(NotFound):
+            parent = id.run_id.action(record.parent)
+            if is_recovering(self._store.recall(parent) or await self._store.get(parent)):
+                await self._recovery.explain_trace(record)
+
+    async def reuse_trace(self, task: ActionId, request: ReuseRequest) -> TraceOffer | bool:
+        """Raises InvalidRequest, and Gone when the task has ended or ends."""
+        parent = await self._live_parent(task.run_id.action(request.action), task.action)
+        return await self._recovery.take_trace(parent, request)
 
     async def _trace_error(self, record: ActionRecord) -> ErrorInfo:
         """The SDK writes it beside the outputs, and wants it back to raise it again."""

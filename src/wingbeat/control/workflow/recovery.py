@@ -34,7 +34,7 @@ from wingbeat.control.workflow.reruns import Reruns
 from wingbeat.control.workflow.reuse_rules import Repetition, ReuseRules
 from wingbeat.control.workflow.secret_versions import SecretVersions
 from wingbeat.control.workflow.staleness import Staleness
-from wingbeat.control.workflow.trace_reuse import TraceReuse
+from wingbeat.control.workflow.trace_reuse import NOT_ASKED, ReuseRequest, TraceOffer, TraceReuse
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.resources import (
     ROOT_ACTION,
@@ -70,8 +70,6 @@ class Taken(msgspec.Struct):
     """Why it runs."""
     lost: bool = False
     """Whether that is because data is missing."""
-    traces: dict[str, str] = {}
-    """Why its traces run again, by their name."""
 
 
 def is_recovering(parent: TaskAction) -> bool:
@@ -88,6 +86,7 @@ class Recovery:
         db: Database | None = None,
         inventories: Inventories | None = None,
         secrets: SecretVersions | None = None,
+        namespace: str = "",
     ) -> None:
         self.inventories = inventories or Inventories(storage)
         self._secrets = secrets
@@ -98,7 +97,7 @@ class Recovery:
         self._rules = ReuseRules(db, records, storage, self._staleness, self.inventories)
         self.reruns = Reruns(records, storage)
         self._answers = Answers(records, self._staleness, self._predict)
-        self.traces = TraceReuse(records, storage, self._staleness, self._rules.loss)
+        self.traces = TraceReuse(records, storage, self._staleness, self.reruns, self._rules.loss, namespace)
         self._records = records
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -217,6 +216,8 @@ class Recovery:
 
     async def _predict(self, root: ActionRecord, old: ActionRecord, caller: ActionRecord) -> bool:
         """Whether a call of an earlier run, which the new `caller` has yet to repeat, will run."""
+        if old.action_type == ActionType.TRACE:
+            return bool(await self.traces.predict(root, old, await self._specs.of(caller)))
         spec = await self._staleness.next_spec(old, await self._specs.of(caller))
         call = Repetition(old=old, new=old, spec=spec, match=await self._counterparts.predict(old))
         return bool((await self._rules.judge(root, call)).reason)
@@ -226,32 +227,48 @@ class Recovery:
         if self._secrets is not None and task.action_type == ActionType.TASK:
             await self._secrets.record(task.id.run_id, spec)
 
-    async def prepare(self, action: TaskAction, record: ActionRecord, spec: bytes, taken: Taken) -> list[ActionRecord]:
-        """For an action that will run: returns the traces that it need not make again, which have to be stored with it
-        because the SDK asks for them once. Adds to `taken` why the others run."""
+    async def prepare(self, action: TaskAction, record: ActionRecord, taken: Taken) -> None:
+        """For an action that will run: decides whether it overwrites its cache entry."""
         annotations = action.metadata.annotations
         if not taken.source and LABEL_RERUN not in annotations:
-            return []
+            return
         root = await self._root(record.id) if record.parent else record
         plan = plan_of(root.run_spec)
         annotations.pop(ANNOTATION_CACHE_OVERWRITE, None)
         if plan.overwrites_cache or plan.rerun & names_of(record):  # A cache hit would not be a rerun.
             annotations[ANNOTATION_CACHE_OVERWRITE] = "true"
-        return await self.traces.kept(root, record, _places(record.id, taken.source), spec, taken.traces)
 
     async def explain(self, record: ActionRecord, taken: Taken) -> None:
-        """Record why the stored action, and its traces, run: on it, and once per name on its run and in the log."""
-        reasons = ({record.name: taken.stale} if taken.stale else {}) | taken.traces
-        if not reasons:
-            return
-        root = await self._root(record.id)
-        for name, reason in reasons.items():
-            data = NotReused(name, reason)
-            await self._note(root, Reason(f"`{name}` is not reused: {reason}", root.created_at, taken.lost, data))
+        """Record why the stored action runs: on it, and once per name on its run and in the log."""
         if taken.stale:
+            await self._not_reused(await self._root(record.id), record.name, taken.stale, warning=taken.lost)
             await self._records.apply(
                 [_event(record, Reason(f"not reused: {taken.stale}", record.created_at, taken.lost))]
             )
+
+    async def take_trace(self, task: TaskAction, request: ReuseRequest) -> TraceOffer | bool:
+        """The reply to a task that is about to call a trace. Raises InvalidRequest."""
+        if not (places := _places(task.id, task.metadata.annotations.get(ANNOTATION_RECOVER_FROM))):
+            return False
+        root = await self._root(task.id)
+        decision = await self.traces.decide(root, await self._records.get(task.id), places, request)
+        if decision.reason:
+            await self._not_reused(root, request.name, decision.reason)
+        if decision.warning:
+            await self._warn(root, decision.warning)
+        return decision.reply
+
+    async def explain_trace(self, trace: ActionRecord) -> None:
+        """For one that a recovering task has run. Its run has the reason already if the task has asked."""
+        root = await self._root(trace.id)
+        events = (each.data for attempt in await self._records.attempts(root.id) for each in attempt.reasons)
+        if not any(isinstance(each, NotReused) and each.name == trace.name for each in events):
+            await self._not_reused(root, trace.name, NOT_ASKED)
+
+    async def _not_reused(self, root: ActionRecord, name: str, reason: str, *, warning: bool = False) -> None:
+        await self._note(
+            root, Reason(f"`{name}` is not reused: {reason}", root.created_at, warning, NotReused(name, reason))
+        )
 
     async def _warn(self, root: ActionRecord, message: str) -> None:
         await self._note(root, Reason(message, root.created_at, warning=True, data=ReuseWarning()))

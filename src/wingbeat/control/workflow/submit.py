@@ -200,11 +200,11 @@ class Submission:
             raise InvalidRequest(str(error)) from None
         normalize_key(action, template, seen)
         spec = wanted.spec.SerializeToString(deterministic=True)
-        traces = await self._recovery.prepare(action, record, spec, taken := Taken(source=recover_from))
+        await self._recovery.prepare(action, record, taken := Taken(source=recover_from))
         if rules:
             await self._notifier.plan(run, at, rules)
         try:
-            await self._store.create(action, record=record, spec=spec, others=traces)
+            await self._store.create(action, record=record, spec=spec)
         except AlreadyExists:
             if rules:
                 await self._notifier.drop(run, at)

@@ -12,6 +12,7 @@ from wingbeat.execution import Contract, TaskExecutionContext
 from wingbeat.execution.debugging import debug_variable
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.plugins.attempt.suspension import OPT_IN, may_suspend, suspend_after
+from wingbeat.resources.taskaction import ANNOTATION_RECOVER_FROM
 from wingbeat.sdk.replay.contract import LAUNCH_VARIABLE
 
 MODE = "WINGBEAT_REPLAY"
@@ -59,4 +60,6 @@ def replay_variables(context: TaskExecutionContext, contract: Contract) -> dict[
         "suspend_after": suspend_after(template, context.environment) if may_suspend(context) else None,
         "resumed": context.replay,
     }
+    if contract.replay_events and ANNOTATION_RECOVER_FROM in action.metadata.annotations:
+        options["recovering"] = True
     return {LAUNCH_VARIABLE: msgspec.json.encode(options).decode()}

@@ -1,7 +1,7 @@
 """Compares the inputs of two calls by what they mean, and describes where they differ.
 
 Three things differ between launches without meaning anything: the paths at which the task stores data (with the
-name of a temporary file or folder), its working folder, and the stack frames in a traceback.
+name of a temporary file or folder), its local folders, and the stack frames in a traceback.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from ..secret_values import MASK
+from .history import NO_FOLDERS, Folders
 from .journal import PARALLEL_READS, files_in, is_local, read
 from .pickles import content_digest
 
@@ -23,6 +24,8 @@ SHOWN = 120
 """Characters of a value in a message."""
 _TEMPORARY = re.compile(r"(?<=^/)tmp[a-z0-9_]{8}(?!\w)")
 """After a stored path: the random name that `tempfile` gave to what was uploaded."""
+_DRAWN = r"/(?:download-|flyte-tmp-|tmp)[a-z0-9_]{8}(?!\w)(?:/[0-9a-f]{32})?"
+"""After a local folder: the random names of a download, or from `tempfile`."""
 _FRAMES = re.compile(r'Traceback \(most recent call last\):\n|^[ |]*File ".*", line \d+.*\n(?:[ |]*    .*\n)*', re.M)
 
 
@@ -45,6 +48,8 @@ class Decoded(dict[str, Any]):
 
     arguments: Any = ()
     """The task's own objects, for a call of this launch."""
+    context: dict[str, str]
+    """Its `custom_context`."""
 
     def sets(self) -> set[frozenset[Any]]:
         """Those in its dataclasses and models, which the SDK serializes as lists in any order."""
@@ -65,6 +70,7 @@ def decode(serialized: bytes, arguments: Any = ()) -> Decoded:
     inputs = import_module("flyteidl2.task.common_pb2").Inputs.FromString(serialized)
     values = Decoded({each.name: _plain(each.value) for each in inputs.literals})
     values.arguments = arguments
+    values.context = {each.key: each.value for each in inputs.context}
     return values
 
 
@@ -119,9 +125,14 @@ class Comparison:
         return any(isinstance(each, Pickled) or self._stored.search(each) for each in texts)
 
     async def view(
-        self, inputs: dict[str, Any], cwd: str, *, unpickle: bool = False, sets: Container[Any] = ()
+        self,
+        inputs: dict[str, Any],
+        folders: Folders = NO_FOLDERS,
+        *,
+        unpickle: bool = False,
+        sets: Container[Any] = (),
     ) -> dict[str, Any]:
-        """`cwd` is the working folder to disregard. `unpickle` also disregards how a value was pickled."""
+        """`folders` are disregarded. `unpickle` also disregards how a value was pickled."""
         pickles: dict[Pickled, bytes] = {}
         temporary: set[str] = set()
         for leaf in _leaves(inputs):
@@ -140,7 +151,7 @@ class Comparison:
             if temporary:  # A `File` or `Dir` also has it as its name.
                 value = re.sub(r"tmp\w{8}", lambda name: "tmp" if name[0] in temporary else name[0], value)
             value = _FRAMES.sub("", value) if "Traceback" in value or ", line " in value else value
-            return value.replace(cwd, ".") if len(cwd) > 1 else value
+            return _without(folders, value)
 
         def normal(value: Any) -> Any:
             if isinstance(value, Pickled):
@@ -157,6 +168,15 @@ class Comparison:
             return text(value) if isinstance(value, str) else value
 
         return {name: normal(value) for name, value in inputs.items()}
+
+
+def _without(folders: Folders, text: str) -> str:
+    """The longest folder goes first, because one may be inside another."""
+    named = zip(folders, (".", "$TMPDIR", "<downloads>"), strict=True)
+    for folder, name in sorted(named, key=lambda each: -len(each[0])):
+        if len(folder) > 1 and folder in text:
+            text = re.sub(re.escape(folder) + _DRAWN, f"{name}/*", text).replace(folder, name)
+    return text
 
 
 def _digest(data: bytes) -> str:

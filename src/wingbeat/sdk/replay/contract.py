@@ -1,4 +1,4 @@
-"""What the server and a task's replay hooks share: a variable, a file, a message, and what makes a question."""
+"""What the server and a task's replay hooks share: a variable, a file, messages, and what makes a question."""
 
 from importlib import import_module
 from typing import Any
@@ -11,6 +11,10 @@ MAX_WAITS = 5000
 """A task that waits for more actions is not suspended, because their names are stored in its TaskAction."""
 DIFFERENCE_KEY = "wingbeat.dev/replay-difference"
 """In the JSON state of `StateService.Put`: an object with the `attempt` and the `message` for an event."""
+REUSE_KEY = "wingbeat.dev/reuse"
+"""In the same state: a `ReuseRequest` of control/workflow/trace_reuse.py. The reply is JSON in the status message."""
+MAX_REPEATED = 200
+"""Of the calls that ran again, how many that reply lists."""
 
 
 def question_of(condition: Any) -> dict[str, Any]:

@@ -45,6 +45,7 @@ class Differences:
         self._secrets = read_secrets()
         self._context = contextvars.copy_context()  # A reusable worker finds the action's log by it.
         self._warnings: set[str] = set()
+        self._notices: dict[str, object] = {}
         self._sending: list[concurrent.futures.Future[None]] = []
 
     @property
@@ -73,6 +74,23 @@ class Differences:
             self._warnings.add(what)
             self._report(what, "")
 
+    def notify(self, what: str) -> None:
+        """For what a relaunch would not repeat exactly. For any thread."""
+        token = object()
+        if len(self._notices) < MAX_WARNINGS and self._notices.setdefault(what, token) is token:
+            self._context.copy().run(say, message := self.mask(f"in {self._task}, {what}"))
+            self._send_later(message)
+
+    async def put(self, state: dict[str, Any]) -> Any:
+        """Send a state of the action to the server, once."""
+        request = import_module("flyteidl2.workflow.state_service_pb2").PutRequest
+        message = request(action_id=action_id(self._action), state=json.dumps(state))
+
+        async def put() -> Any:
+            return await self._controller._state_service.put(message)
+
+        return await self._controller._run_coroutine_in_controller_thread(put())
+
     async def flush(self) -> None:
         if self.sending:
             await asyncio.wait([asyncio.wrap_future(each) for each in self._sending], timeout=LAST_WAIT)
@@ -86,18 +104,12 @@ class Differences:
 
     def _send_later(self, message: str) -> None:
         if self._events:
-            state = json.dumps({DIFFERENCE_KEY: {"attempt": self._attempt, "message": message}})
+            state = {DIFFERENCE_KEY: {"attempt": self._attempt, "message": message}}
             self._sending.append(in_background(self._send(state)))
 
-    async def _send(self, state: str) -> None:
-        request = import_module("flyteidl2.workflow.state_service_pb2").PutRequest
-        controller = self._controller
-
-        async def put() -> None:
-            await controller._state_service.put(request(action_id=action_id(self._action), state=state))
-
+    async def _send(self, state: dict[str, Any]) -> None:
         for delay in SEND_DELAYS:
             await asyncio.sleep(delay)
             with contextlib.suppress(Exception):  # The server may be restarting.
-                return await controller._run_coroutine_in_controller_thread(put())  # type: ignore[no-any-return]
-        return None
+                await self.put(state)
+                return

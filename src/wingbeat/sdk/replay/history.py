@@ -28,6 +28,17 @@ VOID_PREFIX = "void/"
 """Of the note on a question that no launch may repeat, because a call before its answer has run again."""
 
 
+class Folders(NamedTuple):
+    """The local folders that each launch gets anew. Journals of release 0.4 have only `cwd`."""
+
+    cwd: str = ""
+    tmp: str = ""
+    downloads: str = ""
+
+
+NO_FOLDERS = Folders()
+
+
 @dataclasses.dataclass(eq=False)
 class Record:
     """A call of an earlier launch. Its name is unique in the action; a child or trace has that of its action."""
@@ -52,7 +63,7 @@ class Record:
     """A digest of a child's `env_vars`, or of the values that a trace captures."""
     # Not in the journal's entry:
     number: int = 0
-    cwd: str = ""
+    folders: Folders = NO_FOLDERS
     rank: float | None = None
     """The place of its end among the recorded events."""
 
@@ -102,6 +113,7 @@ class History:
 
     def _read(self, entries: Iterable[Entry]) -> None:
         launch: Entry = {}
+        folders = NO_FOLDERS
         for entry in entries:
             fields = dict(entry)
             kind = fields.pop("kind")
@@ -109,6 +121,7 @@ class History:
                 self.seconds[fields["name"]] = fields["seconds"]
             if kind == "launch":
                 launch, self.attempt = fields, self.attempt or fields["attempt"]
+                folders = Folders(*(launch.get(name, "") for name in Folders._fields))
             elif kind == "replayed":
                 self.attempt = launch.get("attempt", 0)
             elif kind == "drop":
@@ -121,7 +134,7 @@ class History:
             elif kind in (CALL, END):
                 self.events[kind, fields["name"]] = None
                 if kind == CALL:
-                    self.records[fields["name"]] = Record(**fields, cwd=launch.get("cwd", ""))
+                    self.records[fields["name"]] = Record(**fields, folders=folders)
 
     def _index(self) -> None:
         number = 0

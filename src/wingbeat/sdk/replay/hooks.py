@@ -11,13 +11,14 @@ import contextvars
 import copy
 import dataclasses
 import functools
+import inspect
 import json
 import os
 import sys
 import time
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..masking import install as install_masking
 from ..needs import installed, replace, unmet
@@ -42,7 +43,10 @@ from .paths import NEED as PATHS_NEED
 from .paths import install as install_paths
 from .runs import create_run, fetch_task, wait_for_run
 from .supervision import Supervision
+from .threads import NEED as THREADS_NEED
+from .threads import watch_calls
 from .timers import install as install_timers
+from .traces import with_error
 
 TRACE_SYNC_SECONDS = 60.0
 """How long a replay waits for the server to send a recorded trace."""
@@ -52,6 +56,8 @@ _CORE = f"{_CORE_MODULE}:Controller"
 _REMOTE = "flyte._internal.controllers.remote._controller:"
 _CHECKPOINT = "property flyte.models:TaskContext.checkpoint"
 _options: contextvars.ContextVar[str] = contextvars.ContextVar("wingbeat_options", default="")
+_unfit: dict[str, str] = {}
+"""Why the SDK does not fit, for each part of `OPTIONAL` that is off."""
 
 
 # -- the task ----------------------------------------------------------------------------------------------------------
@@ -70,11 +76,25 @@ async def run_task(original: Any, tctx: Any, controller: Any, task: Any, *args: 
     if options.suspend_after is not None and (problem := unmet(SUSPENSION_NEEDS[len(NEEDS) :])):
         say(f"not suspended: this version of flyte is not supported: {problem}")
         options = options._replace(suspend_after=None)
+    if EVENTS in _unfit:
+        options = options._replace(events=False)
+    if _unfit.keys() & {EVENTS, RUNS, CONDITIONS}:
+        options = options._replace(recovering=False)
     past = await read_past(options, tctx) if options.generation else Past()
     run = Supervision(options, tctx, controller, task, past)
     if options.suspend_after is not None:
         _prepare_suspension(run.owner.launch())
+    if past.children:  # Nothing shows whether the task uses these.
+        _uses(run.owner.launch(), *_UNOBSERVED)
     return await run.until_mismatch(original(tctx, controller, task, *args, **kwargs))
+
+
+def _uses(launch: Launch, *parts: str) -> None:
+    for part in parts:
+        if problem := _unfit.get(part):
+            launch.unrepeatable = f"the {part} is off"
+            what = f"the {part} is off, so {OPTIONAL[part].without}"
+            launch.differences.notify(f"{what}. This version of flyte does not fit: {problem}")
 
 
 def _checkpoint(original: property) -> property:
@@ -116,6 +136,18 @@ async def call_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any
         return await original(controller, *args, **kwargs)
 
 
+async def call_deployed_task(original: Any, controller: Any, /, *args: Any, **kwargs: Any) -> Any:
+    if branch := current():
+        _uses(branch.launch, VERSIONS)
+    return await call_task(original, controller, *args, **kwargs)
+
+
+async def start_run(original: Any, client: Any, request: Any, **options: Any) -> Any:
+    if branch := current():
+        _uses(branch.launch, RUN_WAITS, VERSIONS)
+    return await create_run(original, client, request, **options)
+
+
 def _variables_of(task: Any) -> list[Any]:
     return sorted(variables.items()) if isinstance(variables := getattr(task, "env_vars", None), dict) else []
 
@@ -149,6 +181,8 @@ async def _exists(uri: str) -> bool:
 async def submit(original: Any, controller: Any, action: Any) -> Any:
     call = CALL_IN_PROGRESS.get()
     refuse_leftover(call.branch if call else None)
+    if call is None and action.type == "task" and (branch := current()):
+        _uses(branch.launch, DEPLOYED)
     if call is None or action.type != "task" or not call.name:
         return await original(controller, action)
     action.inputs_uri = action.inputs_uri.replace(f"/{action.name}/", f"/{call.name}/")
@@ -177,8 +211,12 @@ def _unless_refused(action: Any) -> Any:
 async def begin_trace(original: Any, controller: Any, interface: Any, function: Any, /, *a: Any, **k: Any) -> Any:
     refuse_leftover()
     if (branch := current()) is None:
+        if launch := current_launch():
+            launch.traces.called_inside(function.__name__)
         return await original(controller, interface, function, *a, **k)
     function = original_of(function)
+    if str(function.__module__).startswith("flyte.durable") and "sleep" in function.__name__:
+        _uses(branch.launch, SLEEPS)
     target = f"{function.__module__}.{function.__qualname__}"
     call = branch.launch.enter(branch, f"trace {function.__name__}", target, _captured_by(function))
     call.arguments = a, k
@@ -210,7 +248,7 @@ async def find_trace(original: Any, controller: Any, action_id: Any, *args: Any,
     launch, action_id.name = call.launch, call.name
     call.outcome = await launch.traces.recorded(call, call.typed)
     # The SDK would run a trace again if its watch has not delivered the record within 5 seconds.
-    deadline = time.monotonic() + TRACE_SYNC_SECONDS * (call.name in launch.history.children)
+    deadline = time.monotonic() + TRACE_SYNC_SECONDS * (call.reused or call.name in launch.history.children)
     while call.outcome is None:
         found = await original(controller, action_id, *args, **kwargs)
         if found is not None or time.monotonic() >= deadline:
@@ -224,10 +262,10 @@ async def end_trace(original: Any, controller: Any, info: Any) -> Any:
         launch.traces.skipped.remove(info.action.name)
         return None
     if launch is None or (call := launch.traces.running.get(info.action.name)) is None:
-        return await original(controller, info)
+        return await original(controller, with_error(info))
     try:
         with hidden():
-            return await launch.traces.end(call, info, lambda: original(controller, info))
+            return await launch.traces.end(call, info, lambda: original(controller, with_error(info)))
     finally:
         launch.cancel(call)
         launch.traces.running.pop(call.name, None)
@@ -257,6 +295,8 @@ async def create_condition(original: Any, controller: Any, action: Any) -> Any:
         await launch.identify(call, name, digest_of(json.dumps(question, sort_keys=True).encode()), inputs)
         call.set_busy(True)
         action.action_id.name = call.name.removeprefix(QUESTION_PREFIX)
+        if launch.options.recovering:
+            launch.reuse.questions.add(action.name)
         await launch.journal.commit()
         if not call.earlier and (earlier := launch.history.replaced_by(call.record, name)):
             await _withdraw(launch, action, earlier.name.removeprefix(QUESTION_PREFIX))
@@ -287,10 +327,18 @@ async def wait_for_condition(original: Any, controller: Any, action: Any) -> Any
         await controller.start_action(action)
     with branch.launch.sequencer.lock:
         branch.launch.history.questions.pop(QUESTION_PREFIX + action.name, None)
+    reuse = branch.launch.reuse
+    is_outdated = reuse.begin_wait(action.name)
     async with branch.launch.enter(branch, f"wait() of condition {action.condition.name!r}") as call:
         await branch.launch.identify(call, action.name, action.name)
         await branch.launch.journal.commit()
-        return _unless_refused(await original(controller, action))
+        answered = _unless_refused(await original(controller, action))
+        if not (is_outdated and await reuse.is_recovered(call)):
+            return answered
+    again = _unanswered(action)
+    again.action_id.name = digest_of(f"again {action.name}".encode())
+    await controller.start_action(again)
+    return await wait_for_condition(original, controller, again)
 
 
 async def sleep(original: Any, seconds: float) -> None:
@@ -316,39 +364,93 @@ async def sleep(original: Any, seconds: float) -> None:
 _REQUESTS = ("submit_and_wait_for_action", "start_action", "wait_for_action", "get_action", "cancel_action")
 _HOOKS: dict[str, Callable[..., Any]] = {
     "async flyte._internal.runtime.taskrunner:run_task(tctx,controller,task)": run_task,
-    "async flyte.types._type_engine:DictTransformer.to_python_value(lv)": read_dict,
     f"async {_REMOTE}RemoteController._submit": call_task,
-    f"async {_REMOTE}RemoteController._submit_task_ref": call_task,
     f"async {_REMOTE}upload_inputs_with_retry(serialized_inputs,inputs_uri,max_bytes)!": upload_inputs,
     f"async {_CORE}.submit_and_wait_for_action(action)": submit,
     f"async {_REMOTE}RemoteController.get_action_outputs(_interface,_func)": begin_trace,
     f"async {_CORE}.get_action(action_id)": find_trace,
     f"async {_REMOTE}RemoteController.record_trace(info)": end_trace,
-    f"async {_CORE}.start_action(action)": create_condition,
-    f"async {_CORE}.wait_for_action(action)": wait_for_condition,
-    "syncify flyte.durable._time:durable_sleep(seconds)!": sleep,
-    "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run": create_run,
-    "async,syncify flyte.remote._action:Action.wait(self,quiet,wait_for)!": wait_for_run,
-    "syncify flyte.remote._task:LazyEntity.fetch": fetch_task,
 }
 NEEDS = (
     *_HOOKS,
-    _CHECKPOINT,
-    f"async {_CORE}.cancel_action(action)",
     f"async {_REMOTE}RemoteController.finalize_parent_action(action_id)",
-    f"def {_CORE}._run_coroutine_in_controller_thread",
-    f"attribute {_CORE}._state_service",
     "def flyte._internal.controllers.remote._action:Action.mark_started",
-    "attribute flyte.remote._task:LazyEntity._getter",
-    "async flyte.durable._time:sleep_start",
-    "syncify flyte.remote._action:ActionDetails.get_details",
     "def flyte._context:Context.is_in_trace",
     "def flyte._initialize:get_client",
     "flyte.errors:NonRecoverableError(code)",
     "flyte.syncify:syncify._bg_loop.loop",
 )
+"""For children and traces."""
+
+
+class OptionalHooks(NamedTuple):
+    """Hooks that are installed together. If the SDK does not fit them, all others still are."""
+
+    without: str
+    hooks: dict[str, Callable[..., Any]]
+    """By need: a coroutine function for `_hook`, or a function that wraps the member."""
+    uses: tuple[str, ...] = ()
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return (*self.hooks, *self.uses)
+
+
+CONDITIONS, SLEEPS, DEPLOYED = "replay of conditions", "replay of sleeps", "replay of deployed tasks"
+RUNS, RUN_WAITS, VERSIONS = "replay of started runs", "replay of waits for runs", "replay of task versions"
+DICTS, CHECKPOINTS, EVENTS = "replay of dict order", "replay with checkpoints", "replay events"
+OPTIONAL = {
+    CONDITIONS: OptionalHooks(
+        "an answer may count for a changed question after a relaunch",
+        {
+            f"async {_CORE}.start_action(action)": create_condition,
+            f"async {_CORE}.wait_for_action(action)": wait_for_condition,
+        },
+        (f"async {_CORE}.cancel_action(action)",),
+    ),
+    SLEEPS: OptionalHooks(
+        "a durable sleep keeps its process, and may end in another order after a relaunch",
+        {"syncify flyte.durable._time:durable_sleep(seconds)!": sleep},
+        ("async flyte.durable._time:sleep_start",),
+    ),
+    DEPLOYED: OptionalHooks(
+        "a relaunch may call a deployed task again",
+        {f"async {_REMOTE}RemoteController._submit_task_ref": call_deployed_task},
+    ),
+    VERSIONS: OptionalHooks(
+        "a relaunch may get a newer `latest` version of a deployed task",
+        {"syncify flyte.remote._task:LazyEntity.fetch": fetch_task},
+        ("attribute flyte.remote._task:LazyEntity._getter",),
+    ),
+    RUNS: OptionalHooks(
+        "a relaunch repeats `flyte.run`",
+        {"async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run": start_run},
+    ),
+    RUN_WAITS: OptionalHooks(
+        "a wait for a run keeps its process, and may end in another order after a relaunch",
+        {"async,syncify flyte.remote._action:Action.wait(self,quiet,wait_for)!": wait_for_run},
+        ("syncify flyte.remote._action:ActionDetails.get_details",),
+    ),
+    DICTS: OptionalHooks(
+        "a relaunch may get the keys of a dict in another order",
+        {"async flyte.types._type_engine:DictTransformer.to_python_value(lv)": read_dict},
+    ),
+    CHECKPOINTS: OptionalHooks(
+        "a task that resumes from its checkpoint counts as differing", {_CHECKPOINT: _checkpoint}
+    ),
+    EVENTS: OptionalHooks(
+        "differences are only in the task's log, and a recovery reuses no trace",
+        {},
+        (f"def {_CORE}._run_coroutine_in_controller_thread", f"attribute {_CORE}._state_service"),
+    ),
+    "replay warning for threads": OptionalHooks(
+        "a call in a thread without the task's context gets no warning", {THREADS_NEED: watch_calls}
+    ),
+}
+_UNOBSERVED = (CONDITIONS, RUNS, DICTS, CHECKPOINTS)
 SUSPENSION_NEEDS = (
     *NEEDS,
+    *(need for part in _UNOBSERVED for need in OPTIONAL[part].needs),
     f"async {_CORE}._bg_wait_for_action(action)",
     *(f"attribute {_CORE}.{name}" for name in ("_shared_queue", "_thread", "_loop")),
 )
@@ -364,6 +466,16 @@ def _hook(need: str, hook: Callable[..., Any]) -> None:
         return functools.update_wrapper(patched, original)
 
     replace(need, wrap)
+
+
+def _install_optional() -> None:
+    for name, part in OPTIONAL.items():
+        if problem := unmet(part.needs):
+            _unfit[name] = problem
+            continue
+        for need, hook in part.hooks.items():
+            patch = _hook if inspect.iscoroutinefunction(hook) else replace
+            patch(need, hook)
 
 
 def _prepare_suspension(launch: Launch) -> None:
@@ -404,7 +516,7 @@ def install() -> str:
         if not state["problem"]:
             for need, hook in _HOOKS.items():
                 _hook(need, hook)
-            replace(_CHECKPOINT, _checkpoint)
+            _install_optional()
             install_branches()
             install_timers()
     return str(state["problem"])

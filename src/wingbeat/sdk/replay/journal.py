@@ -47,7 +47,7 @@ async def read(uri: str) -> bytes:
 
 
 async def files_in(uri: str) -> list[str]:
-    """The suffixes that give the files below `uri`, sorted; `[""]` if it is a file. Its last part must be unique."""
+    """The suffixes that give the files below `uri`, sorted; `[""]` if it is a file."""
     if is_local(uri):
         path = uri.removeprefix("file://")
         walk = await asyncio.to_thread(list, os.walk(path))
@@ -55,7 +55,9 @@ async def files_in(uri: str) -> list[str]:
     else:
         system = import_module("flyte.storage").get_underlying_filesystem(path=uri)
         found = await system._find(uri) if hasattr(system, "_find") else await asyncio.to_thread(system.find, uri)
-    return sorted(each.partition(uri.rpartition("/")[2])[2] for each in found)
+    # A listing has no scheme, and may spell the bucket differently.
+    key = uri.removeprefix("file://") if is_local(uri) else uri.split("/", 3)[-1]
+    return sorted(each.partition(key if key in each else uri.rpartition("/")[2])[2] for each in found)
 
 
 class Journal:

@@ -10,12 +10,12 @@ import time
 import weakref
 from collections import Counter
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any
 
 from .branches import Branch, hide, restore
 from .differences import Differences
 from .history import BRANCH_PREFIX, CALL, END, QUESTION_PREFIX, VOID_PREFIX, Entry, History, Record
+from .local_files import folders_of
 from .matching import Inputs, Matcher
 from .past import Options, Past, journal_of
 from .sequencer import Sequencer, Wait
@@ -48,6 +48,10 @@ class Call:
         self.typed = False
         self.outcome: Any = None
         """Of a trace: whether the SDK stores its result, and what an earlier launch has recorded."""
+        self.reused = False
+        """Of a trace: its result is that of an earlier run."""
+        self.results_before = len(launch.sequencer.delivered)
+        self.follows = launch.unrecorded
         self._tokens: tuple[contextvars.Token[Any], ...] = ()
 
     def activate(self) -> None:
@@ -92,12 +96,13 @@ class Launch:
     traces: Any
     paths: Any
     waiting: Any
-    """Its `Traces`, `Paths` and `Waiting`, which are built on it. The hooks add them."""
+    reuse: Any
+    """Its `Traces`, `Paths`, `Waiting` and `Reuse`, which are built on it. The hooks add them."""
 
     def __init__(self, options: Options, context: Any, controller: Any, task: str, past: Past, cwd: str) -> None:
         """`context` is the SDK's `TaskContext`, and `cwd` the working folder at the task's start."""
         self.options, self.context, self.controller = options, context, controller
-        self.cwd = Path(cwd)
+        self.folders = folders_of(cwd)
         self.prefix: str = context.output_path.rstrip("/")
         self.raw_data: str = context.raw_data_path.path.rstrip("/").rpartition("/")[0]
         self.journal = journal_of(options, context)
@@ -106,6 +111,8 @@ class Launch:
         """Wakes the monitor."""
         self.unrepeatable = ""
         """Why a replay would not be exact."""
+        self.unrecorded = ""
+        """The name of a call that has run, and that the server may not have among the task's children."""
         self.calls = 0
         self.last_call = time.monotonic()
         self.suspicions: dict[str, tuple[str, bool]] = {}
@@ -118,14 +125,14 @@ class Launch:
         """Runs that build an image. A replay finds the image, and does not start them."""
         self._counts: Counter[str] = Counter()
         entries = past.entries
-        header = {"attempt": options.attempt, "read": len(entries), "cwd": cwd, "raw_data": self.raw_data}
+        header = {"attempt": options.attempt, "read": len(entries), "raw_data": self.raw_data, **self.folders._asdict()}
         for entry in (own := [{"kind": "launch", **header}, *past.converted]):
             self.journal.append(**entry)
         self.history = history = History([*entries, *own] if options.generation else ())
         for child in past.children:
             history.add_child(child)
         self.sequencer = Sequencer(history.events, self.journal, lambda: self.attention())
-        self.matcher = Matcher(history, self.sequencer.lock, context, self.raw_data, cwd)
+        self.matcher = Matcher(history, self.sequencer.lock, context, self.raw_data, self.folders)
         self.timers = Timers(history, self.sequencer, self.journal, options.attempt, self.differences.warn)
         self.differences.strict = options.strict and history.attempt == options.attempt
 
@@ -171,6 +178,8 @@ class Launch:
         earlier = call.earlier = await self.matcher.take(record, inputs) if history.untaken else None
         if earlier is None and history.untaken:
             await self._suspect(call, inputs)
+        if earlier is not None and earlier.digest != digest and inputs is not None:
+            await self._check_context(earlier, inputs)
         record.name = earlier.name if earlier else self.unused(name)
         with sequencer.lock:
             self.calls += 1
@@ -311,6 +320,12 @@ class Launch:
             self.suspicions.setdefault(earlier.name, (text, call.own and not record.branch))
         elif earlier.name in history.untaken:
             self.differences.mismatch(text)
+
+    async def _check_context(self, earlier: Record, inputs: Inputs) -> None:
+        """No mismatch, because tracing libraries put the ID of a new span there."""
+        if key := await self.matcher.changed_context(earlier, inputs):
+            what = f"now has another `{key}` in its custom_context"
+            self.differences.warn(f"{earlier.title} {what}, but gets the earlier result")
 
     def _check_order(self, call: Call, earlier: Record) -> None:
         record, passed = call.record, self.history.next_of(call.record.branch)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import itertools
 import os
+import re
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from .history import Folders
+
 MAX_FOLDERS, MAX_ENTRIES = 200, 5000
-"""Of the working folder, and of each folder in it. What is beyond them is not noticed."""
+"""Of the working or temporary folder, and of each folder in it. What is beyond them is not noticed."""
 MAX_WATCHED = 100
 """Files whose changes are noticed too."""
 MAX_VALUES = 200
@@ -20,26 +25,48 @@ MAX_VALUES = 200
 CLOCK_TICK = 0.05
 """A folder that has changed this recently may change again without getting a new time."""
 _IGNORED = ("__pycache__", "site-packages", "node_modules")
+_OF_LIBRARIES = ("flyte-tmp-", "pymp-", "joblib_memmapping_", "torchinductor_", "hsperfdata_", "matplotlib-")
+"""How the names of their caches and scratch folders begin."""
+TEMPORARY = "$TMPDIR/"
+_RANDOM = re.compile(re.escape(TEMPORARY) + r"tmp[a-z0-9_]{8}[^/]*")
+
+
+def folders_of(cwd: str) -> Folders:
+    """Those of this launch. See `_get_random_local_path` in sdk/storage.py for the downloads."""
+    launches, token = os.environ.get("_WINGBEAT_LAUNCHES"), os.environ.get("WINGBEAT_TOKEN")
+    downloads = f"{launches}/{token}" if launches and token else ""
+    try:
+        return Folders(cwd, tempfile.gettempdir(), downloads)
+    except OSError:  # No folder of the container is writable.
+        return Folders(cwd, "", downloads)
 
 
 class WorkingFolder:
     """Finds changes with one `stat` for each folder and watched file. Hidden ones, mostly caches, do not count."""
 
-    def __init__(self, root: Path) -> None:
-        self._root = str(root)
+    def __init__(self, root: Path, others: tuple[str, ...] = ()) -> None:
+        """It leaves out the folders that contain one of `others`."""
+        self._root, self._others = str(root), others
         self._folders: dict[str, tuple[int, set[str]]] = {}
         self._watched: dict[str, tuple[int, int] | None] = {}
         self._watch(self._scan(self._root))
+
+    @property
+    def entries(self) -> set[str]:
+        """The names in the folder itself, as of the last `changes`."""
+        return self._folders.get(self._root, (0, set()))[1]
 
     def changes(self) -> tuple[list[str], list[str]]:
         """The new files and the changed ones since the last call, as relative paths."""
         new: list[str] = []
         for folder, (modified, _) in list(self._folders.items()):
-            with contextlib.suppress(OSError):
-                if Path(folder).stat().st_mtime_ns != modified:
-                    new += self._scan(folder)
-        before, self._watched = self._watched, {path: _version(path) for path in self._watched}
-        changed = [path for path, version in self._watched.items() if version not in (None, before[path])]
+            if (version := _version(folder)) is None:
+                del self._folders[folder]
+            elif version[0] != modified:
+                new += self._scan(folder)
+        before = self._watched
+        self._watched = {path: version for path in before if (version := _version(path))}
+        changed = [path for path, version in self._watched.items() if version != before[path]]
         self._watch(new)
         return self._relative(new), self._relative(changed)
 
@@ -60,13 +87,87 @@ class WorkingFolder:
                 recent = time.time() - status.st_mtime < CLOCK_TICK
                 self._folders[folder] = 0 if recent else status.st_mtime_ns, {entry.name for entry in entries}
                 for entry in entries:
-                    if entry.name in known or entry.name.startswith(".") or entry.name in _IGNORED:
+                    if entry.name in known or entry.name.startswith((".", *_OF_LIBRARIES)) or entry.name in _IGNORED:
                         continue
                     if not entry.is_dir(follow_symlinks=False):
                         found.append(entry.path)
-                    elif len(self._folders) + len(pending) < MAX_FOLDERS and _is_own(entry, status.st_dev):
+                    elif len(self._folders) + len(pending) < MAX_FOLDERS and self._is_own(entry, status.st_dev):
                         pending.append(entry.path)
         return found
+
+    def _is_own(self, folder: os.DirEntry[str], device: int) -> bool:
+        """In a container, the working folder can be the root."""
+        has_other = any(f"{each}/".startswith(f"{folder.path}/") for each in self._others)
+        return not has_other and folder.stat().st_dev == device
+
+
+@dataclasses.dataclass
+class _Writes:
+    """What has happened to the local files since a trace began."""
+
+    named: dict[str, tuple[int, int] | None]
+    """The local paths in its arguments, with their versions."""
+    new: list[str] = dataclasses.field(default_factory=list)
+    changed: list[str] = dataclasses.field(default_factory=list)
+
+
+class LocalFiles:
+    """Attributes each change in the working and temporary folders to all traces that were running at the time.
+
+    It reads the file system, so it does not matter which library or process wrote. Paths are relative to the working
+    folder, or begin with `TEMPORARY`. Thread-safe."""
+
+    def __init__(self, folders: Folders, storage: str) -> None:
+        self._folders = folders
+        self._working = WorkingFolder(Path(folders.cwd), (folders.tmp, storage))
+        self._temporary: WorkingFolder | None = None
+        if folders.tmp not in ("", folders.cwd):
+            self._temporary = WorkingFolder(Path(folders.tmp), (folders.cwd, folders.downloads, storage))
+        self._running: dict[str, _Writes] = {}
+        self._of_task: set[str] = set()
+        """The entries of the temporary folder while no trace was running."""
+        self._lock = threading.Lock()
+
+    def begin(self, trace: str, arguments: Any) -> None:
+        local = tuple(f"{each}/" for each in (self._folders.tmp, self._folders.downloads) if each)
+        with self._lock:
+            self._collect()
+            if self._temporary is not None and not self._running:
+                self._of_task = self._temporary.entries
+            self._running[trace] = _Writes({p: _version(p) for p in _paths_in(arguments) if p.startswith(local)})
+
+    def end(self, trace: str) -> tuple[list[str], list[str]]:
+        """The new files that it has left, and the changed ones."""
+        with self._lock:
+            self._collect()
+            writes = self._running.pop(trace, _Writes({}))
+        new = [path for path in writes.new if self._is_left(path, writes)]
+        changed = [path for path in writes.changed if path not in writes.new and self._is_left(path, writes)]
+        if not new and not changed:  # The folder for downloads is not watched.
+            changed = [path for path, old in writes.named.items() if _version(path) != old and Path(path).is_file()]
+        return new, changed
+
+    def _collect(self) -> None:
+        new, changed = self._working.changes()
+        if self._temporary is not None:
+            for paths, more in zip((new, changed), self._temporary.changes(), strict=True):
+                paths.extend(TEMPORARY + path for path in more)
+        for writes in self._running.values() if new or changed else ():
+            writes.new += new
+            writes.changed += changed
+
+    def _is_left(self, path: str, writes: _Writes) -> bool:
+        """A random name that a trace has drawn is its scratch space, unless it returns the name: see `left_by`."""
+        if drawn := _RANDOM.match(path):
+            entry = locate(drawn[0], self._folders)
+            if entry.name not in self._of_task and not any(each.startswith(str(entry)) for each in writes.named):
+                return False
+        return os.path.lexists(locate(path, self._folders))
+
+
+def locate(path: str, folders: Folders) -> Path:
+    """Where a path from `LocalFiles` is in the launch that has these folders."""
+    return Path(folders.tmp, path.removeprefix(TEMPORARY)) if path.startswith(TEMPORARY) else Path(folders.cwd, path)
 
 
 def _version(path: str) -> tuple[int, int] | None:
@@ -76,11 +177,6 @@ def _version(path: str) -> tuple[int, int] | None:
     return None
 
 
-def _is_own(folder: os.DirEntry[str], device: int) -> bool:
-    """In a container, the working folder can be the root."""
-    return folder.path != tempfile.gettempdir() and folder.stat().st_dev == device
-
-
 def _parts(value: Any, depth: int = 3) -> Iterator[Any]:
     yield value
     inner = value.values() if isinstance(value, dict) else value if isinstance(value, (list, tuple)) else None
@@ -88,14 +184,18 @@ def _parts(value: Any, depth: int = 3) -> Iterator[Any]:
         yield from _parts(each, depth - 1)
 
 
-def left_by(result: Any, new_files: list[str], started: float, raw_data: str, cwd: Path) -> list[str]:
+def _paths_in(value: Any) -> list[str]:
+    parts = itertools.islice(_parts(value), MAX_VALUES)
+    texts = (str(each) for each in parts if isinstance(each, (str, os.PathLike)))
+    return [text for text in texts if len(text) < 1024 and "\0" not in text]
+
+
+def left_by(result: Any, new_files: list[str], started: float, raw_data: str, folders: Folders) -> list[str]:
     """The files that a trace has left: new ones that it has not stored, and temporary ones that it names."""
-    parts = itertools.islice(_parts(result), MAX_VALUES)
-    paths = [str(each) for each in parts if isinstance(each, (str, os.PathLike)) and len(str(each)) < 1024]
+    paths = _paths_in(result)
     stored = {Path(path).name for path in paths if path.startswith(raw_data)}
     left = [path for path in new_files if stored.isdisjoint(path.split("/"))]
-    temporary = tuple(filter(None, (tempfile.gettempdir(), os.environ.get("_WINGBEAT_LAUNCHES"))))
-    temporary += (f"{cwd}/",)
+    temporary = tuple(f"{each}/" for each in folders if each)
     for path in paths:
         with contextlib.suppress(OSError, ValueError):
             if path.startswith(temporary) and not path.startswith(raw_data):

@@ -14,7 +14,7 @@ from typing import Any
 from .comparison import Comparison, Decoded, decode, describe, view_digest
 from .contract import question_of
 from .differences import action_id
-from .history import QUESTION_PREFIX, History, Record
+from .history import NO_FOLDERS, QUESTION_PREFIX, Folders, History, Record
 from .journal import in_background, read
 
 Values = dict[str, Any]
@@ -33,9 +33,9 @@ def has_code(error: BaseException, code: str) -> bool:
 class Matcher:
     """Two calls match if they have the same label and their inputs mean the same. Thread-safe, under `lock`."""
 
-    def __init__(self, history: History, lock: threading.RLock, context: Any, raw_data: str, cwd: str) -> None:
+    def __init__(self, history: History, lock: threading.RLock, context: Any, raw_data: str, folders: Folders) -> None:
         self._history, self._lock, self._context = history, lock, context
-        self._raw_data, self._cwd = raw_data, cwd
+        self._raw_data, self._folders = raw_data, folders
         self._indexes: dict[tuple[str, str], concurrent.futures.Future[dict[str, deque[Record]]]] = {}
 
     @functools.cached_property
@@ -78,17 +78,28 @@ class Matcher:
         before, now = await self._views(record, old, await inputs())
         return describe(before, now, mask)
 
+    async def changed_context(self, record: Record, inputs: Inputs) -> str:
+        """A key of `custom_context` whose value differs; empty if there is none."""
+        new = await inputs()
+        if not isinstance(new, Decoded) or not isinstance(old := await self._inputs_of(record), Decoded):
+            return ""
+        return min((key for key, _ in old.context.items() ^ new.context.items()), default="")
+
     def _take(self, record: Record | None) -> Record | None:
         with self._lock:
             return self._history.untaken.pop(record.name, None) if record else None
 
     async def _views(self, record: Record, old: Values, new: Values, *, unpickle: bool = False) -> list[Values]:
-        # A child that has yet to read a file in the old working folder would not find it there.
-        unread = record.rank is None and any(str(each).startswith(self._cwd) for each in new.values())
-        folders = ("", "") if unread or not record.cwd else (record.cwd, self._cwd)
+        # Only the folders that the earlier launch has recorded.
+        own = Folders(*(now if before else "" for before, now in zip(record.folders, self._folders, strict=True)))
+        # A child that has yet to read a file in an old folder would not find it there.
+        is_open = record.rank is None and not record.label.startswith("trace ")
+        moved = tuple(now for before, now in zip(record.folders, own, strict=True) if now != before)
+        unread = is_open and any(str(each).startswith(moved) for each in new.values())
+        folders = (NO_FOLDERS, NO_FOLDERS) if unread else (record.folders, own)
         pairs = zip((old, new), folders, strict=True)
         sets = new.sets() if isinstance(new, Decoded) else set()
-        return [await self.comparison.view(values, cwd, unpickle=unpickle, sets=sets) for values, cwd in pairs]
+        return [await self.comparison.view(values, each, unpickle=unpickle, sets=sets) for values, each in pairs]
 
     async def _search(self, call: Record, values: Values) -> Record | None:
         """Among all earlier calls with its label, whose inputs are read once."""
@@ -98,7 +109,7 @@ class Matcher:
                 records = [each for each in same if each.target == call.target or not each.digest]
                 self._indexes[key] = in_background(self._index(records))
         index = await asyncio.shield(asyncio.wrap_future(self._indexes[key]))
-        found = index.get(view_digest(await self.comparison.view(values, ""))) if index else None
+        found = index.get(view_digest(await self.comparison.view(values))) if index else None
         with self._lock:
             while found:
                 if taken := self._take(found.popleft()):
@@ -109,7 +120,7 @@ class Matcher:
         index: dict[str, deque[Record]] = defaultdict(deque)
         for record in records:
             if record.name in self._history.untaken and (old := await self._inputs_of(record)) is not None:
-                index[view_digest(await self.comparison.view(old, ""))].append(record)
+                index[view_digest(await self.comparison.view(old))].append(record)
         return index
 
     async def _inputs_of(self, record: Record) -> Values | None:

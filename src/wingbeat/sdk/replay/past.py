@@ -33,6 +33,8 @@ class Options(NamedTuple):
     """An earlier launch of this attempt was suspended."""
     shared: bool = False
     """Other actions run in this process."""
+    recovering: bool = False
+    """The action has a counterpart in an earlier run, whose traces it may reuse."""
 
 
 class Past(NamedTuple):

@@ -7,6 +7,7 @@ import functools
 import hashlib
 import inspect
 import io
+import pathlib
 import pickle
 import types
 from collections.abc import Callable, Iterator
@@ -99,6 +100,8 @@ def _parts(value: Any) -> Any:
         return [item for item in value.items() if not (type(item[0]) is str and item[0] in _ADDRESSES)]
     if isinstance(value, (type, types.ModuleType)):
         return getattr(value, "__module__", ""), getattr(value, "__qualname__", value.__name__)
+    if isinstance(value, pathlib.PurePath):
+        return (str(value),)
     if isinstance(value, types.CodeType):
         return value.co_code, value.co_consts, value.co_names
     if isinstance(value, types.FunctionType):

@@ -49,6 +49,8 @@ class Sequencer:
         self.missing: OrderedDict[Event, None] = OrderedDict.fromkeys(events)
         self.replaying = bool(self.missing)
         self.open: dict[str, Wait] = {}
+        self.delivered: dict[str, int] = {}
+        """For each result, how many the task had received before it."""
         self.changes, self.changed_at = 0, time.monotonic()
         """These move with every call and result, so that the monitor can tell that nothing happened."""
         self.busy = 0
@@ -73,6 +75,11 @@ class Sequencer:
     @property
     def in_progress(self) -> bool:
         return bool(self.busy or self._settling)
+
+    def came_after(self, name: str, count: int) -> bool:
+        """Whether the call's result is known not to be among the first `count`."""
+        with self.lock:
+            return self.delivered[name] >= count if name in self.delivered else name in self.open
 
     def repeat(self, name: str) -> bool:
         """Returns whether the replay expected this call."""
@@ -263,6 +270,7 @@ class Sequencer:
 
     def _deliver(self, wait: Wait) -> None:
         del self.open[wait.name]
+        self.delivered.setdefault(wait.name, len(self.delivered))
         if (END, wait.name) in self.missing:
             del self.missing[END, wait.name]
         else:

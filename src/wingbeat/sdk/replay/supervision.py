@@ -15,7 +15,9 @@ from .launch import Launch
 from .monitor import Monitor
 from .past import Options, Past
 from .paths import Paths
+from .reuse import Reuse
 from .suspension import Waiting
+from .threads import RUNNING
 from .traces import Traces
 
 REPLAY_ERROR = "ReplayMismatch"
@@ -41,6 +43,7 @@ class Supervision:
     def _build(self) -> Launch:
         launch = Launch(*self._arguments)
         launch.traces, launch.paths, launch.waiting = Traces(launch), Paths(launch), Waiting(launch)
+        launch.reuse = Reuse(launch)
         self._monitor = Monitor(launch, launch.waiting)
         launch.attention, launch.differences.on_error = self._monitor.wake, self._interrupt
         return launch
@@ -54,6 +57,7 @@ class Supervision:
         """`body` gives the task's outputs and error, and so does this."""
         owner, result = self.owner, None
         token = start(owner)
+        RUNNING.add(owner)
         try:
             try:
                 result = await body
@@ -67,6 +71,7 @@ class Supervision:
                 result = await self._conclude(owner.built, *result)
         finally:
             restore(token)
+            RUNNING.discard(owner)
             owner.pid, owner.failed = 0, result is None or result[1] is not None
             if self._monitor is not None:
                 self._monitor.stop()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import copy
 import dataclasses
 import functools
 import inspect
@@ -21,9 +22,12 @@ from typing import Any
 from .bodies import can_replace, replace_body
 from .generators import Stream, is_generator
 from .history import Entry
+from .journal import Journal
 from .launch import Call, Launch
-from .local_files import WorkingFolder, left_by
+from .local_files import TEMPORARY, LocalFiles, left_by, locate
+from .mutations import Snapshot
 from .pickles import Unpickler, dump, dumps
+from .reuse import Offer, mutation_in
 
 INLINE = 2**15
 """Bytes of a pickle that fit into the journal. A larger one is a file beside it."""
@@ -32,6 +36,7 @@ SEARCHED = 2**24
 LARGEST = 2**28
 """Bytes of a pickle. A larger result is not worth a second copy in every run."""
 FILES_ADVICE = "Return the files from the trace as a flyte.io.File or Dir, and download them outside it"
+MUTATION_ADVICE = "Return the new value from the trace, and assign it outside"
 
 
 @dataclasses.dataclass
@@ -61,36 +66,65 @@ class Traces:
         self.skipped: set[str] = set()
         """Those that the SDK is about to record, although their bodies have not run."""
         self._streams: dict[str, Stream] = {}
-        self._folder: WorkingFolder | None = None
+        self._snapshots: dict[str, Snapshot] = {}
+        self._inner: dict[str, set[str]] = {}
+        """For each running trace, the traces that were called inside one meanwhile."""
+        self._files: LocalFiles | None = None
 
     async def recorded(self, call: Call, has_outputs: bool) -> Outcome | None:
         """None leaves it to the SDK to use its own record, or to run the trace."""
         launch, note = self._launch, self._note(call)
+        if not note and launch.options.recovering and (offer := await launch.reuse.offer(call)):
+            return await self._reuse(call, offer)
+        call.reused = bool(note.get("reused"))
         if not note.get("pickle") or launch.is_retried(note):
             return None
         # After a restore at another path, only the SDK's record has the new paths.
         if note["raw_data"] != launch.raw_data and has_outputs and note.get("returned"):
             return None
-        try:
-            if not note.get("file"):
-                outcome = Outcome(*_load(base64.b64decode(note["pickle"])))
-            else:
-                with tempfile.TemporaryFile() as file:
-                    await launch.journal.get(note["pickle"], file)
-                    file.seek(0)
-                    outcome = Outcome(*Unpickler(file).load())
-            if note.get("items"):
-                outcome.value, outcome.complete = list(map(_load, outcome.value)), not note.get("partial")
-        except Exception:  # Unpickling runs the code of its classes.
+        return await _outcome_in(note, launch.journal)
+
+    async def _reuse(self, call: Call, offer: Offer) -> Outcome | None:
+        """Copies the outcome into this journal, from which a replay and the next recovery read it."""
+        launch, earlier, outcome = self._launch, offer.earlier, None
+        note: Entry = dict(earlier.note) if earlier else {"returned": True}
+        # After a restore at another path, only the SDK's record has the new paths.
+        has_moved = not note.get("raw_data", "").startswith(launch.raw_data.rsplit("/", 2)[0])
+        if earlier is not None and note.get("pickle") and not (has_moved and call.typed):
+            outcome = await _outcome_in(note, earlier.journal)
+        for key in ("name", "attempt", "raw_data", "pickle", "file"):
+            note.pop(key, None)
+        problem = "its result was not recorded"
+        if outcome is not None:
+            try:
+                value = list(map(dumps, outcome.value)) if note.get("items") else outcome.value
+                note |= await self._store(call.name, (value, None))
+                problem = "its files cannot be checked" if not call.typed and b"flyte.io" in dumps(value) else ""
+            except Exception:
+                outcome = None
+        if problem and not call.typed:
+            await launch.reuse.decline(call, f"it has no return annotation, and {problem}")
             return None
+        has_value = call.typed or (outcome is not None and outcome.value is not None)
+        if not await launch.reuse.accept(call, offer, has_value=has_value):
+            return None
+        call.reused = True
+        launch.journal.append("note", name=call.name, **(note | {"at": time.time(), "reused": True}))
+        launch.journal.commit_soon()
+        if outcome is None:
+            launch.history.notes[call.name] = {"keys": note.get("keys", ()), "reused": True}
         return outcome
+
+    def called_inside(self, name: str) -> None:
+        for names in list(self._inner.values()):
+            names.add(name)
 
     async def begin(self, call: Call, function: Any, info: Any, found: bool) -> bool:
         """`info` and `found` are from the SDK's lookup. Returns whether it is to use `info` as a recorded trace."""
         launch, outcome = self._launch, call.outcome
         info.action = dataclasses.replace(info.action, name=call.name)
         info.inputs_path = f"{launch.context.run_base_dir}/{call.name}/inputs.pb"
-        if outcome is None and found and (info.output is not None or info.error):
+        if outcome is None and found and (info.output is not None or info.error or call.reused):
             outcome = Outcome(info.output, info.error)
             if type(info.output) is dict and set(keys := self._note(call).get("keys", ())) == set(info.output):
                 outcome.value = {key: info.output[key] for key in keys}
@@ -98,9 +132,11 @@ class Traces:
         replaces = needs_body and can_replace(function)
         if outcome is None or needs_body != replaces:
             outcome = None
-            self._run(call)
-        else:
-            self._check_files(call)
+            self._run(call, function)
+        elif not call.reused:
+            self._check_effects(call)
+        if is_generator(function) and not call.reused:  # It has no record while it yields.
+            launch.unrecorded = launch.unrecorded or function.__name__
         if replaces and is_generator(function):
             info.output = info.error = None
             self._stream(call, function, info, outcome)
@@ -135,17 +171,18 @@ class Traces:
         await launch.finish(call)
 
     def _note(self, call: Call) -> Entry:
-        return self._launch.history.notes.get(call.name, {}) if call.earlier else {}
+        return self._launch.history.notes.get(call.name, {}) if call.earlier or call.reused else {}
 
     def _lacks_record(self, call: Call) -> bool:
         """Whether the earlier launch ended before the server had it."""
-        return call.outcome is not None and self._launch.listed and call.name not in self._launch.history.children
+        is_missing = self._launch.listed and call.name not in self._launch.history.children
+        return call.outcome is not None and is_missing and not call.reused
 
     def _warn_if_handled(self, call: Call, what: str) -> None:
         if call.earlier and self._launch.went_on_after(call.earlier):
             self._launch.differences.warn(f"{call.earlier.title} {what}")
 
-    def _run(self, call: Call) -> None:
+    def _run(self, call: Call, function: Any) -> None:
         launch, earlier, note = self._launch, call.earlier, self._note(call)
         if earlier is not None and (note or earlier.rank is not None):
             launch.redo(call)
@@ -153,10 +190,12 @@ class Traces:
                 launch.differences.warn(f"{earlier.title} runs again, because its result could not be recorded")
             elif note.get("partial"):
                 self._warn_if_handled(call, "runs again, because the task had left it before its end")
-        if self._folder is None:
-            self._folder = WorkingFolder(launch.cwd)
-        elif not self.running:
-            self._folder.changes()  # These are the task's own, which a replay makes again.
+        launch.reuse.outdate_questions()
+        with launch.sequencer.lock:
+            self._files = self._files or LocalFiles(launch.folders, launch.raw_data.removeprefix("file://"))
+        self._files.begin(call.name, call.arguments)
+        self._snapshots[call.name] = Snapshot(function, *call.arguments)
+        self._inner[call.name] = set()
         self.running[call.name] = call
 
     def _stream(self, call: Call, function: Any, info: Any, outcome: Outcome | None) -> None:
@@ -176,6 +215,7 @@ class Traces:
         if stream.ran:
             data = dumps((stream.items, None))
             note: Entry = {"at": time.time(), "failed": True, "items": True, "partial": True}
+            note |= self._effects(call, None, time.time())
             if stream.items is None or len(data) > SEARCHED or launch.differences.has_secret(data):
                 launch.unrepeatable = f"the items of {call.record.label} cannot be recorded, so it would run again"
             else:
@@ -186,29 +226,52 @@ class Traces:
         self.running.pop(call.name, None)
         launch.cancel(call)
 
-    def _check_files(self, call: Call) -> None:
+    def _check_effects(self, call: Call) -> None:
         launch, note = self._launch, self._note(call)
         self._prevent_suspension(call, note)
-        if call.earlier and (gone := [path for path in note.get("files", ()) if not (launch.cwd / path).exists()]):
+        if call.earlier is None:
+            return
+        if gone := [path for path in note.get("files", ()) if not locate(path, launch.folders).exists()]:
             what = f"{call.earlier.title} had written local files, such as {gone[0]}, which are gone"
-            launch.differences.mismatch(what, FILES_ADVICE)
-        elif call.earlier and note.get("changed"):
+            if launch.options.shared and gone[0].startswith(TEMPORARY):  # They may be another action's.
+                launch.differences.warn(what)
+            else:
+                launch.differences.mismatch(what, FILES_ADVICE)
+        elif note.get("changed"):
             launch.differences.warn(f"{call.earlier.title} had changed the local file {note['changed'][0]}")
+        elif mutation := mutation_in(note):
+            launch.differences.warn(f"{call.record.label} had changed {mutation}, and is skipped. {MUTATION_ADVICE}")
 
     def _prevent_suspension(self, call: Call, note: Entry) -> None:
+        """Not for a variable, which is often a client or a cache that is filled on first use."""
         if files := note.get("files") or note.get("changed"):
             self._launch.unrepeatable = f"{call.record.label} has written local files, such as {files[0]}"
+        elif note.get("argument"):
+            self._launch.unrepeatable = f"{call.record.label} has changed {mutation_in(note)}"
+
+    def _effects(self, call: Call, value: Any, started: float) -> Entry:
+        """What a trace that has just ended did besides returning `value`, for its note."""
+        launch, snapshot = self._launch, self._snapshots.pop(call.name, None)
+        if snapshot is None or self._files is None:
+            return {}
+        new, changed = self._files.end(call.name)
+        left = left_by(value, new, started, launch.raw_data, launch.folders)
+        effects: Entry = {
+            "inspected": True,
+            "files": [launch.differences.mask(path) for path in left[:3]],
+            "changed": [launch.differences.mask(path) for path in changed[:3]],
+            "argument": snapshot.changed_argument(),
+            "variable": snapshot.changed_variable(),
+            "inner": sorted(self._inner.pop(call.name)),
+        }
+        self._prevent_suspension(call, effects)
+        return {key: each for key, each in effects.items() if each}
 
     async def _keep(self, call: Call, info: Any, error: Exception | None, stream: Stream | None) -> None:
         launch, value = self._launch, None if error else info.output
         permanent = isinstance(error, import_module("flyte.errors").NonRecoverableError)
         note: Entry = {"at": time.time(), "failed": error is not None and not permanent, "returned": error is None}
-        new, changed = self._folder.changes() if self._folder else ([], [])
-        left = left_by(value, new, info.start_time, launch.raw_data, launch.cwd)
-        for key, paths in ("files", left), ("changed", changed):
-            if paths:
-                note[key] = [launch.differences.mask(path) for path in paths[:3]]
-        self._prevent_suspension(call, note)
+        note |= self._effects(call, value, info.start_time)
         try:
             if stream is not None and stream.items is None:
                 raise ValueError("an item cannot be pickled")
@@ -234,6 +297,31 @@ class Traces:
                 return {"pickle": base64.b64encode(data).decode()}
             file.seek(0)
             return {"pickle": await launch.journal.put(name, file), "file": True}
+
+
+async def _outcome_in(note: Entry, journal: Journal) -> Outcome | None:
+    try:
+        if not note.get("file"):
+            outcome = Outcome(*_load(base64.b64decode(note["pickle"])))
+        else:
+            with tempfile.TemporaryFile() as file:
+                await journal.get(note["pickle"], file)
+                file.seek(0)
+                outcome = Outcome(*Unpickler(file).load())
+        if note.get("items"):
+            outcome.value, outcome.complete = list(map(_load, outcome.value)), not note.get("partial")
+    except Exception:  # Unpickling runs the code of its classes.
+        return None
+    return outcome
+
+
+def with_error(info: Any) -> Any:
+    """The SDK records a trace without outputs as a success, even if it has raised an error."""
+    if not info.error or info.interface.has_outputs():
+        return info
+    interface = copy.copy(info.interface)
+    object.__setattr__(interface, "has_outputs", lambda: True)
+    return dataclasses.replace(info, interface=interface)
 
 
 def _load(data: bytes) -> Any:

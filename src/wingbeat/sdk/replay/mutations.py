@@ -1,0 +1,181 @@
+"""Notices that a trace changes its arguments or variables. A replay or a recovery that skips it lacks those changes."""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import functools
+import inspect
+import itertools
+import os
+import pickle
+import sys
+import types
+import zlib
+from collections.abc import Callable, Iterator
+from typing import Any
+
+ARGUMENT_BYTES, VARIABLE_BYTES = 2**26, 2**16
+"""How much of a value's pickle is compared. The SDK serializes the arguments of each call anyway."""
+MAX_FUNCTIONS, MAX_VARIABLES = 50, 100
+MAX_CELLS = 2**12
+"""Of an array or data frame in a variable. A larger one is compared by its shape."""
+_SCALARS = (types.NoneType, bool, int, float, str, bytes)
+_ARRAYS = ("numpy", "pandas")
+_DATA = (*_ARRAYS, "collections", "datetime", "decimal", "pathlib", "types")
+"""The packages whose objects are compared by their content even in a variable."""
+_Read = Callable[[], Any]
+
+
+class Snapshot:
+    """Fingerprints of what one call of a trace can reach, taken before its body runs. They never leave the process.
+
+    Its variables are the captured ones, and the global ones that it or the project's functions below it mention.
+    A change by another asyncio task during the call cannot be told from the trace's own."""
+
+    def __init__(self, function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        code = getattr(inspect.unwrap(function), "__code__", None)
+        names = itertools.chain(code.co_varnames[: code.co_argcount] if code else (), itertools.repeat("*args"))
+        self._arguments = [
+            (name, value, _fingerprint(value, is_argument=True))
+            for name, value in (*zip(names, args, strict=False), *kwargs.items())
+            if type(value) not in _SCALARS
+        ]
+        self._variables: list[tuple[str, _Read, Any]] = []
+        with contextlib.suppress(Exception):  # A proxy object can raise anything when it is inspected.
+            classes = [type(value) for _, value, _ in self._arguments]
+            for name, read in itertools.islice(_variables(function, classes), MAX_VARIABLES):
+                self._variables.append((name, read, _fingerprint(read())))
+
+    def changed_argument(self) -> str:
+        changed = (name for name, value, old in self._arguments if _fingerprint(value, is_argument=True) != old)
+        return next(changed, "")
+
+    def changed_variable(self) -> str:
+        return next((name for name, read, old in self._variables if _fingerprint(read()) != old), "")
+
+
+@functools.lru_cache(maxsize=1024)
+def _is_own(module: str) -> bool:
+    """Whether it belongs to the project, and not to Python or a library."""
+    file = getattr(sys.modules.get(module), "__file__", None) or ""
+    is_library = module.partition(".")[0] in sys.stdlib_module_names or "-packages/" in file
+    return module == "__main__" or (bool(file) and not is_library)
+
+
+@functools.lru_cache(maxsize=1024)
+def _names_in(code: types.CodeType) -> tuple[str, ...]:
+    inner = (_names_in(each) for each in code.co_consts if isinstance(each, types.CodeType))
+    return tuple(dict.fromkeys(itertools.chain(code.co_names, *inner)))
+
+
+def _content(cell: types.CellType) -> Any:
+    with contextlib.suppress(ValueError):  # The variable has no value yet.
+        return cell.cell_contents
+    return None
+
+
+def _variables(trace: Any, classes: list[type]) -> Iterator[tuple[str, _Read]]:
+    """`classes` are those of its arguments, whose methods it may call."""
+    functions = [inspect.unwrap(trace)]
+    owners: dict[Any, None] = dict.fromkeys(base for each in classes for base in _own_bases(each))
+    seen: set[tuple[int, str]] = set()
+    for function in itertools.islice(functions, MAX_FUNCTIONS):
+        for place, name, read in _mentioned(function, owners):
+            if (place, name) in seen:
+                continue
+            seen.add((place, name))
+            value = read()
+            if isinstance(value, types.ModuleType):
+                if value is os or _is_own(value.__name__):
+                    owners[value] = None
+            elif isinstance(value, type):
+                owners.update(dict.fromkeys(_own_bases(value)))
+            elif inspect.isroutine(value):
+                if inspect.isfunction(inner := inspect.unwrap(value)) and _is_own(inner.__module__):
+                    functions.append(inner)
+            else:
+                owners.update(dict.fromkeys(_own_bases(type(value))))
+                yield name, read
+
+
+def _own_bases(kind: type) -> list[type]:
+    return [each for each in kind.__mro__ if _is_own(each.__module__)]
+
+
+def _mentioned(function: Any, owners: dict[Any, None]) -> Iterator[tuple[int, str, _Read]]:
+    """Each variable with the identity of its holder. `owners` are modules and classes, to which the caller adds."""
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        yield id(cell), name, functools.partial(_content, cell)
+    names = _names_in(function.__code__)
+    for name in names:
+        if name in function.__globals__:
+            yield id(function.__globals__), name, functools.partial(function.__globals__.get, name)
+    for owner, name in itertools.product(list(owners), names):
+        if name in vars(owner):
+            yield id(owner), name, functools.partial(vars(owner).get, name)
+
+
+class _Checksum:
+    """A file that raises OverflowError once it has had `limit` bytes."""
+
+    def __init__(self, limit: int) -> None:
+        self.value, self._left = 0, limit
+
+    def write(self, data: Any) -> None:
+        part = pickle.PickleBuffer(data).raw()[: self._left]
+        self.value = zlib.crc32(part, self.value)
+        self._left -= len(part)
+        if not self._left:
+            raise OverflowError
+
+
+class _Pickler(pickle.Pickler):
+    """Writes what counts as the state of a value. Its output is only compared, and cannot be loaded."""
+
+    is_argument = False
+
+    def reducer_override(self, value: Any) -> Any:
+        if value is tuple:
+            return NotImplemented
+        if isinstance(value, (type, types.ModuleType)) or inspect.isroutine(value):
+            return tuple, (getattr(value, "__name__", ""),)
+        kind = type(value)
+        package, attributes = kind.__module__.partition(".")[0], getattr(value, "__dict__", {})
+        if package == "flyte":  # Reading a `DataFrame` changes it.
+            return tuple, ()
+        if package in _ARRAYS and not self.is_argument and getattr(value, "size", 0) > MAX_CELLS:
+            return tuple, (value.shape,)
+        if _is_own(kind.__module__) and attributes and not isinstance(value, (dict, list, set)):
+            state = {name: each for name, each in attributes.items() if not _is_cached(kind, name)}
+            return tuple, (), (state, getattr(value, "__pydantic_private__", None))
+        if (self.is_argument and _can_reduce(value)) or package in _DATA or _is_own(kind.__module__):
+            return NotImplemented
+        # Clients, locks and loggers change with every use. A model that is fitted gets new attributes.
+        return tuple, (kind.__name__, [name for name in attributes if name[0] != "_" and not hasattr(kind, name)])
+
+
+def _is_cached(kind: type, name: str) -> bool:
+    return any(isinstance(vars(each).get(name), functools.cached_property) for each in kind.__mro__)
+
+
+def _can_reduce(value: Any) -> bool:
+    """A class may leave out of its pickle what cannot be pickled, such as a lock."""
+    with contextlib.suppress(Exception):
+        return bool(value.__reduce_ex__(5))
+    return False
+
+
+def _fingerprint(value: Any, *, is_argument: bool = False) -> Any:
+    if type(value) is contextvars.ContextVar:
+        value = value.get(None)
+    if type(value) in _SCALARS:
+        return [value]  # In a list, a NaN equals itself.
+    if value is os.environ:
+        return dict(value)
+    checksum = _Checksum(ARGUMENT_BYTES if is_argument else VARIABLE_BYTES)
+    pickler = _Pickler(checksum, protocol=5)
+    pickler.is_argument = is_argument
+    with contextlib.suppress(Exception):  # Pickling runs the code of its classes.
+        pickler.dump(value)
+    return id(value), checksum.value, len(value) if issubclass(type(value), (list, dict, set)) else 0

@@ -1,0 +1,152 @@
+"""Parents with traces, whose runs are recovered. The file `outside` stands for data that may change in between."""
+
+import asyncio
+import contextlib
+import contextvars
+import tempfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import flyte
+from ledger import ask, note, work
+
+env = flyte.TaskEnvironment("recovered", resources=flyte.Resources(cpu="100m", memory="500Mi"))
+MODEL = contextvars.ContextVar("model", default="")
+SETTINGS = {}
+SLOTS = asyncio.Semaphore(100)
+
+
+def outside(folder):
+    return Path(folder, "outside").read_text()
+
+
+@flyte.trace
+async def see(at: str) -> str:
+    await work(at)
+    return MODEL.get() + flyte.get_custom_context().get("tenant", "")
+
+
+@flyte.trace
+async def notify(at: str) -> None:
+    await work(at)
+
+
+@flyte.trace
+async def unannotated(at: str):
+    await work(at)
+    return {"b": (1, 2), "a": None}
+
+
+@flyte.trace
+async def stream(at: str) -> AsyncIterator[str]:
+    await work(at)
+    yield outside(Path(at).parent)
+
+
+@flyte.trace
+async def save(at: str) -> None:
+    await work(at)
+    Path(tempfile.gettempdir(), "rows.csv").write_text("rows")
+
+
+@flyte.trace
+async def append(at: str, messages: list[str]) -> int:
+    await work(at)
+    messages.append("reply")
+    return 1
+
+
+@flyte.trace
+async def configure(at: str) -> None:
+    await work(at)
+    SETTINGS["model"] = "large"
+
+
+@flyte.trace
+async def fragile(at: str) -> None:
+    async with SLOTS:
+        await work(at)
+    if at.endswith("/0") and outside(Path(at).parent) == "old":
+        raise ConnectionError("on purpose")
+
+
+@env.task
+async def extract(folder: str) -> str:
+    return outside(folder)
+
+
+@env.task
+async def with_input(folder: str, model: str = "small") -> str:
+    MODEL.set(model)
+    return await see(f"{folder}/see")
+
+
+@env.task
+async def with_context(folder: str) -> str:
+    with flyte.custom_context(tenant=outside(folder)):
+        return await see(f"{folder}/see")
+
+
+@env.task
+async def after_task(folder: str) -> str:
+    await see(f"{folder}/before")
+    MODEL.set(await extract(folder))
+    return await see(f"{folder}/see")
+
+
+@env.task
+async def after_run(folder: str) -> str:
+    await see(f"{folder}/before")
+    run = await flyte.run.aio(extract, folder)
+    await run.wait.aio(quiet=True)
+    MODEL.set((await run.outputs.aio())[0])
+    return await see(f"{folder}/see")
+
+
+@env.task
+async def after_item(folder: str) -> str:
+    await see(f"{folder}/before")
+    async with contextlib.aclosing(stream(f"{folder}/stream")) as items:
+        MODEL.set(await anext(items))
+    return await see(f"{folder}/see")
+
+
+@env.task
+async def values(folder: str) -> str:
+    found = [await notify(f"{folder}/notify"), await unannotated(f"{folder}/unannotated")]
+    found += [item async for item in stream(f"{folder}/stream")]
+    await ask(f"{folder}/approve", outside(folder))
+    await see(f"{folder}/see")
+    return str(found)
+
+
+@env.task
+async def with_file(folder: str) -> str:
+    await save(f"{folder}/effect")
+    return Path(tempfile.gettempdir(), "rows.csv").read_text()
+
+
+@env.task
+async def with_argument(folder: str) -> str:
+    await append(f"{folder}/effect", messages := ["question"])
+    return str(messages)
+
+
+@env.task
+async def with_variable(folder: str) -> str:
+    await configure(f"{folder}/effect")
+    return str(SETTINGS)
+
+
+@env.task
+async def parallel(folder: str) -> None:
+    await asyncio.gather(*(fragile(f"{folder}/{n}") for n in range(40)), return_exceptions=True)
+    await see(f"{folder}/see")
+
+
+@env.task
+async def while_asking(folder: str, writes: bool) -> str:
+    condition = await flyte.new_condition.aio("approve", prompt="Ship?", data_type=str)
+    await (save if writes else notify)(f"{folder}/between")
+    note(f"{folder}/approve", "asking", "Ship?")
+    return await condition.wait.aio()
