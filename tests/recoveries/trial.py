@@ -47,6 +47,8 @@ class Trial:
             (self._library / "library.py").write_text(program.library())
             server.flyte("deploy", "library.py", "env", cwd=self._library)
         elif kind == "secret":
+            if program.secret > 1:
+                server.flyte("delete", "secret", program.names["secret"])
             server.flyte("create", "secret", program.names["secret"], "--value", "a password" * program.secret)
         elif kind == "unbundled file":
             (package := self._project / program.names["package"]).mkdir(exist_ok=True)
