@@ -10,7 +10,19 @@ from typing import Any
 import msgspec
 
 from wingbeat.server.access.routes import APP_LOGIN, LOGIN, OAUTH, USERS
-from wingbeat.server.console.routes import APPS, BACKFILLS, PAGES, PAUSES, PRUNE, SIGNALS, TRIGGERS, UPLOADS, USAGE, V1
+from wingbeat.server.console.routes import (
+    APPS,
+    BACKFILLS,
+    PAGES,
+    PAUSES,
+    PRUNE,
+    RECOVERY,
+    SIGNALS,
+    TRIGGERS,
+    UPLOADS,
+    USAGE,
+    V1,
+)
 from wingbeat.server.kubernetes.diagnosis import DOCTOR
 from wingbeat.server.web import openapi
 from wingbeat.server.web.health import HEALTH
@@ -18,7 +30,7 @@ from wingbeat.server.web.responses import Response
 
 ROOT = Path(__file__).parents[1]
 SECTIONS = (
-    *(HEALTH, PAGES, V1, APPS, BACKFILLS, PAUSES, TRIGGERS, UPLOADS, PRUNE, USAGE, SIGNALS),
+    *(HEALTH, PAGES, V1, APPS, BACKFILLS, PAUSES, RECOVERY, TRIGGERS, UPLOADS, PRUNE, USAGE, SIGNALS),
     *(LOGIN, APP_LOGIN, OAUTH, USERS, DOCTOR),
 )
 SCOPED = f"{V1.prefix}/{{project}}/{{domain}}/"

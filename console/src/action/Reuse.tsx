@@ -5,7 +5,7 @@ import { useNamed } from "../lib/location";
 import { Section } from "../ui/layout";
 import { Notice } from "../ui/states";
 
-const named = ({ name, count }: Calls) => visible(count === 1 ? name : `${name} (${count.toLocaleString("en")} calls)`);
+export const named = ({ name, count }: Calls) => visible(count === 1 ? name : `${name} (${count.toLocaleString("en")} calls)`);
 
 /** What a recovery reused, and why its other actions ran. */
 export function Recovered({ ended }: { ended?: string }) {
@@ -25,6 +25,9 @@ export function Recovered({ ended }: { ended?: string }) {
         <div key={calls.name}>
           Ran {named(calls)}: {visible(calls.reason)}
         </div>
+      ))}
+      {data.differences.map((difference) => (
+        <div key={difference}>Unlike the plan, {visible(difference)}</div>
       ))}
       {data.warnings.map((warning) => (
         <Notice key={warning} state="waiting">

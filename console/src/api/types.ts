@@ -397,6 +397,7 @@ export interface Outcome {
   reason: string;
   seconds: number;
   secret_options?: string[];
+  warnings?: string[];
 }
 
 /** A line is its time in microseconds, its text, whether it is the server's own, and whether it is complete. `next` is the position at which to continue. */
@@ -494,6 +495,7 @@ export interface RecoveryReport {
   reused: Calls[];
   ran: Calls[];
   warnings: string[];
+  differences: string[];
 }
 
 /** The responses of /wingbeat/v1/{project}/{domain}/RESOURCE. */

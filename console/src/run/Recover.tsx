@@ -1,6 +1,8 @@
 import { Radio, Stack, Text } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import type { RunDetailsJson } from "flyteidl2/workflow/run_definition_pb";
+import type { CreateRunRequestJson } from "flyteidl2/workflow/run_service_pb";
+import { useState } from "react";
 import { flyte } from "../api/flyte";
 import { ONCE } from "../api/queries";
 import { rerunRequest, useCreateRun } from "../launch/requests";
@@ -8,12 +10,17 @@ import { dateTime, visible } from "../lib/format";
 import { useScope } from "../lib/location";
 import { ConfirmForm } from "../ui/Dialog";
 import { Loaded } from "../ui/states";
+import { labelsFor, Plan, usePlan, type Overrides } from "./Plan";
 
 /** A deployed task has its own, and some operators refuse a variable that is set twice. */
 const SEARCH_PATH = "_F_SYS_PATH";
 
-export function Recover({ run, close }: { run: RunDetailsJson; close: () => void }) {
-  const createRun = useCreateRun();
+interface Props {
+  run: RunDetailsJson;
+  close: () => void;
+}
+
+export function Recover({ run, close }: Props) {
   const { name, version } = run.action?.metadata?.task?.id ?? {};
   const taskName = { ...useScope(), name };
   const query = useQuery({
@@ -21,35 +28,51 @@ export function Recover({ run, close }: { run: RunDetailsJson; close: () => void
     queryKey: ["versions", taskName],
     queryFn: () => flyte.tasks("listVersions", { taskName, request: { limit: 1 } }),
   });
-  async function recover({ chosen }: { chosen?: string }) {
-    const { taskSpec, runSpec, inputs } = await rerunRequest(run, "RELATION_TYPE_RECOVER");
-    if (!chosen) return createRun({ taskSpec, runSpec, inputs });
-    const envs = { values: runSpec?.envs?.values?.filter(({ key }) => key !== SEARCH_PATH) };
-    return createRun({ taskId: { ...taskName, version: chosen }, runSpec: { ...runSpec, envs }, inputs });
-  }
   return (
     <Loaded query={query}>
       {({ versions }) => {
         const newest = versions?.[0];
-        const isNewer = Date.parse(newest?.deployedAt ?? "") > Date.parse(run.action?.status?.startTime ?? "");
-        return (
-          <ConfirmForm label="Recover" perform={recover} close={close}>
-            <Text>A new run reuses the outputs of the actions that succeeded, and runs the rest.</Text>
-            {newest && newest.version !== version && (
-              <Radio.Group name="chosen" label="Code" defaultValue={isNewer ? newest.version : ""}>
-                <Stack gap="xs" mt="xs">
-                  <Radio
-                    value={newest.version}
-                    label={`The newest deployed version, ${visible(newest.version ?? "")}`}
-                    description={`Deployed ${dateTime(newest.deployedAt)}. Actions that its changes can affect run again.`}
-                  />
-                  <Radio value="" label={`The version of this run, ${visible(version ?? "")}`} />
-                </Stack>
-              </Radio.Group>
-            )}
-          </ConfirmForm>
-        );
+        return <Form run={run} close={close} newest={newest?.version === version ? undefined : newest} />;
       }}
     </Loaded>
+  );
+}
+
+function Form({ run, close, newest }: Props & { newest?: { version?: string; deployedAt?: string } }) {
+  const createRun = useCreateRun();
+  const scope = useScope();
+  const { name, version } = run.action?.metadata?.task?.id ?? {};
+  const isNewer = Date.parse(newest?.deployedAt ?? "") > Date.parse(run.action?.status?.startTime ?? "");
+  const [chosen, choose] = useState(isNewer ? (newest?.version ?? "") : "");
+  const [overrides, setOverrides] = useState<Overrides>({ tasks: [], unchanged: false });
+  async function request(receipt?: string): Promise<CreateRunRequestJson> {
+    const { taskSpec, runSpec: earlier, inputs } = await rerunRequest(run, "RELATION_TYPE_RECOVER");
+    const runSpec = {
+      ...earlier,
+      labels: { values: { ...earlier?.labels?.values, ...labelsFor(overrides) } },
+      annotations: { values: { ...earlier?.annotations?.values, ...(receipt && { "wingbeat.dev/recovery-plan": receipt }) } },
+    };
+    if (!chosen) return { taskSpec, runSpec, inputs };
+    const envs = { values: runSpec.envs?.values?.filter(({ key }) => key !== SEARCH_PATH) };
+    return { taskId: { ...scope, name, version: chosen }, runSpec: { ...runSpec, envs }, inputs };
+  }
+  const plan = usePlan(request, [chosen, overrides]);
+  return (
+    <ConfirmForm label="Recover" disabled={plan.isPending} perform={async () => createRun(await request(plan.data?.receipt))} close={close}>
+      <Text>A new run reuses the results that are still valid, and runs the rest.</Text>
+      {newest && (
+        <Radio.Group label="Code" value={chosen} onChange={choose}>
+          <Stack gap="xs" mt="xs">
+            <Radio
+              value={newest.version}
+              label={`The newest deployed version, ${visible(newest.version ?? "")}`}
+              description={`Deployed ${dateTime(newest.deployedAt)}. Actions that its changes can affect run again.`}
+            />
+            <Radio value="" label={`The version of this run, ${visible(version ?? "")}`} />
+          </Stack>
+        </Radio.Group>
+      )}
+      <Plan query={plan} overrides={overrides} onChange={setOverrides} />
+    </ConfirmForm>
   );
 }

@@ -104,7 +104,7 @@ def admin(*fields: str) -> Rule:
 PUBLIC = Rule(public=True)
 AUTHENTICATED = Rule()
 
-_NEW_RUN = runner("run_id", "project_id", references=("task_id", "trigger_name"))
+NEW_RUN = runner("run_id", "project_id", references=("task_id", "trigger_name"))
 _RUNS = {
     "GetRunDetails WatchRunDetails ListActions WatchActions": viewer("run_id"),
     "GetActionDetails WatchActionDetails": viewer("action_id"),
@@ -138,7 +138,7 @@ _SERVICES = {
     "cluster.ClusterService": {"SelectCluster": AUTHENTICATED},
     "dataproxy.DataProxyService": {
         "CreateUploadLocation": runner("project"),
-        "UploadInputs": _NEW_RUN,
+        "UploadInputs": NEW_RUN,
         "CreateDownloadLink": viewer("action_attempt_id.action_id", "app_id", "task_id"),
         "GetActionData TailLogs": viewer("action_id"),
     },
@@ -178,7 +178,7 @@ _SERVICES = {
     "workflow.RunLogsService": {"TailLogs": viewer("action_id")},
     "workflow.RunService": {
         **_RUNS,
-        "CreateRun": _NEW_RUN,
+        "CreateRun": NEW_RUN,
         "AbortAction SignalEvent": runner("action_id"),
         "GetActionData GetActionDataURIs GetActionLogContext": viewer("action_id"),
         "WatchClusterEvents": viewer("id"),

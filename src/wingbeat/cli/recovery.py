@@ -11,7 +11,16 @@ import msgspec
 
 from wingbeat.cli.errors import CliError
 from wingbeat.resources.ids import ROOT_ACTION
-from wingbeat.resources.reuse import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE, Calls, RecoveryReport, StaleHits
+from wingbeat.resources.reuse import (
+    LABEL_RECOVER_FROM,
+    LABEL_RERUN,
+    LABEL_REUSE,
+    LABEL_REUSE_UNCHANGED,
+    REUSE_UNCHANGED,
+    Calls,
+    RecoveryReport,
+    StaleHits,
+)
 
 SHOWN = 12
 """Names or reasons in one list."""
@@ -26,7 +35,6 @@ class _Miss(msgspec.Struct, frozen=True):
 
 
 def recovery_options() -> list[click.Option]:
-    """Their values are the arguments of `recovery_labels`."""
     return [
         click.Option(
             ["--recover"],
@@ -45,16 +53,34 @@ def recovery_options() -> list[click.Option]:
             multiple=True,
             help="With --recover, run this task again although its code has not changed. Repeatable.",
         ),
+        click.Option(
+            [REUSE_UNCHANGED],
+            is_flag=True,
+            help="With --recover, reuse each task whose code is unchanged, although its image, environment variables "
+            "or secrets have changed.",
+        ),
+        click.Option(["--dry-run"], is_flag=True, help="With --recover, print the plan and start no run."),
     ]
 
 
-def recovery_labels(recover: str | None, reuse: Sequence[str] = (), rerun: Sequence[str] = ()) -> dict[str, str]:
+def recovery_labels(
+    recover: str | None,
+    reuse: Sequence[str] = (),
+    rerun: Sequence[str] = (),
+    *,
+    reuse_unchanged: bool = False,
+    dry_run: bool = False,
+) -> dict[str, str]:
     """The labels of the new run. Raises click.UsageError."""
     if recover is None:
-        if reuse or rerun:
-            raise click.UsageError(f"{'--reuse' if reuse else '--rerun'} needs a run to continue; add --recover RUN")
+        given = {"--reuse": reuse, "--rerun": rerun, REUSE_UNCHANGED: reuse_unchanged, "--dry-run": dry_run}
+        for option, value in given.items():
+            if value:
+                raise click.UsageError(f"{option} needs a run to continue; add --recover RUN")
         return {}
     named = {LABEL_REUSE: ",".join(reuse), LABEL_RERUN: ",".join(rerun)}
+    if reuse_unchanged:
+        named[LABEL_REUSE_UNCHANGED] = "true"
     return {LABEL_RECOVER_FROM: recover} | {label: names for label, names in named.items() if names}
 
 
@@ -69,10 +95,11 @@ def recovery_lines(report: RecoveryReport) -> list[str]:
     by_reason: dict[str, list[Calls]] = {}
     for calls in report.ran:
         by_reason.setdefault(calls.reason, []).append(calls)
-    lines = [f"Reused from {report.source}: {_names(report.reused) or 'nothing'}"]
-    lines += [f"Ran {_names(calls)}: {reason}" for reason, calls in list(by_reason.items())[:SHOWN]]
+    lines = [f"Reused from {report.source}: {names_of_calls(report.reused) or 'nothing'}"]
+    lines += [f"Ran {names_of_calls(calls)}: {reason}" for reason, calls in list(by_reason.items())[:SHOWN]]
     if len(by_reason) > SHOWN:
         lines.append(f"Ran others for {len(by_reason) - SHOWN} more reasons")
+    lines += [f"Unlike the plan, {difference}" for difference in report.differences[:SHOWN]]
     return lines + [f"Warning: {warning}" for warning in report.warnings]
 
 
@@ -81,8 +108,13 @@ def cache_lines(get: Get, project: str, domain: str, run: str, action: str = ROO
     miss = _fetch(get, _Miss, "cache-miss", project, domain, run, action)
     stale = _fetch(get, StaleHits, "stale-hits", project, domain, run, action)
     lines = [f"Cache miss: {miss.reason}"] if miss.reason else []
-    lines += [f"Warning: {_names([hit])} {hit.reason}" for hit in stale.hits[:SHOWN]]
+    lines += [f"Warning: {names_of_calls([hit])} {hit.reason}" for hit in stale.hits[:SHOWN]]
     return [*lines, stale.advice] if stale.hits else lines
+
+
+def cache_warnings(get: Get, project: str, domain: str, run: str) -> list[str]:
+    stale = _fetch(get, StaleHits, "stale-hits", project, domain, run, ROOT_ACTION)
+    return [f"{names_of_calls([hit])} {hit.reason}" for hit in stale.hits]
 
 
 def _fetch(get: Get, kind: type[T], resource: str, project: str, domain: str, run: str, action: str) -> T:
@@ -96,6 +128,6 @@ def _fetch(get: Get, kind: type[T], resource: str, project: str, domain: str, ru
         return kind()
 
 
-def _names(calls: Sequence[Calls]) -> str:
+def names_of_calls(calls: Sequence[Calls]) -> str:
     names = [each.name if each.count == 1 else f"{each.name} ({each.count:,} calls)" for each in calls[:SHOWN]]
     return ", ".join(names) + (f" and {len(calls) - SHOWN} more" if len(calls) > SHOWN else "")

@@ -22,6 +22,7 @@ from wingbeat.cli.following.connection import SERVER_OPTIONS, Connection, Run, g
 from wingbeat.cli.following.session import Session, json_option
 from wingbeat.cli.options import as_arguments, settings_of
 from wingbeat.cli.recovery import recovery_labels, recovery_options
+from wingbeat.cli.recovery_plan import PlanPrinter
 from wingbeat.cli.server import chosen_values
 from wingbeat.cli.target import find_target
 from wingbeat.cli.terminal import echo
@@ -62,6 +63,8 @@ def run(
     recover: str | None,
     reuse: tuple[str, ...],
     rerun: tuple[str, ...],
+    reuse_unchanged: bool,
+    dry_run: bool,
     **values: Any,
 ) -> None:
     """Run a task, show its progress and output, and end with its result or its first failure.
@@ -71,7 +74,7 @@ def run(
 
     The exit code is 0 only if the run succeeded. Ctrl-C detaches, and the run goes on.
     """
-    labels = recovery_labels(recover, reuse, rerun)
+    labels = recovery_labels(recover, reuse, rerun, reuse_unchanged=reuse_unchanged, dry_run=dry_run)
     local = values["local"] or values["tracked"]
     if labels and local:
         raise click.UsageError("--recover continues a run on a server; remove --local or --tracked")
@@ -85,16 +88,24 @@ def run(
         if connection:
             connection.check()
             connection.server.unset_other_login()
-        result = _launch(session, connection, labels, values, arguments)
+        printer = _plan_printer(connection, values, dry_run=dry_run) if labels else None
+        result = _launch(session, connection, labels, values, arguments, printer)
+        plan, problem = (printer.as_json(), printer.problem) if printer else (None, "")
+        if isinstance(result, launcher.Draft):
+            if plan is None:
+                raise CliError(f"there is no plan: {problem}", "")
+            session.finish(plan, success=True)
         if isinstance(result, launcher.Submitted):
             connection = connection or Connection(values)  # The last input was the text `--help`.
             own = [*connection.options, *_flyte_options(values, but=_NOT_REPEATED), *_relative(arguments)]
             if (result.project, result.domain) != (connection.project, connection.domain):  # --run-project
                 connection = Connection({**values, "project": result.project, "domain": result.domain})
                 connection.options += ["--project", result.project, "--domain", result.domain]
+            if problem:
+                echo(f"Warning: the run has started without a plan: {problem}", err=True)
             started = Run(connection, result.name)
             link = result.debug_url if values["debug"] else None
-            session.end(started, session.follow(started, own=own, link=link), own)
+            session.end(started, session.follow(started, own=own, link=link), own, plan)
         if isinstance(result, launcher.Failed) and not result.local:
             message = f"the run was not started: {result.error}"
             if connection and connection.project in message:
@@ -127,12 +138,26 @@ def _connect(values: Mapping[str, Any]) -> Connection:
     return Connection(values)
 
 
+def _plan_printer(connection: Connection | None, values: Mapping[str, Any], *, dry_run: bool) -> PlanPrinter | None:
+    """Without a connection the command probably prints help, but `--help` can also be the value of an input."""
+    if problem := unmet(launcher.REVIEW_NEEDS):
+        message = f"the installed SDK does not allow a plan: {problem}"
+        if dry_run:
+            raise CliError(message, "wingbeat doctor")
+        echo(f"Warning: {message}", err=True)
+        return None
+    if connection is None and not dry_run:
+        return None
+    return PlanPrinter(connection or Connection(values), dry_run=dry_run)
+
+
 def _launch(
     session: Session,
     connection: Connection | None,
     labels: Mapping[str, str],
     values: Mapping[str, Any],
     arguments: Sequence[str],
+    printer: PlanPrinter | None,
 ) -> launcher.Result | None:
     def follow_build(build: launcher.Submitted) -> None:
         if connection:
@@ -148,7 +173,7 @@ def _launch(
     options = [*(f"--{name}={value}" for name, value in scope.items() if value), *_flyte_options(values)]
     key_file = connection.server.key_file if connection else ""
     try:
-        return launcher.Launcher(labels, follow_build, warn, key_file and str(Path(key_file).absolute()))(
+        return launcher.Launcher(labels, follow_build, warn, key_file and str(Path(key_file).absolute()), printer)(
             [*server, "run", *options, *_relative(arguments)], unwind=not values["tui"]
         )
     except click.ClickException as error:

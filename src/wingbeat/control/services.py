@@ -54,6 +54,7 @@ from wingbeat.control.workflow.dataproxy import DataProxyApi, Links
 from wingbeat.control.workflow.endings import Aborts, Signals
 from wingbeat.control.workflow.enqueue import Enqueuer
 from wingbeat.control.workflow.feed import Feed
+from wingbeat.control.workflow.image_changes import ComparableImages
 from wingbeat.control.workflow.recovery import Recovery
 from wingbeat.control.workflow.run_logs import RunLogsApi
 from wingbeat.control.workflow.runs import RunApi
@@ -115,7 +116,8 @@ class ControlPlane:
         self.inventories = Inventories(storage, partial(stored_outputs, db, settings.org))
         reader = secrets if isinstance(secrets, SecretReader) else self.vault
         versions = SecretVersions(db, reader.current, self.vault.derive("versions of secrets"))
-        recovery = Recovery(records, storage, db, self.inventories, versions, namespace=settings.namespace)
+        comparable = images if isinstance(images, ComparableImages) else None
+        recovery = Recovery(records, storage, db, self.inventories, versions, comparable, settings.namespace)
         self.notifier = Notifier(
             db,
             endpoint=settings.public_url or settings.endpoint,

@@ -17,6 +17,8 @@ class Fact(enum.StrEnum):
     """From a secret to keyed digests of the values that it had. They never leave the server."""
     STARTED_RUN = "started-run"
     """From an action to the runs that it started, as PROJECT/DOMAIN/RUN. The name is empty if the action is unknown."""
+    PLANNED = "planned"
+    """From the name of a task to how many of its calls the plan expected to be reused and to run, as REUSED,RUN."""
 
 
 def add_fact(c: Connection, run: RunId, kind: Fact, name: str, value: str) -> None:

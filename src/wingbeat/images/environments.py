@@ -21,6 +21,7 @@ import msgspec
 from flyteidl2.core.tasks_pb2 import RuntimeMetadata, TaskTemplate
 from packaging.version import InvalidVersion, Version
 
+from wingbeat.images.additions import Additions, additions
 from wingbeat.images.builder import this_platform
 from wingbeat.images.compiler import Compiler
 from wingbeat.images.containers import Containers
@@ -153,6 +154,15 @@ class Environments:
         if self._per_project and not project:
             return None
         return await asyncio.to_thread(self._known, Named(name, project=project if self._per_project else ""))
+
+    async def additions(self, old: str, new: str, project: str) -> Additions | None:
+        """The packages that the image `new` adds to `old`. None if they differ otherwise, or were not built here."""
+        before, after = self._rule(old, project), self._rule(new, project)
+        if not (isinstance(before, Named) and before.digest and isinstance(after, Named) and after.digest):
+            return None
+        return await asyncio.to_thread(
+            additions, self._store, before.digest, after.digest, after.project, this_platform()
+        )
 
     def _rule(self, image: str, project: str) -> Rule:
         rule = resolve(image, self._here)

@@ -9,6 +9,11 @@ LABEL_REUSE = "wingbeat.dev/reuse"
 """Tasks and traces, separated by commas, whose results are reused although their code has changed."""
 LABEL_RERUN = "wingbeat.dev/rerun"
 """Tasks and traces that run again although it has not."""
+LABEL_REUSE_UNCHANGED = "wingbeat.dev/reuse-unchanged"
+"""If `true`, results are reused despite changes of images, variables, secrets, pod templates and plugins' settings."""
+REUSE_UNCHANGED = "--reuse-unchanged"
+ANNOTATION_PLAN = "wingbeat.dev/recovery-plan"
+"""The `receipt` of the plan that the user saw. The server takes it off the run."""
 
 
 class Calls(msgspec.Struct, frozen=True):
@@ -19,6 +24,29 @@ class Calls(msgspec.Struct, frozen=True):
     reason: str = ""
 
 
+class PlannedCalls(msgspec.Struct, frozen=True):
+    """Calls that will run. `override` is the option of `wingbeat run` that disregards the reason, if there is one."""
+
+    name: str
+    count: int
+    reason: str
+    override: str
+
+
+class RecoveryPlan(msgspec.Struct, frozen=True):
+    """What a recovery would do if its tasks repeated their calls. While it is `pending`, ask again.
+
+    A run that has `receipt` as its annotation wingbeat.dev/recovery-plan reports how it differed from the plan."""
+
+    source: str = ""
+    reusable: tuple[Calls, ...] = ()
+    run: tuple[PlannedCalls, ...] = ()
+    notes: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    receipt: str = ""
+    pending: bool = False
+
+
 class RecoveryReport(msgspec.Struct, frozen=True):
     """What a run has reused so far, and why its other actions ran. `source` is empty if it is no recovery."""
 
@@ -26,6 +54,8 @@ class RecoveryReport(msgspec.Struct, frozen=True):
     reused: tuple[Calls, ...] = ()
     ran: tuple[Calls, ...] = ()
     warnings: tuple[str, ...] = ()
+    differences: tuple[str, ...] = ()
+    """From its plan, if it had one."""
 
 
 class StaleHits(msgspec.Struct, frozen=True):

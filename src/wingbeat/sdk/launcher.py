@@ -10,8 +10,11 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
-from typing import Any, NamedTuple
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
 
+T = TypeVar("T")
+R = TypeVar("R")
 IMAGE_TASK = "build-image"
 NEEDS = (
     "def flyte.cli._run:RunArguments.options",
@@ -21,6 +24,10 @@ NEEDS = (
     "async flyte._run:_Runner._run_local",
     "attribute flyte._run:_Runner._labels",
     "def flyte._status:status._emit(level,message)",
+)
+REVIEW_NEEDS = (
+    "def flyte._code_bundle.bundle:list_files_to_bundle",
+    "async flyteidl2.workflow.run_service_connect:RunServiceClient.create_run",
 )
 _PRINT_KEY = "import pathlib, sys; from wingbeat.text import read_text; print(read_text(pathlib.Path(sys.argv[1])))"
 
@@ -45,7 +52,17 @@ class Failed(NamedTuple):
     local: bool
 
 
-Result = Submitted | RanLocally | Failed
+class Draft(NamedTuple):
+    """A run that has not been created yet."""
+
+    request: Any
+    """Its CreateRunRequest, which may still be changed."""
+    root: Path | None
+    """The folder of its code bundle, if one was made."""
+    bundled: Sequence[Path]
+
+
+Result = Submitted | RanLocally | Failed | Draft
 
 
 class _Finished(BaseException):
@@ -64,7 +81,8 @@ class Launcher:
     run that the user's file starts while it is imported, nor one that a local task starts.
 
     `follow_build` is called in another thread, and returns when the build ends. `warn` gets the SDK's warnings.
-    The key in `key_file` replaces the login of the SDK's configuration."""
+    The key in `key_file` replaces the login of the SDK's configuration. `review`, which has REVIEW_NEEDS, is called in
+    another thread before the run with `labels` is created. If it returns False, the draft is the result."""
 
     def __init__(
         self,
@@ -72,7 +90,10 @@ class Launcher:
         follow_build: Callable[[Submitted], None],
         warn: Callable[[str], None],
         key_file: str = "",
+        review: Callable[[Draft], bool] | None = None,
     ) -> None:
+        self._review = review
+        self._bundle: tuple[Path | None, Sequence[Path]] = (None, ())
         self._labels, self._follow_build, self._warn, self._key_file = labels, follow_build, warn, key_file
         self._result: Result | None = None
         self._loading = self._claimed = self._unwind = False
@@ -113,8 +134,31 @@ class Launcher:
         ]
         if self._key_file:
             patches.append((Config, "with_params", self._with_key(Config.with_params)))
+        if self._review:
+            patches += self._review_patches(self._review)
         for patch in patches:
             setattr(*patch)
+
+    def _review_patches(self, review: Callable[[Draft], bool]) -> list[tuple[Any, str, Any]]:
+        from flyte._code_bundle import bundle
+        from flyteidl2.workflow.run_service_connect import RunServiceClient
+
+        list_files, create = vars(bundle)["list_files_to_bundle"], RunServiceClient.create_run
+
+        def list_files_to_bundle(root: Path, *args: Any, **options: Any) -> Any:
+            listing = list_files(root, *args, **options)
+            self._bundle = (Path(root), [Path(root, each) for each in listing[0]])
+            return listing
+
+        async def create_run(client: Any, request: Any, **options: Any) -> Any:
+            if self._claimed and all(label in request.run_spec.labels.values for label in self._labels):
+                draft = Draft(request, *self._bundle)
+                if not await _in_thread(review, draft):
+                    self._result = draft
+                    raise _Finished
+            return await create(client, request, **options)
+
+        return [(bundle, "list_files_to_bundle", list_files_to_bundle), (RunServiceClient, "create_run", create_run)]
 
     def _with_key(self, with_params: Callable[..., Any]) -> Callable[..., Any]:
         """The SDK's login with a secret needs the user's name too, so a command prints the key as a token. Cached
@@ -155,17 +199,16 @@ def _submitted(run: Any) -> Submitted:
     return Submitted(id.project, id.domain, id.name, run.url, run.get_debug_url)
 
 
-async def _in_thread(function: Callable[[Submitted], None], run: Submitted) -> None:
+async def _in_thread(function: Callable[[T], R], argument: T) -> R:
     """A daemon thread, unlike those of `asyncio.to_thread`, does not keep the process alive after Ctrl-C."""
-    done: Future[None] = Future()
+    done: Future[R] = Future()
 
     def call() -> None:
         try:
-            function(run)
-            done.set_result(None)
+            done.set_result(function(argument))
         except Exception as error:
             done.set_exception(error)
 
     done.set_running_or_notify_cancel()
     threading.Thread(target=call, daemon=True).start()
-    await asyncio.wrap_future(done)
+    return await asyncio.wrap_future(done)

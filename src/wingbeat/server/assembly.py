@@ -43,6 +43,7 @@ from wingbeat.server.console.apps import AppMonitor
 from wingbeat.server.console.debugger import Debugger, Expose
 from wingbeat.server.console.files import Files
 from wingbeat.server.console.jobs import Job
+from wingbeat.server.console.recovery_plans import RecoveryPlans
 from wingbeat.server.console.routes import (
     APPS,
     BACKFILLS,
@@ -50,6 +51,7 @@ from wingbeat.server.console.routes import (
     PAGES,
     PAUSES,
     PRUNE,
+    RECOVERY,
     SIGNALS,
     TRIGGERS,
     UPLOADS,
@@ -416,7 +418,8 @@ class Assembly(ABC):
         pages.report_hosts = settings.report_hosts
         monitor = AppMonitor(self.apps, counts_requests=self.apps.settings.cluster is None)
         self.background("app history", monitor.run)
-        files = Files(self.storage, Locations(self.storage.base_uri, settings.domains), self._links)
+        locations = Locations(self.storage.base_uri, settings.domains)
+        files = Files(self.storage, locations, self._links)
         if self.usage_probe:
             record = partial(record_usage, self.database, self.usage_probe)
             self.supervisor.start("usage history", record, leader_only=True)
@@ -442,6 +445,7 @@ class Assembly(ABC):
         routes += BACKFILLS.bind(Backfills(self.database))
         pauses = PauseService(self.database, self.store, settings.limits_by_queue, self._pause_feed.refresh)
         routes += PAUSES.bind(pauses)
+        routes += RECOVERY.bind(RecoveryPlans(self.database, control.submission, locations, console.masks))
         routes += [*TRIGGERS.bind(self.database), *UPLOADS.bind(Uploads(self.storage, control.projects))]
         routes += USAGE.bind(UsageReport(self.database, self.storage, self.run_logs, self.cache_size))
         routes += [*SIGNALS.bind(control.callbacks), *self.backend_routes()]

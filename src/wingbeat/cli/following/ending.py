@@ -6,10 +6,12 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from wingbeat.cli.following.connection import Run
 from wingbeat.cli.following.history import continuation
 from wingbeat.cli.following.tree import ROOT, words_for
-from wingbeat.cli.recovery import cache_lines, fetch_recovery, recovery_lines
+from wingbeat.cli.recovery import cache_lines, cache_warnings, fetch_recovery, recovery_lines
 from wingbeat.cli.terminal import style
 from wingbeat.sdk.secret_values import MASK
 from wingbeat.server.console.words import plural, span_words
@@ -84,6 +86,9 @@ def _continuation(run: Run, outcome: Outcome, own: Sequence[str]) -> str:
 
 def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, Any]:
     outputs = outcome["outputs"]
+    get, scope = run.connection.server.get, (run.project, run.domain, run.name)
+    recovery = fetch_recovery(get, *scope)
+    warnings = [*outcome.get("warnings", ()), *recovery.warnings, *cache_warnings(get, *scope)]
     return {
         "run": run.name,
         "project": run.project,
@@ -95,4 +100,6 @@ def as_json(run: Run, outcome: Outcome, own: Sequence[str] = ()) -> dict[str, An
         "error": outcome["failures"][0]["error"] if outcome["failures"] else outcome["reason"] or None,
         "failures": [{**each, "inputs": each["inputs"]["values"]} for each in outcome["failures"]],
         "continue": _continuation(run, outcome, own) or None,
+        "warnings": list(dict.fromkeys(warnings)),
+        "recovery": msgspec.to_builtins(recovery) if recovery.source else None,
     }

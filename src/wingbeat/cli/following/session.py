@@ -98,11 +98,14 @@ class Session:
             self._followed = None
             return outcome
 
-    def end(self, run: Run, outcome: Outcome, own: Sequence[str] = ()) -> NoReturn:
+    def end(self, run: Run, outcome: Outcome, own: Sequence[str] = (), plan: dict[str, Any] | None = None) -> NoReturn:
         for paragraph in [ending.reuse(run), [ending.headline(run, outcome)], *ending.details(run, outcome, own)]:
             if paragraph:
                 echo("\n".join(["", *paragraph]))
-        self.finish(ending.as_json(run, outcome, own), success=ending.succeeded(outcome))
+        result = {} if self._result is None else ending.as_json(run, outcome, own)
+        if plan is not None:
+            result["plan"] = plan
+        self.finish(result, success=ending.succeeded(outcome))
 
     def finish(self, result: dict[str, Any], *, success: bool) -> NoReturn:
         if self._result is not None:

@@ -50,26 +50,27 @@ def _others(message: Any, depth: int = _DEPTH) -> Iterator[tuple[Any, str]]:
             yield from _others(value, depth - 1)
 
 
+async def resolve_organizations(database: Database, request: Any) -> None:
+    if request.DESCRIPTOR.name != "CreateProjectRequest" and (others := list(_others(request))):
+        rows = await database.read(lambda c: c.query("SELECT DISTINCT org FROM projects"))
+        known = {row[0] for row in rows}
+        for message, name in others:
+            if getattr(message, name) not in known:
+                setattr(message, name, DEFAULT_ORG)
+
+
 class _Interceptor:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def _resolve(self, request: Any) -> None:
-        if request.DESCRIPTOR.name != "CreateProjectRequest" and (others := list(_others(request))):
-            rows = await self._database.read(lambda c: c.query("SELECT DISTINCT org FROM projects"))
-            known = {row[0] for row in rows}
-            for message, name in others:
-                if getattr(message, name) not in known:
-                    setattr(message, name, DEFAULT_ORG)
-
     async def intercept_unary(self, call_next: Callable[[Any, Any], Awaitable[Any]], request: Any, ctx: Any) -> Any:
-        await self._resolve(request)
+        await resolve_organizations(self._database, request)
         return await call_next(request, ctx)
 
     async def intercept_server_stream(
         self, call_next: Callable[[Any, Any], Any], request: Any, ctx: Any
     ) -> AsyncIterator[Any]:
-        await self._resolve(request)
+        await resolve_organizations(self._database, request)
         async with aclosing(call_next(request, ctx)) as stream:
             async for message in stream:
                 yield message

@@ -7,6 +7,7 @@ from itertools import pairwise
 
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.task_definition_pb2 import TaskSpec
+from google.protobuf.json_format import MessageToDict
 
 from wingbeat.control.data.code import code_of
 from wingbeat.plugins.attempt.pods import pod_of
@@ -48,7 +49,10 @@ def _set_primary(template: TaskTemplate, image: str, args: list[str]) -> None:
     if template.HasField("container"):
         template.container.image = image
         template.container.args[:] = args
-    elif "containers" in template.k8s_pod.pod_spec and (containers := list(template.k8s_pod.pod_spec["containers"])):
+        return
+    pod = MessageToDict(template.k8s_pod.pod_spec)
+    if containers := pod.get("containers"):
         name = template.config.get("primary_container_name")
-        primary = next((each for each in containers if "name" in each and each["name"] == name), containers[0])
-        primary.update({"image": image, "args": args})
+        primary = next((each for each in containers if each.get("name") == name), containers[0])
+        primary.update(image=image, args=args)
+        template.k8s_pod.pod_spec.update(pod)

@@ -10,6 +10,7 @@ counterpart that was itself reused has its children in the run that computed it.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections import OrderedDict
 from collections.abc import Collection
@@ -29,13 +30,15 @@ from wingbeat.control.rpc.errors import CLIENT, InvalidRequest
 from wingbeat.control.rpc.names import missing_run
 from wingbeat.control.workflow.answers import Answers
 from wingbeat.control.workflow.counterparts import Counterparts, Match, result_of
-from wingbeat.control.workflow.recovery_plan import check_names, names_of, plan_of
+from wingbeat.control.workflow.image_changes import ComparableImages
+from wingbeat.control.workflow.recovery_plan import Receipt, check_names, names_of, plan_of
 from wingbeat.control.workflow.reruns import Reruns
 from wingbeat.control.workflow.reuse_rules import Repetition, ReuseRules
 from wingbeat.control.workflow.secret_versions import SecretVersions
-from wingbeat.control.workflow.staleness import Staleness
+from wingbeat.control.workflow.staleness import Staleness, origin_of
 from wingbeat.control.workflow.trace_reuse import NOT_ASKED, ReuseRequest, TraceOffer, TraceReuse
-from wingbeat.database import Database, RecordNotFound, Records
+from wingbeat.database import Connection, Database, RecordNotFound, Records
+from wingbeat.database.run_facts import Fact, add_fact
 from wingbeat.resources import (
     ROOT_ACTION,
     ActionEvent,
@@ -52,10 +55,13 @@ from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import LABEL_RERUN
 from wingbeat.resources.taskaction import ANNOTATION_CACHE_OVERWRITE, ANNOTATION_RECOVER_FROM
 from wingbeat.storage import Storage
+from wingbeat.text import safe
 
 log = structlog.get_logger("wingbeat.control")
 
 REMEMBERED_RUNS = 256
+SILENT_SECONDS = 1.0
+"""A run says that it waits for a comparison that takes longer."""
 EARLIER_RUNS = 5
 """Of a chain of recoveries, in which a call is looked for."""
 
@@ -86,18 +92,19 @@ class Recovery:
         db: Database | None = None,
         inventories: Inventories | None = None,
         secrets: SecretVersions | None = None,
+        images: ComparableImages | None = None,
         namespace: str = "",
     ) -> None:
         self.inventories = inventories or Inventories(storage)
         self._secrets = secrets
         self._specs = Specs(records)
         self._reported: OrderedDict[tuple[ActionId, Reason], None] = OrderedDict()
-        self._counterparts = Counterparts(records, storage)
-        self._staleness = Staleness(db, records, storage, secrets)
-        self._rules = ReuseRules(db, records, storage, self._staleness, self.inventories)
+        self.counterparts = Counterparts(records, storage)
+        self.staleness = Staleness(db, records, storage, secrets, images)
+        self.rules = ReuseRules(db, records, storage, self.staleness, self.inventories)
         self.reruns = Reruns(records, storage)
-        self._answers = Answers(records, self._staleness, self._predict)
-        self.traces = TraceReuse(records, storage, self._staleness, self.reruns, self._rules.loss, namespace)
+        self._answers = Answers(records, self.staleness, self._predict)
+        self.traces = TraceReuse(records, storage, self.staleness, self.reruns, self.rules.loss, namespace)
         self._records = records
 
     async def source(self, run_spec: Any, run: RunId) -> str:
@@ -151,7 +158,7 @@ class Recovery:
         found: list[ActionRecord] = []
         taken, was_called, had_succeeded = Taken(), False, False
         for index, place in enumerate(places):
-            match = await self._counterparts.find(record, place, asker, claimed)
+            match = await self.counterparts.find(record, place, asker, claimed)
             was_called |= match.was_called
             had_succeeded |= match.had_succeeded
             if (old := match.earlier) is not None:
@@ -186,7 +193,9 @@ class Recovery:
             writer=await self.reruns.before(record) or await self.reruns.since(old, skipped),
             why_void=partial(self._answers.why_void, root, record, old),
         )
-        decision = await self._rules.judge(root, call)
+        if old.action_type == ActionType.TASK and old.phase in wire.SUCCESS_PHASES:
+            await self._announce_comparison(root, origin_of(old), call.spec)
+        decision = await self.rules.judge(root, call)
         if decision.reason:
             return Taken(stale=decision.reason, lost=decision.lost)
         if decision.warning:
@@ -214,13 +223,32 @@ class Recovery:
             )
         )
 
+    async def _announce_comparison(self, root: ActionRecord, origin: ActionId, spec: bytes) -> None:
+        try:
+            async with asyncio.timeout(SILENT_SECONDS):
+                await self.staleness.compare(origin, spec)
+        except TimeoutError:
+            await self._note(root, Reason(f"comparing the code with that of run {origin.run}", root.created_at))
+
+    async def record_plan(self, root: ActionRecord, receipt: Receipt) -> None:
+        """For a stored run, so that its report can tell what differed."""
+
+        def job(c: Connection) -> None:
+            for name, (reused, run) in receipt.expected.items():
+                add_fact(c, root.id.run_id, Fact.PLANNED, name, f"{reused},{run}")
+
+        if receipt.expected:
+            await self._records.database.write(job)
+        for warning in receipt.warnings:
+            await self._warn(root, safe(warning))
+
     async def _predict(self, root: ActionRecord, old: ActionRecord, caller: ActionRecord) -> bool:
         """Whether a call of an earlier run, which the new `caller` has yet to repeat, will run."""
         if old.action_type == ActionType.TRACE:
             return bool(await self.traces.predict(root, old, await self._specs.of(caller)))
-        spec = await self._staleness.next_spec(old, await self._specs.of(caller))
-        call = Repetition(old=old, new=old, spec=spec, match=await self._counterparts.predict(old))
-        return bool((await self._rules.judge(root, call)).reason)
+        spec = await self.staleness.next_spec(old, await self._specs.of(caller))
+        call = Repetition(old=old, new=old, spec=spec, match=await self.counterparts.predict(old))
+        return bool((await self.rules.judge(root, call)).reason)
 
     async def record_secrets(self, task: ActionRecord, spec: bytes) -> None:
         """For every task that is about to run, so that its run can be recovered."""

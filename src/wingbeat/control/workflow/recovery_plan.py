@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from flyteidl2.common.run_pb2 import RelationType
@@ -12,9 +13,20 @@ from flyteidl2.task.run_pb2 import RunSpec
 from wingbeat.control.rpc.errors import InvalidRequest
 from wingbeat.database import Connection
 from wingbeat.resources import ActionRecord, RunId
-from wingbeat.resources.reuse import LABEL_RECOVER_FROM, LABEL_RERUN, LABEL_REUSE
+from wingbeat.resources.reuse import (
+    ANNOTATION_PLAN,
+    LABEL_RECOVER_FROM,
+    LABEL_RERUN,
+    LABEL_REUSE,
+    LABEL_REUSE_UNCHANGED,
+)
 
 _LISTED = 20
+_PLANNED_NAMES = 1000
+_WARNING_LENGTH = 4000
+_NAME = r"\A[^\x00]{0,256}\Z"
+_Name = Annotated[str, msgspec.Meta(pattern=_NAME)]
+_Count = Annotated[int, msgspec.Meta(ge=0, lt=2**31)]
 _NAMES = "SELECT DISTINCT display_name, task_name FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ?"
 _ORIGINS = (
     "SELECT recovered_from FROM actions WHERE org = ? AND project = ? AND domain = ? AND run = ? "
@@ -33,6 +45,47 @@ class Plan(msgspec.Struct, frozen=True):
     variables: dict[str, str]
     earlier: str
     """The run that it recovers."""
+    reuses_unchanged: bool = False
+
+
+class Receipt(msgspec.Struct, frozen=True):
+    """What a run keeps of the plan that its user saw. It only affects reports."""
+
+    expected: Annotated[dict[_Name, tuple[_Count, _Count]], msgspec.Meta(max_length=_PLANNED_NAMES)] = {}
+    """By name, how many calls are reused and how many run."""
+    warnings: Annotated[
+        list[Annotated[str, msgspec.Meta(max_length=_WARNING_LENGTH)]], msgspec.Meta(max_length=10)
+    ] = []
+    """Those that the run cannot find out for itself."""
+
+    @classmethod
+    def of(cls, expected: dict[str, tuple[int, int]], warnings: list[str]) -> Receipt:
+        """Without what exceeds the limits."""
+        names = [name for name in expected if re.match(_NAME, name)][:_PLANNED_NAMES]
+        return cls({name: expected[name] for name in names}, [each[:_WARNING_LENGTH] for each in warnings])
+
+    def encode(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+
+def take_receipt(run_spec: RunSpec) -> Receipt:
+    """Remove it, so that neither pods nor reruns inherit it. Raises InvalidRequest."""
+    annotations = run_spec.annotations.values
+    if ANNOTATION_PLAN not in annotations:
+        return Receipt()
+    try:
+        return msgspec.json.decode(annotations.pop(ANNOTATION_PLAN), type=Receipt)
+    except msgspec.MsgspecError:
+        raise InvalidRequest(f"the annotation {ANNOTATION_PLAN} is not the receipt of a plan; remove it") from None
+
+
+def with_reuse_of_unchanged(root: ActionRecord, *, on: bool) -> ActionRecord:
+    """The root action of a recovery, as it would be with or without that option."""
+    if plan_of(root.run_spec).reuses_unchanged == on:
+        return root
+    spec = RunSpec.FromString(root.run_spec)
+    spec.annotations.values[LABEL_REUSE_UNCHANGED] = "true" if on else "false"
+    return msgspec.structs.replace(root, run_spec=spec.SerializeToString(deterministic=True))
 
 
 @lru_cache(maxsize=256)
@@ -46,6 +99,7 @@ def plan_of(run_spec: bytes) -> Plan:
         overwrites_cache=spec.overwrite_cache or spec.cache_config.overwrite_cache,
         variables={each.key: each.value for each in spec.envs.values},
         earlier=spec.relation.related_to.name if recovers else "",
+        reuses_unchanged=spec.annotations.values.get(LABEL_REUSE_UNCHANGED) == "true",
     )
 
 
@@ -54,13 +108,15 @@ def take_labels(run_spec: Any, run: RunId) -> Any | None:
     inherited ones. If a label names a run, returns a copy of `run_spec` that recovers it. Raises InvalidRequest."""
     labels, annotations, relation = run_spec.labels.values, run_spec.annotations.values, run_spec.relation
     recovers = relation.relation_type == RelationType.RELATION_TYPE_RECOVER
-    for label in (LABEL_REUSE, LABEL_RERUN):
+    for label in (LABEL_REUSE, LABEL_RERUN, LABEL_REUSE_UNCHANGED):
         if label in annotations:
             del annotations[label]
         if label in labels:
             annotations[label] = labels.pop(label)
             if not recovers and LABEL_RECOVER_FROM not in labels:
                 raise InvalidRequest(f"the label {label} needs a run to recover; add {LABEL_RECOVER_FROM}=RUN")
+            if label == LABEL_REUSE_UNCHANGED and annotations[label] not in ("true", "false"):
+                raise InvalidRequest(f"the label {label} is {annotations[label][:100]!r}; set it to true or false")
             if not _named(run_spec, label):
                 raise InvalidRequest(f"the label {label} is empty; give the names of tasks, separated by commas")
     if both := sorted(_named(run_spec, LABEL_REUSE) & _named(run_spec, LABEL_RERUN)):

@@ -13,7 +13,7 @@ from wingbeat.catalog.operations import Operations
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.rpc import wire
 from wingbeat.control.workflow.counterparts import Match
-from wingbeat.control.workflow.recovery_plan import names_of, plan_of
+from wingbeat.control.workflow.recovery_plan import names_of, plan_of, with_reuse_of_unchanged
 from wingbeat.control.workflow.staleness import Staleness, moving_image, origin_of
 from wingbeat.database import Database, RecordNotFound, Records
 from wingbeat.resources import ActionRecord, ActionType, CacheStatus
@@ -70,7 +70,7 @@ class ReuseRules:
         self._inventories = inventories
         self._checks: Operations[Checked | None] = Operations()
 
-    async def judge(self, root: ActionRecord, call: Repetition) -> Decision:
+    async def judge(self, root: ActionRecord, call: Repetition, *, check_outputs: bool = True) -> Decision:
         plan, old = plan_of(root.run_spec), call.old
         if old.phase not in wire.SUCCESS_PHASES:
             return Decision(f"it did not succeed in run {old.id.run}")
@@ -80,7 +80,7 @@ class ReuseRules:
         decision = await (self._of_task(root, call) if is_task else self._of_condition(call))
         if decision.reason and decision.overridable and plan.reuse & names_of(call.new):
             decision = Decision(warning=f" as you asked, although {decision.reason}")
-        if is_task and not decision.reason and (loss := await self.loss(old)):
+        if is_task and check_outputs and not decision.reason and (loss := await self.loss(old)):
             return Decision(loss, lost=True)
         return decision
 
@@ -106,6 +106,10 @@ class ReuseRules:
             return Decision(stale, overridable=not below.answered)
         if below.answered and (void := await call.why_void()):
             return Decision(f"it asks a question, and {void}")
+        if plan.reuses_unchanged:
+            strict = await self._of_task(with_reuse_of_unchanged(root, on=False), call)
+            if strict.reason:
+                return Decision(warning=f" as you asked, although {strict.reason}")
         if rewritten:  # Outside the storage, it may also be a folder that later tasks write to.
             return Decision(warning=f", although its input {printable(rewritten)} has changed since")
         if image := moving_image(call.spec, below):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 from collections import OrderedDict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -23,10 +24,11 @@ from wingbeat.control.data.code import (
 from wingbeat.control.data.input_digests import InputDigests, exact
 from wingbeat.control.data.specs import Specs
 from wingbeat.control.deployments.tasks import current_specs
-from wingbeat.control.edits.verdicts import Verdict
+from wingbeat.control.edits.verdicts import Ignoring, Verdict
 from wingbeat.control.rpc import wire
+from wingbeat.control.workflow.image_changes import ComparableImages, ImageChanges
 from wingbeat.control.workflow.next_specs import is_deployed_separately, next_spec
-from wingbeat.control.workflow.recovery_plan import names_of, plan_of
+from wingbeat.control.workflow.recovery_plan import names_of, plan_of, with_reuse_of_unchanged
 from wingbeat.control.workflow.secret_versions import SecretVersions
 from wingbeat.database import Connection, Database, RecordNotFound, RecordQuery, Records, get_record, list_attempts
 from wingbeat.database.run_facts import Fact, facts_of
@@ -73,13 +75,19 @@ class Staleness:
     lie between. Its answers follow from stored data alone."""
 
     def __init__(
-        self, db: Database | None, records: Records, storage: Storage, secrets: SecretVersions | None = None
+        self,
+        db: Database | None,
+        records: Records,
+        storage: Storage,
+        secrets: SecretVersions | None = None,
+        images: ComparableImages | None = None,
     ) -> None:
         self._secrets = secrets
         self._db = db
         self._records = records
         self._specs = Specs(records)
         self._code = CodeComparison(storage)
+        self.images = ImageChanges(images, self._code)
         self._digests = InputDigests(storage)
         self._scans: Operations[dict[str, Descendants]] = Operations()
         self._scanned: OrderedDict[tuple[str, RunId], dict[str, Descendants]] = OrderedDict()
@@ -100,14 +108,15 @@ class Staleness:
         if any(isinstance(each.data, IncompleteOutputs) for attempt in attempts for each in attempt.reasons):
             return f"its outputs in run {origin.run} may be incomplete, because a task was terminated"
         old_spec = await self._spec_of(origin)
-        verdict = await self._verdict(root, origin, old_spec, spec)
+        ignoring = await self._ignoring(root, old_spec, spec, below.environments)
+        verdict = await self._verdict(root, origin, old_spec, spec, ignoring)
         if reason := verdict.code or (verdict.pickles if pickled else ""):
             return reason if verdict.code else f"{reason}, and an input is a pickle"
         if below.failed and verdict.settings:
             return "resources, retries or timeouts changed, and one of its calls had failed"
-        if old_spec != spec and (image := moving_image(spec, below)):
+        if ignoring != Ignoring.ENVIRONMENT and old_spec != spec and (image := moving_image(spec, below)):
             return f"the tag of the image {image} may have moved"
-        changed = changed_image(code_of(old_spec), code_of(spec), below.environments)
+        changed = "" if ignoring else changed_image(code_of(old_spec), code_of(spec), below.environments)
         return changed or below.stale or await self._of_hit(await self._get(origin))
 
     async def _of_hit(self, record: ActionRecord | None) -> str:
@@ -122,12 +131,13 @@ class Staleness:
     async def of_trace(self, root: ActionRecord, trace: ActionRecord, task_spec: bytes) -> str:
         """Judges only the code and environment. `task_spec` is the new one of the trace's task."""
         old_spec = await self._spec_of_parent(origin := origin_of(trace))
-        verdict = await self._verdict(root, origin, old_spec, task_spec)
+        ignoring = await self._ignoring(root, old_spec, task_spec)
+        verdict = await self._verdict(root, origin, old_spec, task_spec, ignoring)
         reason = verdict.traces.get(trace.name, verdict.code)
         if verdict.pickles and not reason and b"PythonPickle" in await self._specs.of(trace):
             return f"{verdict.pickles}, and an input or output is a pickle"
         reason = reason or await self._of_started_in_trace(root, origin)
-        if reason or old_spec == task_spec:
+        if reason or ignoring or old_spec == task_spec:
             return reason
         if may_move(image := code_of(task_spec).image):
             return f"the tag of the image {image} may have moved"
@@ -149,13 +159,16 @@ class Staleness:
         old, new = (ConditionAction.FromString(each) for each in (await self._spec_of(origin), spec))
         return "" if question_of(old) == question_of(new) else "the question changed"
 
-    async def of_caller(self, root: ActionRecord, old: ActionRecord, new: ActionRecord, since: dt.datetime) -> str:
+    async def of_caller(
+        self, root: ActionRecord, old: ActionRecord, new: ActionRecord, since: dt.datetime, spec: bytes = b""
+    ) -> str:
         """Why the task `new` may hold other values than `old` did at the time `since`, even if its calls return the
-        same. Only a root can have other inputs than its counterpart."""
-        verdict = await self._verdict(root, old.id, await self._specs.of(old), await self._specs.of(new))
+        same. Only a root can have other inputs than its counterpart. `spec` is that of `new`, if it is not stored."""
+        old_spec, spec = await self._specs.of(old), spec or await self._specs.of(new)
+        verdict = await self._verdict(root, old.id, old_spec, spec, await self._ignoring(root, old_spec, spec))
         if verdict.own:
             return verdict.own
-        if not new.parent and (same := await self._same_inputs(old, new)) is not True:
+        if not new.parent and (same := await self.same_inputs(old, new)) is not True:
             return _OTHER_INPUTS if same is False else f"the inputs of run {old.id.run} are no longer stored"
         inputs = await self._digests.read(new.input_uri)
         if inputs is not None and (path := await self._digests.rewritten(inputs, since)):
@@ -172,7 +185,7 @@ class Staleness:
             return next_spec(spec, call.environment, old_callers_spec, callers_spec)
         return next(iter(await self._deployed_since(call.task, caller)), spec)
 
-    async def _same_inputs(self, earlier: ActionRecord, record: ActionRecord) -> bool | None:
+    async def same_inputs(self, earlier: ActionRecord, record: ActionRecord) -> bool | None:
         """None if they cannot be read."""
         if earlier.input_uri == record.input_uri:
             return True
@@ -181,8 +194,24 @@ class Staleness:
             return None
         return exact(old) == exact(new) or await self._digests.content(old) == await self._digests.content(new)
 
-    async def _verdict(self, root: ActionRecord, origin: ActionId, old_spec: bytes, spec: bytes) -> Verdict:
-        verdict = await self._code.verdict(old_spec, spec)
+    async def compare(self, origin: ActionId, spec: bytes) -> None:
+        """Returns when the code of an earlier task has been compared with `spec`."""
+        await self._code.verdict(await self._spec_of(origin), spec)
+
+    async def _ignoring(
+        self, root: ActionRecord, old_spec: bytes, spec: bytes, environments: Iterable[str] = ()
+    ) -> Ignoring:
+        """Which changes do not count for a task that has called tasks of these `environments`."""
+        if plan_of(root.run_spec).reuses_unchanged:
+            return Ignoring.ENVIRONMENT
+        if await self.images.are_harmless(root.id.project, code_of(old_spec), code_of(spec), environments):
+            return Ignoring.IMAGE
+        return Ignoring.NOTHING
+
+    async def _verdict(
+        self, root: ActionRecord, origin: ActionId, old_spec: bytes, spec: bytes, ignoring: Ignoring
+    ) -> Verdict:
+        verdict = await self._code.verdict(old_spec, spec, ignoring)
         if not verdict.compared:
             return verdict
         earlier = await self._get(replace(origin, action=ROOT_ACTION))
@@ -190,11 +219,15 @@ class Staleness:
         paths = {(run | code_of(each).variables).get(SEARCH_PATH) for run, each in ((old, old_spec), (new, spec))}
         if verdict.ambiguous and len(paths) > 1:
             return Verdict.of_all("the module search path changed")
+        if ignoring == Ignoring.ENVIRONMENT:
+            return verdict
         reason = changed_variable(old, new) or await self._changed_secret(root, origin.run_id, old_spec)
         return Verdict.of_all(reason) if reason else verdict
 
     async def _changed_secret(self, root: ActionRecord, earlier: RunId, spec: bytes) -> str:
-        return await self._secrets.changed(_identity(root), earlier, spec) if self._secrets else ""
+        if self._secrets is None or plan_of(root.run_spec).reuses_unchanged:
+            return ""
+        return await self._secrets.changed(_identity(root), earlier, spec)
 
     async def _scan(
         self, new: ActionRecord, run: RunId, visited: tuple[RunId, ...] = (), *, whole: bool = False
@@ -283,7 +316,7 @@ class Staleness:
     ) -> str:
         """`new` is the root of the recovery, and `root` that of the run of `record`. That run may have reused a result
         despite an edit: by request, or in a release up to 0.3.0."""
-        root = replace(new, run_spec=root.run_spec)
+        root = with_reuse_of_unchanged(replace(new, run_spec=root.run_spec), on=plan_of(new.run_spec).reuses_unchanged)
         callers_spec = await self._specs.of(caller)
         if record.action_type == ActionType.TRACE and record.recovered_from:
             return await self.of_trace(root, record, callers_spec)
@@ -297,14 +330,16 @@ class Staleness:
         if reason := await self._changed_secret(new, origin_of(record).run_id, spec):
             return reason
         if record.task and is_deployed_separately(spec, callers_spec):
-            return await self._of_deployed(record.task, spec, caller)
+            return await self._of_deployed(new, record.task, spec, caller)
         return ""
 
-    async def _of_deployed(self, task: TaskId, spec: bytes, caller: ActionRecord) -> str:
+    async def _of_deployed(self, root: ActionRecord, task: TaskId, spec: bytes, caller: ActionRecord) -> str:
         """Only the caller's code knows whether it asks for this version or for the latest."""
         for each in await self._deployed_since(task, caller):
             old = code_of(spec)
-            if (await self._code.verdict(spec, each)).code or changed_image(old, code_of(each), old.images):
+            ignoring = await self._ignoring(root, spec, each, old.images)
+            image = "" if ignoring else changed_image(old, code_of(each), old.images)
+            if image or (await self._code.verdict(spec, each, ignoring)).code:
                 return f"the called task {task.name} has been deployed with other code since run {caller.id.run}"
         return ""
 
@@ -325,7 +360,7 @@ class Staleness:
 
 def _identity(root: ActionRecord) -> str:
     """With its start, since a pruned run's name can be used again."""
-    return f"{root.id} {root.created_at}"
+    return f"{root.id} {root.created_at} {plan_of(root.run_spec).reuses_unchanged}"
 
 
 def moving_image(spec: bytes, below: Descendants) -> str:

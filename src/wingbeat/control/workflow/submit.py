@@ -33,8 +33,9 @@ from wingbeat.control.settings import ControlSettings
 from wingbeat.control.tenancy.projects import Projects
 from wingbeat.control.tenancy.run_defaults import add_defaults
 from wingbeat.control.tenancy.stored_settings import settings_of, take_over
+from wingbeat.control.workflow.planning import Planner
 from wingbeat.control.workflow.recovery import Recovery, Taken
-from wingbeat.control.workflow.recovery_plan import take_labels
+from wingbeat.control.workflow.recovery_plan import take_labels, take_receipt
 from wingbeat.control.workflow.task_queues import LostQueues, queue_of_root
 from wingbeat.control.workflow.taskactions import root_action, run_annotations
 from wingbeat.control.workflow.warnings import unknown_queue
@@ -53,6 +54,7 @@ from wingbeat.resources import (
     normalize_org,
 )
 from wingbeat.resources.grants import DataGrant
+from wingbeat.resources.reuse import LABEL_RECOVER_FROM, RecoveryPlan
 from wingbeat.resources.taskaction import ANNOTATION_QUEUE, ANNOTATION_RUN_QUEUE, ANNOTATION_SERIAL_TRIGGER
 from wingbeat.sdk.queues import own_queue
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage, frames_for_tasks
@@ -124,6 +126,7 @@ class Submission:
         run = await self.identity(request)
         id = run.action(ROOT_ACTION)
         take_grant(request.run_spec.annotations.values)  # A rerun sends that of the earlier run.
+        receipt = take_receipt(request.run_spec)
         wanted = await self._resolve(request)
         labelled = take_labels(wanted.run_spec, run)
         recover_from = await self._recovery.source(labelled or wanted.run_spec, run)
@@ -159,10 +162,7 @@ class Submission:
             wanted.run_spec.relation.CopyFrom(labelled.relation)
         project_base = self._base(wanted.run_spec.run_base_dir, run.org, run.project, run.domain)
         base = f"{project_base}/{run.run}"
-        if wanted.offloaded is not None and not added:
-            input_uri = blobs.inputs_path(wanted.offloaded.uri)
-        else:
-            input_uri = await blobs.put_inputs(self._storage, project_base, inputs)
+        input_uri = await self._input_uri(wanted, project_base, inputs, completed=bool(added))
         at = now()
         if not wanted.run_spec.HasField("run_start_time"):
             # Kept, so that who runs it again does so for the same time: a schedule's task may take it as an input.
@@ -210,6 +210,7 @@ class Submission:
                 await self._notifier.drop(run, at)
             raise exists(run) from None
         await self._recovery.record_secrets(record, spec)
+        await self._recovery.record_plan(record, receipt)
         await self._recovery.explain(record, taken)
         ignored += await InputCheck(self._recovery.inventories, new_run=True).warnings(record.name, input_uri, inputs)
         ignored += unknown_queue(wanted.run_spec.queue, self._settings)
@@ -219,6 +220,28 @@ class Submission:
                 [ActionEvent(id=id, attempt=1, phase=ActionPhase.QUEUED, occurred_at=at, reasons=reasons)]
             )
         return record
+
+    async def plan_recovery(self, request: Any, outside_files: dict[str, dt.datetime]) -> RecoveryPlan:
+        """What `create_run` would reuse. It stores at most the inputs. Raises ControlError."""
+        run = await self.identity(request)
+        wanted = await self._resolve(request)
+        wanted.run_spec = take_labels(wanted.run_spec, run) or wanted.run_spec
+        if not (chain := await self._recovery.source(wanted.run_spec, run)):
+            raise InvalidRequest(f"the request recovers no run; add the label {LABEL_RECOVER_FROM}=RUN")
+        take_over(wanted.run_spec, await self._db.read(lambda c: settings_of(c, run.org, run.domain, run.project)))
+        await self._bundles.check(wanted.spec.task_template)
+        inputs, added = complete(await self._given_inputs(wanted), wanted.spec, wanted.task.name)
+        root = self.record(run.action(ROOT_ACTION), wanted, request.source, now())
+        project_base = self._base("", run.org, run.project, run.domain)
+        root.input_uri = await self._input_uri(wanted, project_base, inputs, completed=bool(added))
+        runs = [msgspec.structs.replace(run, run=name) for name in chain.split(",")]
+        spec = wanted.spec.SerializeToString(deterministic=True)
+        return await Planner(self._recovery, self._records, root).plan(spec, runs, outside_files)
+
+    async def _input_uri(self, wanted: Wanted, project_base: str, inputs: Inputs, *, completed: bool) -> str:
+        if wanted.offloaded is not None and not completed:
+            return blobs.inputs_path(wanted.offloaded.uri)
+        return await blobs.put_inputs(self._storage, project_base, inputs)
 
     async def base_for(self, run_base_dir: str, org: str, project: str, domain: str) -> str:
         """Where runs of this project keep their data, unless they say it themselves."""

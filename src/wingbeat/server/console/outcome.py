@@ -72,6 +72,7 @@ class Outcome(TypedDict):
     failed: int
     arguments: list[str]
     secret_options: NotRequired[list[str]]
+    warnings: NotRequired[list[str]]
 
 
 async def outcome(records: Records, storage: Storage, masks: RunMasks, query: ActionQuery) -> Outcome:
@@ -97,6 +98,9 @@ async def outcome(records: Records, storage: Storage, masks: RunMasks, query: Ac
     }
     if outputs and (masked := await asyncio.to_thread(mask.value, outputs["values"])) != outputs["values"]:
         found["masked_outputs"] = {"values": masked, "problem": ""}
+    events = (each for attempt in await records.attempts(id) for each in attempt.reasons)
+    if warnings := [mask.text(each.message) for each in events if each.warning]:
+        found["warnings"] = warnings
     if can_continue and mask:
         found["secret_options"] = await _secret_options(storage, record, mask)
     return found

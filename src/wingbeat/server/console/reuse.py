@@ -12,11 +12,13 @@ from wingbeat.control.data.specs import Specs
 from wingbeat.control.workflow.recovery_plan import plan_of
 from wingbeat.control.workflow.staleness import cache_source
 from wingbeat.database import Connection, Database, Records, get_record, list_attempts
+from wingbeat.database.run_facts import Fact, facts_of
 from wingbeat.resources import ROOT_ACTION, ActionPhase, ActionRecord, CacheStatus
 from wingbeat.resources.event_data import CacheHit, NotReused, ReuseWarning
 from wingbeat.resources.reuse import Calls, RecoveryReport, StaleHits
 from wingbeat.server.console.masking import NO_MASK, Mask, RunMasks
 from wingbeat.server.console.query import ActionQuery
+from wingbeat.server.console.words import plural
 
 MAX_REASONS = 3
 """For one name."""
@@ -51,12 +53,20 @@ async def recovery_report(db: Database, query: ActionQuery, masks: RunMasks | No
     # Otherwise the report would claim that an edited task ran.
     cached = (f"`{name}` was not reused ({why(name)}), but had a cache hit" for name in hits)
     warnings = (*(each.message for each in events if isinstance(each.data, ReuseWarning)), *cached)
+    differences = []
+    for name, counts in sorted((await db.read(lambda c: facts_of(c, root.id.run_id, Fact.PLANNED))).items()):
+        reusable, running = map(int, min(counts).split(","))
+        if (more := min(reusable - reused[name], ran[name] + hits[name] - running)) > 0:
+            differences.append(f"ran {plural(more, 'call')} of `{name}`: {why(name)}")
+        elif (more := reused[name] - reusable) > 0:
+            differences.append(f"reused {plural(more, 'call')} of `{name}`")
     mask = await masks.of(root.id.run_id) if masks else NO_MASK
     return RecoveryReport(
         source=source,
         reused=tuple(_calls(mask, name, count) for name, count in reused.items()),
         ran=tuple(_calls(mask, name, count, why(name)) for name, count in ran.items()),
         warnings=tuple(map(mask.text, warnings)),
+        differences=tuple(map(mask.text, differences)),
     )
 
 

@@ -13,7 +13,7 @@ import msgspec
 from wingbeat._aliases import forward_attributes
 from wingbeat.apps.overview import AppView
 from wingbeat.apps.service import AppServing
-from wingbeat.auth import caller
+from wingbeat.auth import Denied, caller
 from wingbeat.auth.rules import AUTHENTICATED, PUBLIC, admin, filtered, runner, viewer
 from wingbeat.control import LogSource, Retention, RetentionPolicy
 from wingbeat.control.data.code import CodeComparison
@@ -36,7 +36,7 @@ from wingbeat.control.workflow.pauses import (
 )
 from wingbeat.database import Database, DatabaseUnavailable, Records
 from wingbeat.resources import ActionRecord, RunId
-from wingbeat.resources.reuse import RecoveryReport, StaleHits
+from wingbeat.resources.reuse import RecoveryPlan, RecoveryReport, StaleHits
 from wingbeat.scheduling.budget import Budget
 from wingbeat.scheduling.pauses import Pause
 from wingbeat.server.config.settings import Settings
@@ -55,6 +55,7 @@ from wingbeat.server.console.masking import FindSecret, RunMasks
 from wingbeat.server.console.outcome import Outcome, outcome
 from wingbeat.server.console.overview import Overview, overview
 from wingbeat.server.console.progress import Output, Progress, output, progress
+from wingbeat.server.console.recovery_plans import PlanRequest, RecoveryPlans
 from wingbeat.server.console.reuse import recovery_report, stale_hits
 from wingbeat.server.console.samples import UsageHistory, usage_history
 from wingbeat.server.console.schedule_grid import ScheduleGrid, schedule_grid
@@ -275,6 +276,11 @@ for _verb, _handler in (("pause", PauseService.pause), ("resume", PauseService.r
     PAUSES.json(POST, f"/{_verb}/run", runner("project"), RunPauseRequest, PauseResult, _handler)
     PAUSES.json(POST, f"/{_verb}/queue", admin(), QueuePauseRequest, PauseResult, _handler)
     PAUSES.json(POST, f"/{_verb}/server", admin(), ServerPauseRequest, PauseResult, _handler)
+
+RECOVERY = Routes[RecoveryPlans](
+    "/wingbeat/recovery", command_errors({Denied: 403, InvalidRequest: 400, Missing: 404, **_REFUSALS})
+)
+RECOVERY.json(POST, "/plan", runner("project"), PlanRequest, RecoveryPlan, RecoveryPlans.plan, audited=False)
 
 UPLOADS = Routes[Uploads](
     "/wingbeat/uploads", command_errors({TooLarge: 413, InvalidRequest: 400, Missing: 404, **_REFUSALS})

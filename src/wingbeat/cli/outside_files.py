@@ -1,0 +1,89 @@
+"""Finds the files of a project that its bundled code may use, although the bundle lacks them.
+
+The default bundle has only the modules that are loaded at submission. On one machine, a task can still import others
+from an editable installation, or open a file by its absolute path. Only the client can see those files change.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from itertools import islice
+from pathlib import Path
+
+SCANNED_FILES = 50_000
+REPORTED_FILES = 200
+_SOURCE_BYTES = 1 << 20
+_PROJECT_MARKERS = ("pyproject.toml", "setup.py", ".git")
+_NOT_THE_PROJECTS = frozenset({"pyvenv.cfg", "conda-meta", "secrets.key"})
+"""Entries that mark a Python environment or a server's data folder."""
+_GENERATED = ("__pycache__", "node_modules", "site-packages")
+_IMPORT = re.compile(r"\bfrom [\w.]+ import \([^)]{0,5000}|\bfrom [\w.]+ import .*|\bimport .*")
+_NAME_IN_STRING = re.compile(r"(?<![\w.-])[\w.-]+(?=[\"':/])|(?<=-m )[\w.]+")
+
+
+def outside_files(root: Path, bundled: Collection[Path]) -> dict[str, float]:
+    """The seconds since each such file changed, for the most recent ones, by their path in the project. `root` is the
+    folder of the bundle. A file counts if code that counts names it, or its folder, in an import or a string."""
+    root = root.resolve()
+    project = _project_of(root)
+    inside = {path.resolve() for path in bundled}
+    by_name: dict[str, list[Path]] = defaultdict(list)
+    for path in islice(_files_in(project), SCANNED_FILES):
+        if path not in inside:
+            for name in _names_of(path, project):
+                by_name[name].append(path)
+    found: set[Path] = set()
+    pending = list(inside)
+    while pending:
+        named = {path for name in _mentions(pending.pop()) for path in by_name.pop(name, ())}
+        pending += named - found
+        found |= named
+    ages = []
+    for path in found:
+        with contextlib.suppress(OSError):
+            # Unlike the modification time, this one also changes when an older file is moved into place.
+            age = max(0.0, time.time() - path.stat().st_ctime)
+            ages.append((path.suffix != ".py", age, os.fsencode(path.relative_to(project)).decode(errors="replace")))
+    return {name: age for _, age, name in sorted(ages)[:REPORTED_FILES]}
+
+
+def _project_of(root: Path) -> Path:
+    for folder in (root, *root.parents):
+        if any(os.path.exists(folder / marker) for marker in _PROJECT_MARKERS):  # noqa: PTH110 (it never raises)
+            return folder
+    return root
+
+
+def _files_in(project: Path) -> Iterator[Path]:
+    """Breadth first, so that a large data set does not hide the code."""
+    folders = [project]
+    for folder in folders:
+        _, below, files = next(os.walk(folder), ("", [], []))
+        if folder == project or _NOT_THE_PROJECTS.isdisjoint([*below, *files]):
+            kept = (folder / name for name in below if not name.startswith(".") and name not in _GENERATED)
+            folders += (each for each in kept if not each.is_symlink())
+            files.sort(key=lambda name: not name.endswith(".py"))
+            yield from (folder / name for name in files[: SCANNED_FILES // 20])
+
+
+def _names_of(path: Path, project: Path) -> list[str]:
+    if path.name in ("__init__.py", "__main__.py"):
+        return [path.parent.name]
+    if path.suffix == ".py":
+        return [path.stem]
+    return [path.name] if path.parent == project else [path.name, path.parent.name]
+
+
+def _mentions(path: Path) -> set[str]:
+    names: list[str] = []
+    with contextlib.suppress(OSError):
+        if path.suffix == ".py" and path.is_file():
+            with path.open(encoding="utf-8", errors="replace") as file:
+                text = file.read(_SOURCE_BYTES)
+            names = _IMPORT.findall(text) + _NAME_IN_STRING.findall(text)
+    return {*names, *re.findall(r"\w+", " ".join(names))}

@@ -1,0 +1,277 @@
+"""The plan of a recovery: what the rules would decide if its tasks made the same calls as in the earlier run."""
+
+from __future__ import annotations
+
+import datetime as dt
+import shlex
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import partial
+
+from wingbeat.control.data.code import code_of
+from wingbeat.control.data.specs import Specs
+from wingbeat.control.rpc import wire
+from wingbeat.control.workflow.counterparts import Match
+from wingbeat.control.workflow.recovery import Recovery
+from wingbeat.control.workflow.recovery_plan import Receipt, plan_of, with_reuse_of_unchanged
+from wingbeat.control.workflow.reruns import Ends
+from wingbeat.control.workflow.reuse_rules import Decision, Repetition
+from wingbeat.control.workflow.staleness import origin_of
+from wingbeat.database import RecordNotFound, Records
+from wingbeat.pacing import paced
+from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, RunId
+from wingbeat.resources.records import Rerun
+from wingbeat.resources.reuse import REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
+
+CHECKED_CALLS = 100
+"""Of one task, whose stored files the plan checks. The recovery checks all."""
+DEPTH = 100
+_LISTED = 8
+
+
+@dataclass
+class _Call:
+    """A call that the recovery is expected to repeat."""
+
+    counterparts: list[ActionRecord]
+    """In the earlier runs, newest first."""
+    origin: ActionRecord
+    """The action that computed the result of the first."""
+    skipped: list[ActionRecord] = field(default_factory=list)
+    """The parents in newer runs that did not reach it."""
+
+    @property
+    def old(self) -> ActionRecord:
+        return self.counterparts[0]
+
+
+class _Order:
+    """Some calls of one parent, which tell whether another call follows one of them.
+
+    A reused call ends at once, so the order of two results from one run is taken from that run."""
+
+    def __init__(self, inherited: str = "") -> None:
+        self.inherited = inherited
+        """The name of a call that the parent itself follows."""
+        self.first = ""
+        self._ends: dict[tuple[str, str], tuple[Ends, Ends]] = {}
+
+    def add(self, call: _Call, name: str) -> None:
+        self.first = self.first or name
+        in_run, in_origin = self._ends.setdefault((call.old.id.run, call.origin.id.run), (Ends(), Ends()))
+        in_run.add(call.old, name)
+        in_origin.add(call.origin, name)
+
+    def before(self, call: _Call) -> str:
+        for (run, origin), (in_run, in_origin) in self._ends.items():
+            if origin == call.origin.id.run:
+                name = in_origin.before(call.origin, call.origin.created_at)
+            else:
+                name = in_run.before(call.old, call.old.created_at if run == call.old.id.run else None)
+            if name:
+                return name
+        return self.inherited
+
+
+@dataclass
+class _Parent:
+    """A task that will run, with what has been predicted for its calls so far."""
+
+    call: _Call
+    spec: bytes
+    writers: _Order
+    reruns: _Order
+    """All calls that run, writers or not."""
+    above: _Parent | None = None
+    depth: int = 0
+
+
+class Planner:
+    """Makes the plan of one recovery, and stores nothing. `root` is the record that its root action would have.
+
+    It decides nothing itself: it predicts each call's specification and what runs before it, and asks the rules. It
+    cannot know the inputs that a task will pass, so it assumes the earlier ones."""
+
+    def __init__(self, recovery: Recovery, records: Records, root: ActionRecord) -> None:
+        self._recovery = recovery
+        self._records = records
+        self._specs = Specs(records)
+        self._root = root
+        self._reusable = Counter[str]()
+        self._run = Counter[tuple[str, str, str]]()
+        self._warnings: list[str] = []
+        self._reused_after: dict[str, dict[str, None]] = {}
+        """By a call that runs and is no writer: the tasks that follow it."""
+        self._oldest: ActionRecord | None = None
+        """Of the actions that computed a reusable result."""
+
+    async def plan(self, spec: bytes, chain: list[RunId], outside_files: Mapping[str, dt.datetime]) -> RecoveryPlan:
+        """`spec` is the root's TaskSpec, and `chain` the runs that it recovers. `outside_files` are files of the
+        project that the bundle lacks, with the time of their last change."""
+        roots = [await self._records.get(run.action(ROOT_ACTION)) for run in chain]
+        await self._visit(_Parent(_Call(roots, roots[0]), spec, _Order(), _Order()))
+        for name, followers in self._reused_after.items():
+            self._warnings.append(
+                f"`{name}` runs before {_listed(list(followers))}. Any task that reads other data than its inputs "
+                f"from `{name}` needs --rerun"
+            )
+        edited = await self._edited(outside_files)
+        running = Counter[str]()
+        for (name, _, _), count in self._run.items():
+            running[name] += count
+        expected = {name: (self._reusable[name], running[name]) for name in (*self._reusable, *running)}
+        return RecoveryPlan(
+            source=chain[0].run,
+            reusable=tuple(Calls(name, count) for name, count in self._reusable.items()),
+            run=tuple(PlannedCalls(name, count, reason, option) for (name, reason, option), count in self._run.items()),
+            notes=tuple(await self._notes(roots[0], spec)),
+            warnings=tuple(dict.fromkeys([*edited, *self._warnings])),
+            receipt=Receipt.of(expected, edited).encode(),
+        )
+
+    async def _visit(self, parent: _Parent) -> None:
+        async for call in paced(await self._calls_of(parent.call)):
+            decision = await self._judge(self._root, parent, call)
+            if decision.reason:
+                self._run[call.old.name, decision.reason, await self._override(parent, call, decision)] += 1
+                await self._will_run(parent, call)
+            else:
+                self._will_reuse(parent, call, decision)
+
+    async def _will_run(self, parent: _Parent, call: _Call) -> None:
+        old = call.old
+        if old.action_type == ActionType.TASK and parent.depth < DEPTH:
+            spec = await self._recovery.staleness.next_spec(old, parent.spec)
+            writers, reruns = _Order(await self._writer(parent, call)), _Order(parent.reruns.before(call))
+            await self._visit(_Parent(call, spec, writers, reruns, parent, parent.depth + 1))
+            success = next((each for each in call.counterparts if each.phase in wire.SUCCESS_PHASES), None)
+            if await self._recovery.reruns.is_writer(success or old, Rerun.REPEAT if success else Rerun.RETRY):
+                parent.writers.add(call, old.name)
+            elif writers.first:
+                parent.writers.add(call, writers.first)
+        parent.reruns.add(call, old.name)
+
+    def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:
+        name = call.old.name
+        self._reusable[name] += 1
+        if decision.warning:
+            self._warnings.append(f"`{name}` will be reused{decision.warning}")
+        elif earlier := parent.reruns.before(call):
+            self._reused_after.setdefault(earlier, {})[f"`{name}`"] = None
+        if self._oldest is None or call.origin.created_at < self._oldest.created_at:
+            self._oldest = call.origin
+
+    async def _judge(self, root: ActionRecord, parent: _Parent, call: _Call) -> Decision:
+        old, recovery = call.old, self._recovery
+        if old.action_type == ActionType.TRACE:
+            return await self._judge_trace(root, parent, call)
+        checks_files = self._reusable[old.name] < CHECKED_CALLS
+        repetition = Repetition(
+            old=old,
+            new=old,
+            spec=await recovery.staleness.next_spec(old, parent.spec),
+            match=await recovery.counterparts.predict(old) if checks_files else Match(old),
+            writer=await self._writer(parent, call),
+            why_void=partial(self._other_history, root, parent, call),
+        )
+        return await recovery.rules.judge(root, repetition, check_outputs=checks_files)
+
+    async def _judge_trace(self, root: ActionRecord, parent: _Parent, call: _Call) -> Decision:
+        old, plan = call.old, plan_of(root.run_spec)
+        if reason := await self._recovery.traces.predict(root, old, parent.spec):
+            return Decision(
+                reason, overridable=reason == await self._recovery.staleness.of_trace(root, old, parent.spec)
+            )
+        if old.name in plan.reuse:
+            return Decision()
+        earlier = parent.reruns.before(call)
+        if earlier == parent.reruns.inherited:  # Above its task, only a writer counts.
+            earlier = await self._writer(parent, call)
+        reason = f"`{earlier}` runs again before it" if earlier else await self._other_caller(root, parent, call)
+        return Decision(reason, overridable=True)
+
+    async def _writer(self, parent: _Parent, call: _Call) -> str:
+        skipped = [origin_of(each) for each in call.skipped]
+        return parent.writers.before(call) or await self._recovery.reruns.since(call.old, skipped)
+
+    async def _other_history(self, root: ActionRecord, parent: _Parent, call: _Call) -> str:
+        task: _Parent | None = parent
+        while task is not None:
+            if reason := await self._other_caller(root, task, call):
+                return reason
+            task = task.above
+        earlier = parent.reruns.before(call)
+        return f"`{earlier}` runs again before it" if earlier else ""
+
+    async def _other_caller(self, root: ActionRecord, parent: _Parent, call: _Call) -> str:
+        old = parent.call.origin
+        since = call.origin.ended_at or call.origin.created_at
+        return await self._recovery.staleness.of_caller(root, old, old if old.parent else root, since, parent.spec)
+
+    async def _override(self, parent: _Parent, call: _Call, decision: Decision) -> str:
+        """The option that disregards the reason."""
+        if call.old.phase not in wire.SUCCESS_PHASES:
+            return ""
+        alone = _Parent(parent.call, parent.spec, _Order(), _Order(), parent.above)
+        lenient = await self._judge(with_reuse_of_unchanged(self._root, on=True), alone, call)
+        if lenient.lost:
+            return ""
+        if not lenient.reason and (await self._judge(self._root, alone, call)).reason:
+            return REUSE_UNCHANGED
+        return f"--reuse {shlex.quote(call.old.name)}" if decision.overridable else ""
+
+    async def _calls_of(self, parent: _Call) -> list[_Call]:
+        """The calls of the newest counterpart, then those that only older ones reached."""
+        calls: dict[tuple[ActionType, str, int], _Call] = {}
+        for index, counterpart in enumerate(parent.counterparts):
+            numbers = Counter[str]()
+            async for child in paced(await self._records.children(origin_of(counterpart))):
+                numbers[child.name] += 1
+                key = (child.action_type, child.name, numbers[child.name])
+                if key in calls:
+                    calls[key].counterparts.append(child)
+                else:
+                    calls[key] = _Call([child], await self._origin(child), parent.counterparts[:index])
+            if counterpart.phase in wire.SUCCESS_PHASES:
+                break
+        return list(calls.values())
+
+    async def _origin(self, record: ActionRecord) -> ActionRecord:
+        try:
+            return await self._records.get(origin_of(record)) if record.recovered_from else record
+        except RecordNotFound:
+            return record
+
+    async def _edited(self, files: Mapping[str, dt.datetime]) -> list[str]:
+        """The warning about files that have changed since a reusable result was computed, if there are any."""
+        if self._oldest is None:
+            return []
+        run = await self._records.get(self._oldest.id.run_id.action(ROOT_ACTION))
+        ended = run.ended_at or run.created_at  # Until then, its own tasks may have written a data file.
+        edited = [path for path, at in files.items() if at > (run.created_at if path.endswith(".py") else ended)]
+        if not edited:
+            return []
+        return [
+            f"{_listed(sorted(edited))} changed since run {run.id.run}, outside the code bundle. Tasks that use such a "
+            "file are reused unless you name them with --rerun"
+        ]
+
+    async def _notes(self, old: ActionRecord, spec: bytes) -> list[str]:
+        staleness, notes = self._recovery.staleness, []
+        if self._reusable and await staleness.same_inputs(old, self._root) is False:
+            notes.append(
+                f"the inputs differ from those of run {old.id.run}, so each call that gets new inputs will run"
+            )
+        before, after = code_of(await self._specs.of(old)), code_of(spec)
+        for name, image in after.images.items():
+            added = await staleness.images.additions(old.id.project, str(before.images.get(name)), str(image))
+            if added is not None and added.packages:
+                note = f"the image of environment {name!r} only adds {_listed(list(added.packages))}"
+                notes.append(note if added.modules is None else f"{note}, which affects only tasks that mention them")
+        return notes
+
+
+def _listed(names: list[str]) -> str:
+    more = f" and {len(names) - _LISTED:,} more" if len(names) > _LISTED else ""
+    return ", ".join(names[:_LISTED]) + more

@@ -1,0 +1,87 @@
+"""Whether one built image differs from another only by additional Python packages."""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import tarfile
+import zlib
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from wingbeat.images import packages, wheels
+from wingbeat.images.failures import BadSpec
+from wingbeat.images.recipe import PipPackages, PoetryProject, Requirements, UvProject, read_spec
+from wingbeat.images.store import EnvironmentStore
+
+_PACKAGE_LISTS = ("pyproject.toml", "uv.lock", "poetry.lock")
+
+
+class Additions(msgspec.Struct, frozen=True):
+    packages: tuple[str, ...]
+    modules: frozenset[str] | None
+    """The top-level modules of those packages. None if they are unknown."""
+
+
+def additions(store: EnvironmentStore, old: str, new: str, project: str, platform: str) -> Additions | None:
+    """What the environment with the digest `new` adds. None if anything else differs, or if that is unknown.
+    With a `project`, images of other projects are unknown."""
+    try:
+        rest = _other_contents(store, old, project, platform)
+        if rest is None or rest != _other_contents(store, new, project, platform):
+            return None
+        before, after = store.lockfile(old), store.lockfile(new)
+        if before is None or after is None:
+            return None
+        differences = packages.differences(before.packages, after.packages)
+        if any(each.recorded for each in differences):
+            return None
+        names = tuple(each.found.name for each in differences if each.found)
+        return Additions(names, _modules(store, new, names))
+    except (BadSpec, OSError, EOFError, tarfile.TarError, zlib.error):
+        return None
+
+
+def _other_contents(store: EnvironmentStore, digest: str, project: str, platform: str) -> object:
+    """All that the image was made of, except for what its lock file describes."""
+    stored = store.recipe(digest)
+    if stored is None or (project and stored.project not in ("", project)):
+        return None
+    recipe = read_spec(stored.spec.read_bytes(), sdk="", platform=platform)
+    layers = tuple(each for each in recipe.layers if not isinstance(each, PipPackages | Requirements))
+    files = []
+    for layer in (each for each in layers if each.paths):
+        if stored.context is None:
+            return None
+        skipped = _PACKAGE_LISTS if isinstance(layer, UvProject | PoetryProject) else ()
+        files.append(_file_digests(stored.context, layer.paths, skipped))
+    return msgspec.structs.replace(recipe, layers=layers), files
+
+
+def _file_digests(context: Path, paths: Sequence[str], skipped: Sequence[str]) -> dict[str, str]:
+    """Of the files at or below `paths` in a build context."""
+    prefixes = tuple("" if path == "." else f"{path}/" for path in paths)
+    digests = {}
+    with tarfile.open(context, "r|*") as archive:
+        for member in archive:
+            name = posixpath.normpath(member.name)
+            if not f"{name}/".startswith(prefixes) or posixpath.basename(name) in skipped:
+                continue
+            digest = hashlib.sha256(ascii((member.linkname, member.mode)).encode())
+            file = archive.extractfile(member) if member.isfile() else None
+            while file and (piece := file.read(1 << 20)):
+                digest.update(piece)
+            digests[name] = digest.hexdigest()
+    return digests
+
+
+def _modules(store: EnvironmentStore, digest: str, names: Sequence[str]) -> frozenset[str] | None:
+    installed = wheels.installed(store.directory(digest)) if store.get(digest) else []
+    added = [each for each in installed if each.name in names]
+    if len(added) < len(names):  # They are in a container, or are not wheels.
+        return None
+    paths = (path.partition("/site-packages/")[2] for wheel in added for path in wheel.files)
+    modules = (path.partition("/")[0].partition(".")[0] for path in paths)
+    return frozenset(filter(str.isidentifier, modules))

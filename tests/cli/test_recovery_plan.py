@@ -1,0 +1,110 @@
+"""`wingbeat run --recover` prints its plan first, with the real SDK and one server."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.cli.test_run import Project
+
+from wingbeat.cli.outside_files import outside_files
+
+SOURCE = (Path(__file__).with_name("programs") / "planned.py").read_text()
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory, starts_processes) -> Iterator[Project]:
+    project = Project(tmp_path_factory.mktemp("plan"))
+    project.up()
+    yield project
+    project.stop()
+
+
+@pytest.fixture
+def run(project, tmp_path):
+    """Runs a version of the program. Returns the JSON result, with the printed text as `text`."""
+
+    def run(options, call, source=SOURCE):
+        (tmp_path / "planned.py").write_text(source)
+        done = project.shell(f"wingbeat run --json {options} planned.py {call}", cwd=tmp_path, timeout=600)
+        assert done.out, done.text
+        return json.loads(done.out) | {"text": done.err, "code": done.code}
+
+    return run
+
+
+def names(calls):
+    return [each["name"] for each in calls]
+
+
+def test_a_dry_run_creates_no_run_and_the_recovery_follows_its_plan(project, run, tmp_path):
+    call, edited = f"main --table {tmp_path}/table", SOURCE.replace("ROWS = 3", "ROWS = 5")
+    run("--name rows", call)
+    plan = run("--recover rows --name rows-again --dry-run", call, edited)
+    assert (plan["code"], names(plan["reusable"]), plan["warnings"]) == (0, ["rate"], [])
+    assert plan["text"].splitlines() == [
+        "Plan for recovering rows:",
+        "  Reuse rate",
+        "  Run extract: `ROWS` changed",
+        "    To reuse anyway: --reuse extract",
+        "  Run total: it follows `extract`, whose rerun may change data that it reads",
+        "    To reuse anyway: --reuse total",
+    ]
+    assert len(json.loads(project.shell("wingbeat runs --search rows -o json").out)) == 1
+    done = run("--recover rows --name rows-again", call, edited)
+    assert done["text"].startswith(plan["text"]) and done["plan"]["run"] == plan["run"]
+    assert (done["outputs"], done["recovery"]["differences"]) == ({"o0": 10}, [])
+
+    moved = run("--recover rows-again", f"{call}2", edited)
+    assert "Note: the inputs differ from those of run rows-again" in moved["text"]
+    assert "Unlike the plan, ran 1 call of `extract`: its inputs are new" in moved["text"]
+
+
+def test_a_plan_needs_a_run_to_recover(project):
+    assert "add --recover RUN" in project.shell("wingbeat run --dry-run followed.py total").err
+    done = project.shell("wingbeat run --dry-run --recover nowhere followed.py total --cities []")
+    assert done.code == 1 and "run 'nowhere' not found" in done.err
+
+
+def test_one_option_disregards_the_environment_and_an_edit_outside_the_bundle_is_a_warning(run, tmp_path):
+    (tmp_path / "libs/shop").mkdir(parents=True)
+    (tmp_path / "libs/shop/rules.py").write_text("VAT = 19")
+    installed = f"--env PYTHONPATH={tmp_path}/libs"
+    assert run(f"--name vat {installed}", "taxed")["outputs"] == {"o0": "19"}
+    options = f"--recover vat {installed} --env UNIT=%"
+    assert [each["override"] for each in run(f"{options} --dry-run", "taxed")["run"]] == ["--reuse-unchanged"]
+    (tmp_path / "libs/shop/rules.py").write_text("VAT = 7")
+    done = run(f"{options} --reuse-unchanged", "taxed")
+    assert done["outputs"] == {"o0": "19%"}
+    for edited, asked in (done["plan"]["warnings"], sorted(done["warnings"], reverse=True)):
+        assert edited.startswith("libs/shop/rules.py changed since run vat, outside the code bundle")
+        assert asked.endswith("reused as you asked, although the environment variable UNIT changed")
+
+
+def test_a_task_that_started_a_run_of_a_deployed_task_follows_its_deployments(project, run, tmp_path_factory):
+    def deploy(rate):
+        folder = tmp_path_factory.mktemp("library")
+        (folder / "library.py").write_text(SOURCE.replace("planned", "library").replace("return 2", f"return {rate}"))
+        project.flyte("deploy", "library.py", "env", cwd=folder)
+
+    deploy(2)
+    assert run("--name started", "starting")["outputs"] == {"o0": 2}
+    assert names(run("--recover started --dry-run", "starting")["reusable"]) == ["start"]
+    deploy(4)
+    done = run("--recover started", "starting")
+    assert done["outputs"] == {"o0": 4} and "library.rate" in done["plan"]["run"][0]["reason"]
+
+
+def test_the_files_outside_a_bundle_are_those_that_its_code_names_directly_or_not(tmp_path):
+    used = {
+        "src/shop/__init__.py": "",
+        "src/shop/rules.py": "from . import (\r\n    rates,\r\n)",
+        "src/shop/rates.py": "open(HERE / 'rates.yaml'); glob('queries/*.sql')",
+        "src/shop/rates.yaml": "",
+        "queries/all.sql": "",
+    }
+    others = dict.fromkeys(["pyproject.toml", "README.md", "src/shop/step.py", "venv/pyvenv.cfg", "venv/rules.py"], "")
+    for name, text in (used | others | {"flows/pipe.py": "def step():\n    from shop.rules import RATE"}).items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert outside_files(tmp_path / "flows", [tmp_path / "flows/pipe.py"]).keys() == used.keys()
