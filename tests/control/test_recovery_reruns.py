@@ -2,7 +2,7 @@
 
 import pytest
 from flyteidl2.task.common_pb2 import Inputs, Outputs
-from flyteidl2.workflow.run_definition_pb2 import TaskAction
+from flyteidl2.workflow.run_definition_pb2 import TaskAction, TraceAction
 from tests.control.test_recovery import OUTPUTS, runs
 from tests.control.test_recovery_code import report
 from tests.control.test_recovery_labels import labelled
@@ -131,6 +131,15 @@ async def test_a_rerun_in_an_earlier_recovery_still_counts(flow, reached):
     assert await flow.calls("before", "extract", *reached) == ["extract"]
     await flow.begin("third", "second")
     assert await flow.calls("before", "extract", "total") == ["total"]
+
+
+@pytest.mark.parametrize(("labels", "ran"), [({}, []), ({"rerun": "write"}, ["total"])])
+async def test_a_trace_that_runs_again_affects_later_tasks_unless_nothing_has_changed_for_it(flow, plane, labels, ran):
+    await plane.enqueue("first", "write", trace=TraceAction(name="write"))
+    await flow.calls("total")
+    await flow.begin("second", "first", **labels)
+    await plane.enqueue("second", "write", trace=TraceAction(name="write"))
+    assert await flow.calls("total") == ran
 
 
 async def test_a_child_under_another_context_is_not_reused(flow):

@@ -5,7 +5,8 @@ import { useNamed } from "../lib/location";
 import { Section } from "../ui/layout";
 import { Notice } from "../ui/states";
 
-export const named = ({ name, count }: Calls) => visible(count === 1 ? name : `${name} (${count.toLocaleString("en")} calls)`);
+export const named = ({ name, count }: Calls) =>
+  visible(count === 1 ? name : `${name} (${count.toLocaleString("en")} calls)`);
 
 /** What a recovery reused, and why its other actions ran. */
 export function Recovered({ ended }: { ended?: string }) {

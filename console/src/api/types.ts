@@ -441,6 +441,14 @@ export interface Pause {
   reason: string;
 }
 
+/** Calls that will run. `override` is the option of `wingbeat run` that disregards the reason, if there is one. */
+export interface PlannedCalls {
+  name: string;
+  count: number;
+  reason: string;
+  override: string;
+}
+
 export interface Pod {
   name: string;
   namespace: string;
@@ -487,6 +495,17 @@ export interface Queue {
   priority: number;
   rate: string;
   run_limit: number;
+}
+
+/** What a recovery would do if its tasks repeated their calls. While it is `pending`, ask again. A run that has `receipt` as its annotation wingbeat.dev/recovery-plan reports how it differed from the plan. */
+export interface RecoveryPlan {
+  source: string;
+  reusable: Calls[];
+  run: PlannedCalls[];
+  notes: string[];
+  warnings: string[];
+  receipt: string;
+  pending: boolean;
 }
 
 /** What a run has reused so far, and why its other actions ran. `source` is empty if it is no recovery. */

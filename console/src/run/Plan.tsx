@@ -63,7 +63,9 @@ export function Plan({
           Run {named(calls)}: {visible(calls.reason)}
         </div>
       ))}
-      {plan?.notes.map((note) => <div key={note}>Note: {visible(note)}</div>)}
+      {plan?.notes.map((note) => (
+        <div key={note}>Note: {visible(note)}</div>
+      ))}
       {plan?.warnings.map((warning) => (
         <Notice key={warning} state="waiting">
           {visible(warning)}

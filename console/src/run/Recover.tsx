@@ -50,7 +50,9 @@ function Form({ run, close, newest }: Props & { newest?: { version?: string; dep
     const runSpec = {
       ...earlier,
       labels: { values: { ...earlier?.labels?.values, ...labelsFor(overrides) } },
-      annotations: { values: { ...earlier?.annotations?.values, ...(receipt && { "wingbeat.dev/recovery-plan": receipt }) } },
+      annotations: {
+        values: { ...earlier?.annotations?.values, ...(receipt && { "wingbeat.dev/recovery-plan": receipt }) },
+      },
     };
     if (!chosen) return { taskSpec, runSpec, inputs };
     const envs = { values: runSpec.envs?.values?.filter(({ key }) => key !== SEARCH_PATH) };
@@ -58,7 +60,12 @@ function Form({ run, close, newest }: Props & { newest?: { version?: string; dep
   }
   const plan = usePlan(request, [chosen, overrides]);
   return (
-    <ConfirmForm label="Recover" disabled={plan.isPending} perform={async () => createRun(await request(plan.data?.receipt))} close={close}>
+    <ConfirmForm
+      label="Recover"
+      disabled={plan.isPending}
+      perform={async () => createRun(await request(plan.data?.receipt))}
+      close={close}
+    >
       <Text>A new run reuses the results that are still valid, and runs the rest.</Text>
       {newest && (
         <Radio.Group label="Code" value={chosen} onChange={choose}>

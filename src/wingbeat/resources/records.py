@@ -26,14 +26,14 @@ class ActionType(enum.IntEnum):
 
 
 class Rerun(enum.IntEnum):
-    """How a task that a recovery runs relates to the earlier calls of its parent. The numbers are stored."""
+    """How a call that a recovery runs relates to the earlier calls of its parent. The numbers are stored."""
 
     NONE = 0
     """It was reused, or its parent repeats no earlier action."""
     REPEAT = 1
     """It had succeeded, with these or with other inputs."""
     RETRY = 2
-    """It had not succeeded."""
+    """It had not succeeded, or is a trace that runs again without a change."""
     NEW = 3
     """It had not been called."""
 

@@ -257,6 +257,10 @@ class Enqueuer:
         record.started_at = record.created_at
         if phase in wire.FAILED_PHASES:
             record.error = await self._trace_error(record)
+        with contextlib.suppress(NotFound):
+            above = id.run_id.action(record.parent)
+            if is_recovering(parent := self._store.recall(above) or await self._store.get(above)):
+                record.rerun = await self._recovery.classify_trace(parent, record)
         spec = trace.spec.SerializeToString(deterministic=True)
 
         def job(c: Connection) -> None:
@@ -268,10 +272,8 @@ class Enqueuer:
         await self._db.write(job)
         if phase in wire.SUCCESS_PHASES and record.output_uri:
             self._recovery.inventories.record_later(record.output_uri, trace.spec.interface)
-        with contextlib.suppress(NotFound):
-            parent = id.run_id.action(record.parent)
-            if is_recovering(self._store.recall(parent) or await self._store.get(parent)):
-                await self._recovery.explain_trace(record)
+        if record.rerun:
+            await self._recovery.explain_trace(record)
 
     async def reuse_trace(self, task: ActionId, request: ReuseRequest) -> TraceOffer | bool:
         """Raises InvalidRequest, and Gone when the task has ended or ends."""

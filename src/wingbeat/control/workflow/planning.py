@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import shlex
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
+
+from flyteidl2.task.task_definition_pb2 import TaskSpec
 
 from wingbeat.control.data.code import code_of
 from wingbeat.control.data.specs import Specs
@@ -20,6 +23,7 @@ from wingbeat.control.workflow.reuse_rules import Decision, Repetition
 from wingbeat.control.workflow.staleness import origin_of
 from wingbeat.database import RecordNotFound, Records
 from wingbeat.pacing import paced
+from wingbeat.plugins.attempt.replay import OFF, replay_mode
 from wingbeat.resources import ROOT_ACTION, ActionRecord, ActionType, RunId
 from wingbeat.resources.records import Rerun
 from wingbeat.resources.reuse import REUSE_UNCHANGED, Calls, PlannedCalls, RecoveryPlan
@@ -64,6 +68,9 @@ class _Order:
         in_origin.add(call.origin, name)
 
     def before(self, call: _Call) -> str:
+        return self.sibling_before(call) or self.inherited
+
+    def sibling_before(self, call: _Call) -> str:
         for (run, origin), (in_run, in_origin) in self._ends.items():
             if origin == call.origin.id.run:
                 name = in_origin.before(call.origin, call.origin.created_at)
@@ -71,7 +78,7 @@ class _Order:
                 name = in_run.before(call.old, call.old.created_at if run == call.old.id.run else None)
             if name:
                 return name
-        return self.inherited
+        return ""
 
 
 @dataclass
@@ -140,16 +147,21 @@ class Planner:
                 self._will_reuse(parent, call, decision)
 
     async def _will_run(self, parent: _Parent, call: _Call) -> None:
-        old = call.old
+        old, recovery, writer = call.old, self._recovery, ""
+        success = next((each for each in call.counterparts if each.phase in wire.SUCCESS_PHASES), None)
+        rerun = Rerun.REPEAT if success else Rerun.RETRY
         if old.action_type == ActionType.TASK and parent.depth < DEPTH:
-            spec = await self._recovery.staleness.next_spec(old, parent.spec)
+            spec = await recovery.staleness.next_spec(old, parent.spec)
             writers, reruns = _Order(await self._writer(parent, call)), _Order(parent.reruns.before(call))
             await self._visit(_Parent(call, spec, writers, reruns, parent, parent.depth + 1))
-            success = next((each for each in call.counterparts if each.phase in wire.SUCCESS_PHASES), None)
-            if await self._recovery.reruns.is_writer(success or old, Rerun.REPEAT if success else Rerun.RETRY):
-                parent.writers.add(call, old.name)
-            elif writers.first:
-                parent.writers.add(call, writers.first)
+            writer = writers.first
+        elif old.action_type == ActionType.TRACE and success:
+            task = parent.call.origin if parent.above else self._root
+            rerun = await recovery.rerun_of_trace(self._root, success, task, parent.spec)
+        if old.action_type != ActionType.CONDITION and await recovery.reruns.is_writer(success or old, rerun):
+            writer = old.name
+        if writer:
+            parent.writers.add(call, writer)
         parent.reruns.add(call, old.name)
 
     def _will_reuse(self, parent: _Parent, call: _Call, decision: Decision) -> None:
@@ -157,7 +169,7 @@ class Planner:
         self._reusable[name] += 1
         if decision.warning:
             self._warnings.append(f"`{name}` will be reused{decision.warning}")
-        elif earlier := parent.reruns.before(call):
+        if earlier := parent.reruns.before(call):
             self._reused_after.setdefault(earlier, {})[f"`{name}`"] = None
         if self._oldest is None or call.origin.created_at < self._oldest.created_at:
             self._oldest = call.origin
@@ -179,15 +191,18 @@ class Planner:
 
     async def _judge_trace(self, root: ActionRecord, parent: _Parent, call: _Call) -> Decision:
         old, plan = call.old, plan_of(root.run_spec)
+        template = TaskSpec.FromString(parent.spec).task_template.SerializeToString()
+        with contextlib.suppress(ValueError):  # The run is refused then.
+            if replay_mode(template, plan.variables) == OFF:
+                return Decision("its task has no replay hooks")
         if reason := await self._recovery.traces.predict(root, old, parent.spec):
             return Decision(
                 reason, overridable=reason == await self._recovery.staleness.of_trace(root, old, parent.spec)
             )
         if old.name in plan.reuse:
             return Decision()
-        earlier = parent.reruns.before(call)
-        if earlier == parent.reruns.inherited:  # Above its task, only a writer counts.
-            earlier = await self._writer(parent, call)
+        # Above its task, only a writer counts.
+        earlier = parent.reruns.sibling_before(call) or await self._writer(parent, call)
         reason = f"`{earlier}` runs again before it" if earlier else await self._other_caller(root, parent, call)
         return Decision(reason, overridable=True)
 

@@ -286,6 +286,28 @@ class Recovery:
             await self._warn(root, decision.warning)
         return decision.reply
 
+    async def classify_trace(self, task: TaskAction, trace: ActionRecord) -> Rerun:
+        """For one that a recovering task has run, before it is stored."""
+        root, caller = await self._root(task.id), await self._records.get(task.id)
+        rerun = Rerun.NEW
+        for place in _places(task.id, task.metadata.annotations.get(ANNOTATION_RECOVER_FROM)):
+            match = await self.counterparts.find(trace, place, f"{root.id} {root.created_at} {trace.parent}", ())
+            if match.earlier is not None and match.earlier.phase in wire.SUCCESS_PHASES:
+                return await self.rerun_of_trace(root, match.earlier, caller, await self._specs.of(caller))
+            if match.had_succeeded and rerun == Rerun.NEW:
+                return Rerun.REPEAT
+            if match.was_called:
+                rerun = Rerun.RETRY
+        return rerun
+
+    async def rerun_of_trace(self, root: ActionRecord, old: ActionRecord, task: ActionRecord, spec: bytes) -> Rerun:
+        """A trace often runs again only to restore its task's state. It then does what it did before, like a retry.
+        `old` had succeeded, and `spec` is that of the new `task`."""
+        old_task = await self._records.get(old.id.run_id.action(old.parent))
+        change = await self.traces.predict(root, old, spec)
+        change = change or await self.staleness.of_caller(root, old_task, task, old.updated_at or old.created_at, spec)
+        return Rerun.REPEAT if change else Rerun.RETRY
+
     async def explain_trace(self, trace: ActionRecord) -> None:
         """For one that a recovering task has run. Its run has the reason already if the task has asked."""
         root = await self._root(trace.id)

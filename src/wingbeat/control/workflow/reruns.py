@@ -3,6 +3,7 @@
 A task that returns only plain values, or nothing, may have left its real result in a table or a bucket. When such a
 task runs in a recovery, it is a *writer*, and so is each task above it. Calls that are made after a writer's end are
 not reused. The retry of a failure is no writer, and the items of one `flyte.map` do not follow each other.
+A trace counts like a task.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 
 from flyteidl2.task.common_pb2 import Outputs
-from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.message import DecodeError
 from msgspec.structs import astuple
 
 from wingbeat.catalog.locations import in_literals, may_name_data
 from wingbeat.control.data.specs import Specs
+from wingbeat.control.workflow.reuse_rules import outputs_of
 from wingbeat.database import RecordNotFound, Records, rows
 from wingbeat.resources import ActionId, ActionPhase, ActionRecord, ActionType, CacheStatus
 from wingbeat.resources.records import Rerun
@@ -131,7 +132,7 @@ class Reruns:
         while pending:
             task = pending.pop()
             was_reused = task.phase == ActionPhase.RECOVERED or task.cache_status == CacheStatus.HIT
-            if was_reused or task.action_type != ActionType.TASK or task.id in visited:
+            if was_reused or task.action_type == ActionType.CONDITION or task.id in visited:
                 continue
             visited.add(task.id)
             if await self.is_writer(task, task.rerun):
@@ -144,11 +145,11 @@ class Reruns:
 
     async def _returns_data(self, task: ActionRecord) -> bool:
         """Whether its outputs hold a file, folder or frame that later calls can compare by content."""
-        interface = TaskSpec.FromString(await self._specs.of(task)).task_template.interface
+        uri, interface = outputs_of(task, await self._specs.of(task))
         if not task.output_uri or not may_name_data(interface):
             return False
         try:
-            stored = await self._storage.get(f"{task.output_uri.rstrip('/')}/outputs.pb", limit=_OUTPUT_BYTES)
+            stored = await self._storage.get(uri, limit=_OUTPUT_BYTES)
             literals = [each.value for each in Outputs.FromString(stored).literals]
         except (ObjectMissing, OutsideStorage, EntryUnusable, DecodeError, ValueError):
             return False
@@ -162,4 +163,6 @@ def map_of(call: ActionRecord) -> str:
 
 
 def _end(call: ActionRecord) -> dt.datetime:
+    if call.action_type == ActionType.TRACE:  # Its `ended_at` is from the clock of its task.
+        return call.updated_at or call.created_at
     return call.ended_at or call.created_at

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import msgspec
+from flyteidl2.core.interface_pb2 import TypedInterface
 from flyteidl2.task.task_definition_pb2 import TaskSpec, TraceSpec
 
 from wingbeat.catalog.inventory import Checked, DataLost, Inventories, expects_inventory
@@ -118,12 +119,8 @@ class ReuseRules:
 
     async def loss(self, record: ActionRecord) -> str:
         """Why the outputs of a task or trace cannot be reused, or empty."""
-        spec, expected = await self._specs.of(record), partial(self._has_inventory, record)
-        if record.action_type == ActionType.TRACE:
-            uri, interface = record.output_uri, TraceSpec.FromString(spec).interface
-        else:
-            uri = f"{record.output_uri.rstrip('/')}/outputs.pb"
-            interface = TaskSpec.FromString(spec).task_template.interface
+        uri, interface = outputs_of(record, await self._specs.of(record))
+        expected = partial(self._has_inventory, record)
         try:
             await self._checks.run(uri, partial(self._inventories.check, uri, interface, expected))
         except (DataLost, OutsideStorage, EntryUnusable) as error:
@@ -136,3 +133,10 @@ class ReuseRules:
         except RecordNotFound:
             return False
         return self._db is not None and await expects_inventory(self._db, made.ended_at or made.created_at)
+
+
+def outputs_of(record: ActionRecord, spec: bytes) -> tuple[str, TypedInterface]:
+    """The URI of the outputs of a task or trace, and its interface."""
+    if record.action_type == ActionType.TRACE:
+        return record.output_uri, TraceSpec.FromString(spec).interface
+    return f"{record.output_uri.rstrip('/')}/outputs.pb", TaskSpec.FromString(spec).task_template.interface
