@@ -21,7 +21,7 @@ from google.protobuf.json_format import MessageToDict
 
 from wingbeat.catalog.operations import Operations
 from wingbeat.control.data import bundles
-from wingbeat.control.edits.comparison import compare, isolated_traces
+from wingbeat.control.edits.comparison import compare
 from wingbeat.control.edits.verdicts import Edits, Ignoring, Verdict
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage

@@ -2,187 +2,277 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
-from functools import cached_property
+import ast
+import re
+import sys
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cache, cached_property
+from itertools import chain
 
-from wingbeat.control.edits.modules import FUNCTIONS, Import, Module, Statement, digest_of
-from wingbeat.control.edits.program import Closure, Program, describe
-from wingbeat.control.edits.verdicts import Edits, TaskEdits, Verdict
+from wingbeat.control.edits import vocabulary as known
+from wingbeat.control.edits.effects import Effects
+from wingbeat.control.edits.graph import ANY_LIBRARY, Graph, Kind, Node, Nodes
+from wingbeat.control.edits.modules import Module, Statement
+from wingbeat.control.edits.order import reordered
+from wingbeat.control.edits.program import LINK, Bundle, Program
+from wingbeat.control.edits.reachable import Reachable
+from wingbeat.control.edits.syntax import Parser, Syntax, digest_of
+from wingbeat.control.edits.uses import Scan
+from wingbeat.control.edits.verdicts import Edits, Ignoring, Imports, TaskEdits, Verdict
 from wingbeat.control.edits.vocabulary import Reach
 
 NAMED = 3
 """Changes in one reason."""
-LINK = "link to"
-"""How the digest of a link begins."""
 
+_Skipped = frozenset[Kind]
+"""The kinds of nodes that a verdict does not enter."""
+_Roots = Sequence[Sequence[Node]]
+"""In the old and in the new graph."""
 
-@dataclass(frozen=True)
-class Bundle:
-    sources: Mapping[str, bytes]
-    """The `.py` files, by path."""
-    data: Mapping[str, str] = field(default_factory=dict)
-    """The digests of all other files."""
-
-    @cached_property
-    def program(self) -> Program:
-        return Program(self.sources)
+_SKIPPED = {
+    Ignoring.NOTHING: frozenset({Kind.SETTINGS}),
+    Ignoring.IMAGE: frozenset({Kind.SETTINGS, Kind.IMAGE}),
+    Ignoring.ENVIRONMENT: frozenset({Kind.SETTINGS, Kind.IMAGE, Kind.ENVIRONMENT}),
+}
+_KIND_BITS = max(Kind) + 1
+"""The lowest bits tell which kinds of nodes were reached."""
+_IMPORTABLE = (".so", ".pyd", ".pyc", ".pth", ".zip", ".egg", ".whl")
+_IMPORTED_BY_PYTHON = sys.stdlib_module_names | {"flyte", "sitecustomize", "usercustomize"}
+_OF_IMAGES = re.compile(r"(^|/)(requirements[^/]*\.txt|pyproject\.toml|(uv|poetry)\.lock|Dockerfile)$")
 
 
 def compare(old: Bundle, new: Bundle) -> Edits:
-    if changed := _differing(old.data, new.data):
-        return Edits(Verdict.of_all(f"the {'file' if len(changed) == 1 else 'files'} {_listed(changed)} changed"))
-    if not (changed := _differing(old.sources, new.sources)):
-        return Edits(Verdict())
-    if links := [path for path, digest in new.data.items() if digest.startswith(LINK)]:
-        return Edits(Verdict.of_all(f"{_listed(changed)} changed, and {links[0]} is a link, which may be imported"))
-    pair = _Pair(old.program, new.program, changed)
-    if unused := pair.changed_modules(lambda module: module.path in old.program.unused | new.program.unused):
-        return Edits(Verdict.of_all(f"{_listed(unused)} changed, which no task imports, but a library may load"))
-    defined = (s for s in pair.new.statements if isinstance(s.node, FUNCTIONS) and s.module.place)
-    roots = {
-        (".".join(each.module.place), each.node.name)
-        for each in defined
-        if isinstance(each.node, FUNCTIONS) and each.node.decorator_list
-    }
-    unknown = Verdict.of_all(f"{_listed(changed)} changed, and the task is not a decorated function of the bundle")
-    return Edits(unknown, {root: TaskEdits((verdict,)) for root in sorted(roots) if (verdict := pair.verdict(*root))})
+    sources, data = _differing(old.sources, new.sources), _differing(old.data, new.data)
+    pair = _Pair(*_graphs(old, new), sources, data)
+    links = [path for each in (new, old) for path, digest in each.data.items() if digest.startswith(LINK)]
+    importable = [path for path in data if path.endswith(_IMPORTABLE)]
+    importable += [path for path in pair.unused if re.split(r"[/.]", path)[0] in _IMPORTED_BY_PYTHON]
+    if not sources and not data:
+        return pair.edits(Verdict(), for_all=True)
+    if importable:
+        return pair.edits(Verdict.of_all(_files_changed(importable)), for_all=True)
+    changed = f"{_listed(sources + data)} changed"
+    if links:
+        return pair.edits(Verdict.of_all(f"{changed}, and {links[0]} is a link, which may lead there"), for_all=True)
+    return pair.edits(Verdict.of_all(f"{changed}, and the task is not a decorated function of the bundle"))
 
 
-def isolated_traces(bundle: Bundle, module: str, name: str) -> frozenset[str]:
-    """The traces of a task that see only their own inputs, and none of its variables."""
-    verdict = _Pair(bundle.program, bundle.program, []).verdict(module, name)
-    return frozenset(verdict.traces if verdict else ())
+def _graphs(old: Bundle, new: Bundle) -> tuple[Graph, Graph]:
+    parser, nodes = Parser(), Nodes()
+    scans: dict[Syntax, Scan] = {}
+    programs = [Program(each, parser, scans) for each in ([old] if old == new else [old, new])]
+    shared = set(programs[0].scans.values()).intersection(programs[-1].scans.values())
+    libraries = {name for each in programs for name in each.used_libraries()}
+    graphs = [Graph(each, Effects(each, libraries), nodes, shared) for each in programs]
+    return graphs[0], graphs[-1]
 
 
 class _Pair:
-    def __init__(self, old: Program, new: Program, files: list[str]) -> None:
-        self.old, self.new, self._files = old, new, files
+    """Finds what differs between the nodes that a task leads to in two graphs.
 
-    def verdict(self, module: str, name: str) -> Verdict | None:
-        chain = tuple(module.split("."))
-        reference = Import(name, chain, (*chain, name))
+    No task walks a graph by itself. Facts, and the code at which the graphs can part, have one bit each, and one pass
+    collects the bits below every node. Two sets of nodes lead to the same code if they have the same bits of code."""
 
-        def closures(*, traces: bool = True, tasks: bool = True, settings: bool = False) -> list[Closure]:
-            found = [(each, each.modules.follow(reference)) for each in (self.old, self.new)]
-            return [
-                program.closure(
-                    [*(statement for statement, _ in task.values), *task.imports],
-                    program.modules.loaded_by(reference),
-                    without=frozenset(() if tasks else program.tasks) | frozenset(() if traces else program.traces),
-                    settings=settings,
-                )
-                for program, task in found
-            ]
+    def __init__(self, old: Graph, new: Graph, sources: list[str], data: list[str]) -> None:
+        self._graphs, self._sources, self._data = (old, new), sources, data
+        self._orders = reordered(old, new) if sources else {}
+        moved = {node for orders in self._orders.values() for node in chain(*orders)}
+        marked = _forks(old, new) | moved | self._orders.keys()
+        facts = dict.fromkeys(node for each in (new, old) for edges in each.edges.values() for node in edges)
+        self._marked = [node for node in {**new.edges, **old.edges} if node in marked]
+        self._marked += [node for node in facts if node not in old.edges and node not in new.edges]
+        self._positions = {node: position for position, node in enumerate(self._marked, _KIND_BITS)}
+        self._masks = dict.fromkeys(Kind, 0)
+        for node, position in self._positions.items():
+            self._masks[node.kind] |= 1 << position
+        self._search, self._decode = cache(self._new_search), cache(self._nodes_of)
+        self._reason, self._within = cache(self._find_reason), cache(self._find_within)
+        self._imports = cache(self._find_imports)
+        self._is_reordered, self._unattributed = cache(self._find_reordered), cache(self._find_unattributed)
 
-        if not self.old.modules.follow(reference).values:
-            return None
-        whole = closures()
-        code = self._difference(*whole)
-        own = code and self._difference(*closures(traces=False, tasks=False))
-        # A trace shares its process with the task, which may have stored what another task or trace returned.
-        is_isolated = not own and self.old.traces and not any(each.writes for each in closures(tasks=False))
+    def edits(self, otherwise: Verdict, *, for_all: bool = False) -> Edits:
+        tasks = {}
+        for statement in self._graphs[1].program.possible_tasks:
+            entry = (".".join(statement.module.place), statement.names[0])
+            roots = [graph.roots(*entry) for graph in self._graphs]
+            if all(roots):
+                before, after = self._bits(roots, _SKIPPED[Ignoring.ENVIRONMENT])
+                imports = self._imports((before | after) & (self._masks[Kind.LIBRARY] | self._masks[Kind.UNRESOLVED]))
+                tasks[entry] = TaskEdits((otherwise,) if for_all else self._verdicts(roots), imports)
+        return Edits(otherwise, tasks)
+
+    def _verdicts(self, roots: _Roots) -> tuple[Verdict, ...]:
+        verdicts = [self._verdict(roots, skipped) for skipped in _SKIPPED.values()]
+        return tuple(verdicts[:1] if verdicts.count(verdicts[0]) == len(verdicts) else verdicts)
+
+    def _verdict(self, roots: _Roots, skipped: _Skipped) -> Verdict:
+        before, after = self._bits(roots, skipped)
+        code = self._difference(roots, skipped)
+        own = code and self._difference(roots, skipped | {Kind.CALL})
         return Verdict(
             code=code,
-            settings=code or self._difference(*closures(settings=True), settings=True),
+            settings=code or self._difference(roots, skipped - {Kind.SETTINGS}),
             own=own,
-            traces=self._traces(*whole) if is_isolated else {},
-            pickles=self._pickles,
-            ambiguous=any(each.ambiguous for each in whole),
+            traces=self._traces(before | after, skipped) if code and not own else {},
+            pickles=self._within(Reach.DEFINITIONS, skipped),
+            ambiguous=bool((before | after) & self._masks[Kind.AMBIGUOUS]),
         )
 
-    def _traces(self, old: Closure, new: Closure) -> dict[str, str]:
-        """A record has only a trace's name, so namesakes are judged together."""
-        sides = (self.old, old), (self.new, new)
-        nested = {
-            name for program, closure in sides for s in closure.statements for name in program.scans[s].code.defines
-        }
-        names = {each.names[0] for each in old.statements if each in self.old.traces} - nested
+    def _traces(self, bits: int, skipped: _Skipped) -> dict[str, str]:
+        reasons: dict[str, str] = {}
+        for node in self._among(bits, Kind.TRACE):
+            if not reasons.get(node.label):
+                reasons[node.label] = self._difference([[each.function_of(node)] for each in self._graphs], skipped)
+        return reasons
 
-        def of(name: str, program: Program, closure: Closure) -> Closure:
-            return program.closure([each for each in closure.statements if name in each.names], closure.entries)
+    def _find_imports(self, bits: int) -> Imports:
+        libraries = frozenset(node.label for node in self._among(bits, Kind.LIBRARY))
+        unresolved = frozenset(node.label for node in self._among(bits, Kind.UNRESOLVED))
+        return Imports(None if ANY_LIBRARY in libraries else libraries, unresolved)
 
-        return {name: self._difference(*(of(name, *side) for side in sides)) for name in sorted(names)}
+    def _bits(self, roots: _Roots, skipped: _Skipped) -> list[int]:
+        return [self._search(graph, skipped).of(nodes) for graph, nodes in zip(self._graphs, roots, strict=True)]
 
-    @cached_property
-    def _pickles(self) -> str:
-        old, new = (each.closure(each.picklable, [s.module for s in each.picklable]) for each in (self.old, self.new))
-        for each in (old, new):
-            each.reaches.pop(Reach.DEFINITIONS, None)
-        return self._difference(old, new)
+    def _new_search(self, graph: Graph, skipped: _Skipped) -> Reachable[Node]:
+        """Code that leads to no node of a skipped kind has the same bits in all searches, and is searched once."""
+        whole = self._search(graph, frozenset()) if skipped else None
+        gates = sum(1 << kind for kind in skipped)
+        at_import = self._search(graph, skipped - {Kind.CALL}) if Kind.CALL in skipped else None
 
-    def _difference(self, old: Closure, new: Closure, *, settings: bool = False) -> str:
-        before, after = _digests(self.old, old, settings), _digests(self.new, new, settings)
-        if sorted(before.values()) != sorted(after.values()):
-            return _reason(before, after, new)
-        if _orders(self.old, old, before) != _orders(self.new, new, after):
+        def expand(node: Node) -> tuple[int, Sequence[Node]]:
+            if node.kind in skipped:
+                return 0, ()
+            if at_import and node.kind is Kind.ENTRY:  # A task that is called at import runs in the same process.
+                return at_import.of([node]), ()
+            if whole and not (bits := whole.of([node])) & gates:
+                return bits, ()
+            position = self._positions.get(node)
+            return 1 << node.kind | (0 if position is None else 1 << position), graph.edges.get(node, ())
+
+        return Reachable(expand)
+
+    def _among(self, bits: int, kind: Kind) -> list[Node]:
+        return self._decode(bits & self._masks[kind])
+
+    def _nodes_of(self, bits: int) -> list[Node]:
+        return [self._marked[one.start()] for one in re.finditer("1", f"{bits >> _KIND_BITS:b}"[::-1])]
+
+    def _difference(self, roots: _Roots, skipped: _Skipped, *, unpickles: bool = True) -> str:
+        before, after = self._bits(roots, skipped)
+        if differing := (before ^ after) & self._masks[Kind.CODE]:
+            mentioned = self._search(self._graphs[1], skipped | {Kind.ENTRY}).of(roots[1])
+            return self._reason(before & differing, after & differing, mentioned & differing)
+        if self._is_reordered((before | after) & (self._masks[Kind.CODE] | self._masks[Kind.ENTRY])):
             return "the order of definitions or imports changed"
+        facts = (before | after) & (self._masks[Kind.FILE] | self._masks[Kind.REACH])
+        return self._unattributed(facts, skipped - {Kind.CALL}, unpickles)
+
+    def _find_reason(self, removed: int, added: int, mentioned: int) -> str:
+        old, new, direct = ({n.label: None for n in self._decode(bits)} for bits in (removed, added, mentioned))
+        # What only came or went with another edit is not the cause.
+        edited = [label for label in new if label in old] or list(new or old)
+        if named := [label for label in edited if label in direct or label not in new]:
+            return f"{_listed(named)} changed"
+        return f"{_listed(edited)} changed, which can have effects at import"
+
+    def _find_reordered(self, bits: int) -> bool:
+        code = set(self._among(bits, Kind.CODE))
+        orders = (self._orders[entry] for entry in self._among(bits, Kind.ENTRY))
+        return any([n for n in before if n in code] != [n for n in after if n in code] for before, after in orders)
+
+    def _find_unattributed(self, facts: int, skipped: _Skipped, unpickles: bool) -> str:
+        """A change that the code can reach without mentioning it."""
+        names = {node.label for node in self._among(facts, Kind.FILE)}
+        if read := [path for path in self._data if names.intersection(path.casefold().split("/"))]:
+            return _files_changed(read)
+        causes = {node.key: node.label for node in reversed(self._among(facts, Kind.REACH))}
         for reach in Reach:
-            if (cause := new.reaches.get(reach) or old.reaches.get(reach)) and (change := self._within(reach)):
-                return f"{change}, and {cause}"
+            counts = reach in causes and (unpickles or reach is not Reach.DEFINITIONS)
+            if counts and (change := self._within(reach, skipped)):
+                return f"{change}, and {causes[reach]}"
         return ""
 
-    def _within(self, reach: Reach) -> str:
-        if reach is Reach.DEFINITIONS:
-            return self._pickles
-        if reach is Reach.SOURCE:
-            files = self._files
-        else:
-            with_tasks = [{each.module.path for each in program.tasks} for program in (self.old, self.new)]
-            spared = with_tasks[0] & with_tasks[1] if reach is Reach.SCRIPTS else set()
-            files = self.changed_modules(lambda module: module.path not in spared)
-        return f"{_listed(files)} changed" if files else ""
+    def _find_within(self, reach: Reach, skipped: _Skipped) -> str:
+        if data := [path for path in self._data if Kind.IMAGE not in skipped or not _OF_IMAGES.search(path)]:
+            return _files_changed(data)
+        if self.unused:
+            return f"{_listed(self.unused)} changed, which no task imports"
+        changed: list[str] = []
+        match reach:
+            case Reach.SOURCE:
+                changed = self._sources
+            case Reach.SCRIPTS if not any(each.program.scripts_reach_tasks() for each in self._graphs):
+                changed = self._changed_modules(_SKIPPED[Ignoring.ENVIRONMENT] | {Kind.CALL})
+            case Reach.EVERYTHING | Reach.SCRIPTS:
+                changed = self._changed_modules(skipped)
+            case Reach.DEFINITIONS:
+                return self._difference([[each.picklable] for each in self._graphs], skipped, unpickles=False)
+            case Reach.LIBRARY if edited := self._edited_without_mention():
+                return f"{_listed(edited)} changed, which only a library can load"
+        return f"{_listed(changed)} changed" if changed else ""
 
-    def changed_modules(self, counts: Callable[[Module], bool]) -> list[str]:
-        old, new = ({m.path: m.digest for m in each.modules.all if counts(m)} for each in (self.old, self.new))
+    def _edited_without_mention(self) -> list[str]:
+        old, new = ({(s.module.path, str(s)): g.code[s] for s in g.program.unmentioned()} for g in self._graphs)
+        return [node.label for name, node in new.items() if old.get(name, node) is not node]
+
+    @cached_property
+    def unused(self) -> list[str]:
+        """The changed Python files that count as data files."""
+        changed = self._changed_modules(frozenset())
+        return [path for path in changed if any(path in each.program.unused for each in self._graphs)]
+
+    def _changed_modules(self, skipped: _Skipped) -> list[str]:
+        """Apart from their formatting. With the kind CALL, also apart from their tasks."""
+        paths = set(self._sources)
+        old, new = ({m.path: _contents(g, m, skipped) for m in g.entries if m.path in paths} for g in self._graphs)
         return _differing(old, new)
 
 
-def _digests(program: Program, closure: Closure, settings: bool) -> dict[Statement, str]:
-    def of(statement: Statement, is_value: bool) -> str:
-        scan = program.scans[statement]
-        plain = 1 if statement in program.tasks or statement in program.traces else 0
-        is_read = is_value or len(getattr(statement.node, "decorator_list", ())) > plain
-        extras = [scan.docstring if is_read else "", *(scan.removed if settings else ())]
-        return program.digest(statement) + (digest_of(repr(extras)) if any(extras) else "")
-
-    return {statement: of(statement, is_value) for statement, is_value in closure.statements.items()}
-
-
-def _orders(program: Program, closure: Closure, digests: Mapping[Statement, str]) -> dict[str, list[str]]:
-    """In which order each entry runs the statements. Where a library is imported does not matter."""
-
-    def is_movable(each: Statement) -> bool:
-        binders = each.module.binders
-        is_library = each.is_import and not program.modules.loaded_by(each.imports[0]) and not program.is_effect(each)
-        return is_library and "*" not in binders and len(binders[each.names[0]]) == 1
-
-    fixed = [each for each in digests if not is_movable(each)]
-    orders = {}
-    for entry in closure.entries:
-        positions = program.import_order(entry)[1]
-        orders[entry.path] = [
-            digests[s] for s in sorted(filter(positions.__contains__, fixed), key=positions.__getitem__)
-        ]
-    return orders
+def _forks(old: Graph, new: Graph) -> set[Node]:
+    """The code that is first on some path that only one of the graphs has."""
+    forks = {node for node in old.edges.keys() ^ new.edges.keys() if node.kind is Kind.CODE}
+    for graph, other in (old, new), (new, old):
+        pending: list[Node] = []
+        for node, edges in graph.edges.items():
+            if edges != (others := other.edges.get(node, [])) and (node in other.edges or node.kind is not Kind.CODE):
+                pending += set(edges).difference(others)
+        seen = set(pending)
+        while pending:
+            if (node := pending.pop()).kind is Kind.CODE:
+                forks.add(node)
+            elif fresh := set(graph.edges.get(node, ())) - seen:
+                seen |= fresh
+                pending += fresh
+    return forks
 
 
-def _reason(before: Mapping[Statement, str], after: Mapping[Statement, str], new: Closure) -> str:
-    known, kept = set(before.values()), set(after.values())
-    added = [each for each, digest in after.items() if digest not in known]
-    removed = [each for each, digest in before.items() if digest not in kept]
-    # What only came or went with another edit is not the cause.
-    edited = [each for each in added if describe(each) in set(map(describe, removed))] or added or removed
-    if not edited:
-        return "a statement was repeated or removed"
-    mentioned = set(list(new.statements)[: new.mentioned])
-    if direct := [each for each in edited if each in mentioned or each not in after]:
-        return f"{_listed(map(describe, direct))} changed"
-    return f"{_listed(map(describe, edited))} changed, which can have effects at import"
+def _contents(graph: Graph, module: Module, skipped: _Skipped) -> list[object]:
+    program = graph.program
+    contents: list[object] = [digest_of(module.file.script) if module.file.parsed else module.file.source]
+    for statement in module.statements:
+        if Kind.CALL in skipped and statement in program.tasks and not graph.effects.is_effect(statement):
+            continue
+        if Kind.ENVIRONMENT not in skipped or not _only_describes_environment(graph, statement):
+            contents += [graph.code[statement], program.scans[statement].docstring]
+            contents += [node for part, node in graph.parts.get(statement, {}).items() if Kind(part) not in skipped]
+    return contents
+
+
+def _only_describes_environment(graph: Graph, statement: Statement) -> bool:
+    """As `image = flyte.Image.from_debian_base().with_apt_packages("git")` does."""
+    value = getattr(statement.node, "value", None)
+    mentions = graph.program.mentions[statement]
+    if not isinstance(value, ast.Call) or not mentions or graph.effects.is_effect(statement):
+        return False
+    return any(name in known.ENVIRONMENT_TYPES for name in mentions[0][1].external)
 
 
 def _differing(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
     return sorted(path for path in {*old, *new} if old.get(path) != new.get(path))
+
+
+def _files_changed(paths: Collection[str]) -> str:
+    return f"the {'file' if len(paths) == 1 else 'files'} {_listed(paths)} changed"
 
 
 def _listed(words: Iterable[str]) -> str:

@@ -1,70 +1,49 @@
-"""The modules of a bundle as lists of top-level statements, and what a name in one of them can refer to."""
+"""The modules of a bundle, and what a name in one of them can refer to."""
 
 from __future__ import annotations
 
-import ast
-import hashlib
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-Chain = tuple[str, ...]
-"""A dotted name."""
-Place = tuple[str, ...]
-"""The path of a module or package in the bundle, without `.py`."""
-
-FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-DEFINITIONS = (*FUNCTIONS, ast.ClassDef)
-COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
-_NEVER_TRUE = ("__name__ == '__main__'", "'__main__' == __name__", "TYPE_CHECKING", "typing.TYPE_CHECKING")
+from wingbeat.control.edits.syntax import IMPORTS, Chain, File, Import, Parser, Place, Syntax
 
 
-@dataclass(frozen=True)
-class Import:
-    """Runs the module `loads`, and binds `name` (or `*`) to `target`. Both are below `base` if it is relative."""
-
-    name: str
-    loads: Chain
-    target: Chain
-    base: Place | None = None
-
-
-@dataclass(eq=False)
 class Statement:
-    """An `import` of several names is one statement for each."""
+    """A top-level statement at its place in one bundle."""
 
-    module: Module = field(repr=False)
-    node: ast.stmt
-    names: tuple[str, ...]
-    imports: tuple[Import, ...]
-    """Those that bind names of the module."""
+    __slots__ = ("imports", "is_import", "module", "names", "node", "syntax")
 
-    @property
-    def is_import(self) -> bool:
-        return isinstance(self.node, ast.Import | ast.ImportFrom)
+    def __init__(self, module: Module, syntax: Syntax) -> None:
+        self.module, self.syntax = module, syntax
+        self.node, self.names, self.imports = syntax.node, syntax.names, syntax.imports
+        self.is_import = isinstance(syntax.node, IMPORTS)
+
+    def __str__(self) -> str:
+        if self.is_import:
+            return f"the import of `{'.'.join(self.imports[0].loads) or '*'}` in {self.module.path}"
+        if len(self.names) == 1:
+            return f"`{self.names[0]}`"
+        return f"the top-level code of {self.module.path}"
 
 
-@dataclass(eq=False)
 class Module:
-    path: str
-    digest: str
-    """Of its syntax tree, or of its bytes if it cannot be parsed."""
-    parsed: bool
-    statements: list[Statement] = field(default_factory=list)
-    binders: dict[str, list[Statement]] = field(default_factory=dict)
+    """A Python file of one bundle. `binders` has the statements that may bind each name."""
 
-    @property
-    def folder(self) -> Place:
-        return tuple(self.path.split("/")[:-1])
-
-    @property
-    def place(self) -> Place:
-        name = self.path.rpartition("/")[2].removesuffix(".py")
-        return self.folder if name == "__init__" else (*self.folder, name)
+    def __init__(self, path: str, file: File) -> None:
+        self.path, self.file = path, file
+        *folder, name = path.removesuffix(".py").split("/")
+        self.folder: Place = tuple(folder)
+        self.place: Place = self.folder if name == "__init__" else (*folder, name)
+        self.statements = [Statement(self, each) for each in file.statements]
+        self.binders: dict[str, list[Statement]] = {}
+        for statement in self.statements:
+            for bound in statement.names:
+                self.binders.setdefault(bound, []).append(statement)
 
 
-@dataclass
+@dataclass(eq=False, slots=True)
 class Found:
     """Everything that a dotted name may refer to."""
 
@@ -74,115 +53,34 @@ class Found:
     """Those on the way."""
     modules: list[Place] = field(default_factory=list)
     external: list[str] = field(default_factory=list)
-    """Its full names outside the bundle."""
-
-
-def digest_of(text: str | bytes) -> str:
-    return hashlib.sha256(text.encode(errors="backslashreplace") if isinstance(text, str) else text).hexdigest()
-
-
-def chain_of(node: ast.AST) -> Chain:
-    """Empty for any other expression."""
-    if isinstance(node, ast.Attribute):
-        return (*base, node.attr) if (base := chain_of(node.value)) else ()
-    return (node.id,) if isinstance(node, ast.Name) else ()
-
-
-def in_scope(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
-    """The nodes and those below them that run in the same scope. Of a comprehension, its target is left out."""
-    pending = list(nodes)[::-1]
-    while pending:
-        yield (node := pending.pop())
-        hidden: Sequence[ast.AST] = ()
-        if isinstance(node, DEFINITIONS):
-            hidden = node.body
-        elif isinstance(node, ast.Lambda):
-            hidden = [node.body]
-        elif isinstance(node, ast.comprehension):
-            hidden = [node.target]
-        skipped = set(map(id, hidden))
-        pending += reversed([each for each in ast.iter_child_nodes(node) if id(each) not in skipped])
-
-
-def bound_names(nodes: Iterable[ast.AST]) -> list[str]:
-    names = []
-    for node in in_scope(nodes):
-        if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load):
-            names.append(node.id)
-        elif isinstance(node, ast.alias):
-            names.append(node.asname or node.name.partition(".")[0])
-        elif isinstance(node, (*DEFINITIONS, ast.ExceptHandler, ast.MatchAs, ast.MatchStar)) and node.name:
-            names.append(node.name)
-        elif isinstance(node, ast.MatchMapping) and node.rest:
-            names.append(node.rest)
-    return list(dict.fromkeys(names))
-
-
-def imports_of(node: ast.AST, module: Module) -> Iterator[Import]:
-    if isinstance(node, ast.Import):
-        for alias in node.names:
-            loads = tuple(alias.name.split("."))
-            yield Import(alias.asname or loads[0], loads, loads if alias.asname else loads[:1])
-    elif isinstance(node, ast.ImportFrom):
-        source = tuple(node.module.split(".")) if node.module else ()
-        base = module.folder[: max(0, len(module.folder) - node.level + 1)] if node.level else None
-        for alias in node.names:
-            target = source if alias.name == "*" else (*source, alias.name)
-            yield Import(alias.asname or alias.name, target, target, base)
-
-
-def parse_module(path: str, source: bytes) -> Module:
-    try:
-        tree = ast.parse(source)
-        module = Module(path, digest_of(ast.dump(tree)), parsed=True)
-    except (SyntaxError, ValueError, LookupError, RecursionError, MemoryError):  # It may be for a newer Python.
-        return Module(path, digest_of(source), parsed=False)
-    for node in _statements(tree.body):
-        is_docstring = node is tree.body[0] and ast.get_docstring(tree) is not None
-        names = ("__doc__",) if is_docstring else tuple(bound_names([node]))
-        imports = tuple(each for inner in in_scope([node]) for each in imports_of(inner, module))
-        module.statements.append(statement := Statement(module, node, names, imports))
-        for name in names:
-            module.binders.setdefault(name, []).append(statement)
-    return module
-
-
-def _statements(body: Sequence[ast.stmt]) -> Iterator[ast.stmt]:
-    """A task's module is imported, and never run as a script."""
-    for node in body:
-        if isinstance(node, ast.If) and ast.unparse(node.test) in _NEVER_TRUE:
-            yield from _statements(node.orelse)
-        elif isinstance(node, ast.Import):
-            yield from (ast.Import([alias]) for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            yield from (ast.ImportFrom(node.module, [alias], node.level) for alias in node.names)
-        else:
-            yield node
+    """Its full names outside the bundle. One can occur several times."""
 
 
 class Modules:
     """Resolves names. It finds at least what Python would, with any folder of the bundle on `sys.path`."""
 
-    def __init__(self, sources: Mapping[str, bytes]) -> None:
-        self.all = [parse_module(path, source) for path, source in sorted(sources.items())]
+    def __init__(self, sources: Mapping[str, bytes], parser: Parser) -> None:
+        self.all = [Module(path, parser.parse(path, source)) for path, source in sorted(sources.items())]
         self._at: dict[Place, list[Module]] = {}
-        self._named: dict[str, list[Place]] = defaultdict(list)
+        self._below: dict[Place, list[Module]] = defaultdict(list)
+        self.named: dict[str, list[Place]] = defaultdict(list)
         self._found: dict[tuple[Module, Chain], Found] = {}
         self._followed: dict[tuple[Import, Chain], Found] = {}
         self._loaded: dict[Import, list[Module]] = {}
         for module in self.all:
             for length in range(len(module.place) + 1):
                 self._at.setdefault(module.place[:length], [])
+                self._below[module.place[:length]].append(module)
             self._at[module.place].append(module)
         for place in filter(None, self._at):
-            self._named[place[-1]].append(place)
+            self.named[place[-1]].append(place)
 
     def below(self, place: Place) -> list[Module]:
-        return [module for module in self.all if module.place[: len(place)] == place]
+        return self._below.get(place, [])
 
     def roots(self, each: Import) -> list[Place]:
         """The folders in which the import may find its first name."""
-        return [each.base] if each.base is not None else [place[:-1] for place in self._named.get(each.loads[0], ())]
+        return [each.base] if each.base is not None else [place[:-1] for place in self.named.get(each.loads[0], ())]
 
     def loaded_by(self, each: Import) -> list[Module]:
         """In the order in which they run."""
@@ -205,6 +103,35 @@ class Modules:
             if chain[0] not in module.binders and not found.values:
                 found.external.append(".".join(("builtins", *chain)))
         return found
+
+    def find_in(self, statement: Statement, chain: Chain, is_global: bool) -> Found:
+        """The same for a name in `statement`, whose functions may also import it."""
+        if is_global and not statement.syntax.nested_imports:
+            return self.find(statement.module, chain)
+        found = [self.follow(each, chain[1:]) for each in statement.syntax.nested_imports if each.name == chain[0]]
+        if is_global:
+            found.append(self.find(statement.module, chain))
+        if len(found) == 1:
+            return found[0]
+        return Found(
+            [value for each in found for value in each.values],
+            [binder for each in found for binder in each.imports],
+            [place for each in found for place in each.modules],
+            [name for each in found for name in each.external],
+        )
+
+    def lookup(self, chain: Chain) -> Found:
+        """What a full name refers to, whether or not its module is imported."""
+        return self.follow(Import("", chain, chain))
+
+    def unresolved(self, each: Import) -> str:
+        """The full name of what it imports, unless the bundle or the standard library has that."""
+        if each.base is None and each.loads[0] in sys.stdlib_module_names:
+            return ""
+        found = self.follow(Import(each.name, each.loads, each.loads, each.base))
+        if found.values or found.modules:
+            return ""
+        return ".".join((*(each.base or ()), *each.loads))
 
     def follow(self, each: Import, attributes: Chain = ()) -> Found:
         if (found := self._followed.get((each, attributes))) is None:
