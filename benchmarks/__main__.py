@@ -34,6 +34,7 @@ PROGRAMS = (
     "backlog",
     "suspended",
     "replay",
+    "code_comparison",
     "large_run",
     "auth",
     "sandbox",

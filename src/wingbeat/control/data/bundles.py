@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
-import hashlib
 import posixpath
 import shlex
 import tarfile
@@ -16,13 +15,11 @@ import time
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 from wingbeat._aliases import forward_attributes
 from wingbeat.control.data.blobs import bundle_uri
 from wingbeat.control.data.uploads import first_damaged
-from wingbeat.control.edits.comparison import LINK, Bundle
 from wingbeat.control.rpc.errors import InvalidRequest, NotNow
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
 from wingbeat.storage.transfer import reading
@@ -30,8 +27,6 @@ from wingbeat.storage.transfer import reading
 INSPECT_SECONDS = 10.0
 INSPECT_BYTES = 2 << 30
 """Of the content of an archive, unpacked. What is behind these limits is not looked at."""
-SOURCE_BYTES = 4 << 20
-"""Of the Python files of a bundle that is compared. Their syntax trees take about 50 times as much memory."""
 KEPT_ANSWERS = 1000
 
 _GZIP = b"\x1f\x8b"
@@ -130,49 +125,6 @@ def _inspect_archive(storage: Storage, uri: str) -> str:
             words = str(error).partition("\n")[0] or "it is truncated"
             return f"is not a tar archive ({words}). {_ANEW}"
     return ""
-
-
-class NotComparable(Exception):
-    """Says why, in words that follow "the code bundle"."""
-
-
-def read_bundle(storage: Storage, uri: str, *, pickled: bool) -> Bundle:
-    """The files, without their order, times, owners and compression. A pickle is one data file. Python files are kept
-    up to SOURCE_BYTES, past which all count as data. Raises NotComparable, and what `reading` does."""
-    too_large = NotComparable(f"is larger than {INSPECT_BYTES / 2**30:g} GiB")
-    with reading(storage, uri) as (size, pieces):
-        if size > INSPECT_BYTES:
-            raise too_large
-        if pickled:
-            return Bundle({}, {"": _sha256(pieces(0, -1))})
-        sources, data, room = {}, {}, SOURCE_BYTES
-        try:
-            reader: Any = _Reader(pieces(0, -1), float("inf"))
-            with tarfile.open(fileobj=reader, mode="r|*") as archive:
-                for member in archive:
-                    if member.offset + member.size > INSPECT_BYTES:
-                        raise too_large
-                    name = posixpath.normpath(member.name)
-                    file = archive.extractfile(member) if member.isfile() else None
-                    if file and name.endswith(".py") and (room := room - member.size) >= 0:
-                        sources[name] = file.read()
-                    elif file:
-                        mode = "" if name.endswith(".py") else f" {member.mode & 0o100}"
-                        data[name] = _sha256(iter(partial(file.read, 1 << 20), b"")) + mode
-                    elif not member.isdir():
-                        data[name] = f"{LINK} {member.linkname}"
-        except _BROKEN:
-            raise NotComparable("is damaged") from None
-    if room < 0:
-        return Bundle({}, data | {name: _sha256(iter([source])) for name, source in sources.items()})
-    return Bundle(sources, data)
-
-
-def _sha256(pieces: Iterator[bytes]) -> str:
-    digest = hashlib.sha256()
-    for piece in pieces:
-        digest.update(piece)
-    return digest.hexdigest()
 
 
 def escapes(member: tarfile.TarInfo) -> str:

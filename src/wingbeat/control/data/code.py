@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
-import contextlib
 import json
 import zlib
 from collections import OrderedDict
@@ -14,23 +12,21 @@ from itertools import pairwise
 from typing import Any
 
 import msgspec
-import structlog
 from flyteidl2.core.tasks_pb2 import TaskTemplate
 from flyteidl2.task.task_definition_pb2 import TaskSpec
 from google.protobuf.json_format import MessageToDict
 
 from wingbeat.catalog.operations import Operations
-from wingbeat.control.data import bundles
-from wingbeat.control.edits.comparison import compare
-from wingbeat.control.edits.verdicts import Edits, Ignoring, Verdict
+from wingbeat.control.data.code_workers import ComparisonWorkers
+from wingbeat.control.edits.verdicts import Edits, Ignoring, Verdict, decode
 from wingbeat.plugins.attempt.pods import pod_of
 from wingbeat.storage import ObjectMissing, OutsideStorage, Storage
-
-log = structlog.get_logger("wingbeat.control")
 
 SEARCH_PATH = "_F_SYS_PATH"
 _MAX_IMAGE_CACHE_BYTES = 1 << 20
 _REMEMBERED_PAIRS = 256
+_REMEMBERED_BYTES = 1 << 20
+"""Of their encoded results."""
 _LOGGING = ("LOG_LEVEL", "LOG_FORMAT", "USER_LOG_LEVEL", "FLYTE_RESET_ROOT_LOGGER")
 _PLATFORM = ("_F_", "_U_", "WINGBEAT_")
 _IMAGE_PARTS = frozenset({"the image", "the list of images"})
@@ -151,11 +147,10 @@ class CodeComparison:
     The SDK stores a bundle under its digest, so one URI always has the same content, and a pair is compared once."""
 
     def __init__(self, storage: Storage) -> None:
-        self._storage = storage
+        self._workers = ComparisonWorkers(storage)
         self._edits: OrderedDict[str, Edits] = OrderedDict()
-        self._isolated: OrderedDict[tuple[str, tuple[str, str]], frozenset[str]] = OrderedDict()
+        self._sizes: dict[str, int] = {}
         self._comparisons: Operations[Edits] = Operations()
-        self._parsing = asyncio.Lock()  # One pair at a time bounds the memory.
 
     async def verdict(self, old_spec: bytes, new_spec: bytes, ignoring: Ignoring = Ignoring.NOTHING) -> Verdict:
         """It does not cover the images of the tasks that this one calls. Raises StorageUnavailable."""
@@ -169,62 +164,27 @@ class CodeComparison:
             return Verdict.of_all(verdict.code if reason == "the signature changed" and verdict.code else reason)
         return verdict
 
-    async def edit_of(self, entry: tuple[str, str], old: Code, new: Code) -> str:
-        """How the edits between the bundles of `old` and `new` affect the task `entry`. Raises StorageUnavailable."""
-        return "" if old.bundle == new.bundle else (await self.edits(old, new)).of(*entry).code
-
-    async def isolated_traces(self, spec: bytes) -> frozenset[str]:
-        """Those that see nothing of their task but their own inputs. Raises StorageUnavailable."""
-        code = code_of(spec)
-
-        def find() -> frozenset[str]:
-            with contextlib.suppress(bundles.NotComparable, ObjectMissing, OutsideStorage, RecursionError):
-                return isolated_traces(bundles.read_bundle(self._storage, code.bundle, pickled=False), *code.entry)
-            return frozenset()
-
-        async with self._parsing:
-            if (key := (code.bundle, code.entry)) not in self._isolated:
-                self._isolated[key] = await asyncio.to_thread(find) if code.bundle and code.entry[0] else frozenset()
-                if len(self._isolated) > _REMEMBERED_PAIRS:
-                    self._isolated.popitem(last=False)
-            return self._isolated[key]
-
     async def edits(self, old: Code, new: Code) -> Edits:
         """For all tasks of the two bundles, which may be the same. Raises StorageUnavailable."""
         if not old.bundle and not new.bundle:
             return Edits(Verdict())
         if not old.bundle or not new.bundle:
             return Edits(Verdict.of_all("the way in which the code is shipped changed"))
-        if (key := f"{old.bundle} {new.bundle}") not in self._edits:
-            try:
-                self._edits[key] = await self._comparisons.run(key, partial(self._compare_in_thread, old, new))
-            except (ObjectMissing, OutsideStorage):
-                return _not_compared("is no longer in the storage")
-            if len(self._edits) > _REMEMBERED_PAIRS:
-                self._edits.popitem(last=False)
-        return self._edits[key]
+        if (key := f"{old.bundle} {new.bundle}") in self._edits:
+            self._edits.move_to_end(key)
+            return self._edits[key]
+        return await self._comparisons.run(key, partial(self._compare, key, old, new))
 
-    async def _compare_in_thread(self, old: Code, new: Code) -> Edits:
-        async with self._parsing:
-            return await asyncio.to_thread(self._compare, old, new)
-
-    def _compare(self, old: Code, new: Code) -> Edits:
+    async def _compare(self, key: str, old: Code, new: Code) -> Edits:
+        is_same = old.bundle == new.bundle
         try:
-            before, after = (bundles.read_bundle(self._storage, e.bundle, pickled=e.pickled) for e in (old, new))
-        except bundles.NotComparable as error:
-            return _not_compared(str(error))
-        if before == after:
-            return Edits(Verdict())
-        if old.pickled or new.pickled:
-            return Edits(Verdict.of_all("the pickled bundle changed"))
-        if any(path.endswith(".py") and not each.sources for each in (before, after) for path in each.data):
-            return _not_compared(f"has more than {bundles.SOURCE_BYTES / 2**20:g} MiB of Python source")
-        try:
-            return compare(before, after)
-        except Exception:  # Such as code that is nested too deeply. The run must go on.
-            log.warning("cannot compare two code bundles", old=old.bundle, new=new.bundle, exc_info=True)
-            return _not_compared("could not be analysed")
-
-
-def _not_compared(why: str) -> Edits:
-    return Edits(Verdict.of_all(f"nothing was compared, because a code bundle {why}", compared=False))
+            line = await self._workers.compare([(e.bundle, e.pickled) for e in ([new] if is_same else [old, new])])
+        except (ObjectMissing, OutsideStorage):
+            return Edits(Verdict()) if is_same else Edits.not_compared("a code bundle is no longer in the storage")
+        edits = decode(line)
+        if is_same and not edits.otherwise.compared:
+            edits = Edits(Verdict())
+        self._edits[key], self._sizes[key] = edits, len(line)
+        while len(self._edits) > _REMEMBERED_PAIRS or sum(self._sizes.values()) - len(line) > _REMEMBERED_BYTES:
+            del self._sizes[self._edits.popitem(last=False)[0]]
+        return edits

@@ -97,7 +97,7 @@ class _Pair:
             roots = [graph.roots(*entry) for graph in self._graphs]
             if all(roots):
                 before, after = self._bits(roots, _SKIPPED[Ignoring.ENVIRONMENT])
-                imports = self._imports((before | after) & (self._masks[Kind.LIBRARY] | self._masks[Kind.UNRESOLVED]))
+                imports = self._imports((before | after) & self._masks[Kind.LIBRARY])
                 tasks[entry] = TaskEdits((otherwise,) if for_all else self._verdicts(roots), imports)
         return Edits(otherwise, tasks)
 
@@ -127,8 +127,7 @@ class _Pair:
 
     def _find_imports(self, bits: int) -> Imports:
         libraries = frozenset(node.label for node in self._among(bits, Kind.LIBRARY))
-        unresolved = frozenset(node.label for node in self._among(bits, Kind.UNRESOLVED))
-        return Imports(None if ANY_LIBRARY in libraries else libraries, unresolved)
+        return Imports(None if ANY_LIBRARY in libraries else libraries)
 
     def _bits(self, roots: _Roots, skipped: _Skipped) -> list[int]:
         return [self._search(graph, skipped).of(nodes) for graph, nodes in zip(self._graphs, roots, strict=True)]

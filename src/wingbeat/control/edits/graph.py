@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import enum
+import sys
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator
 from dataclasses import dataclass
@@ -48,7 +49,6 @@ class Kind(enum.IntEnum):
     """This and the remaining kinds are facts about the code that leads to them."""
     FILE = enum.auto()
     LIBRARY = enum.auto()
-    UNRESOLVED = enum.auto()
     TRACE = enum.auto()
     AMBIGUOUS = enum.auto()
 
@@ -82,7 +82,7 @@ class Graph:
         self._called: dict[Statement, Node] = {}
         self._namespaces: list[Place] = []
         self._anchored = Reachable(self._anchor)
-        self._of_name, self._of_import = cache(self._link_name), cache(self._link_import)
+        self._of_name = cache(self._link_name)
         self.entries = {module: self._node(Kind.ENTRY, module.path) for module in self._modules.all}
         self._runs = {module: self._node(Kind.GROUP, module.path) for module in self._modules.all}
         for module in self._modules.all:
@@ -157,7 +157,7 @@ class Graph:
             self._link_statement(statement)
             for each in statement.imports:
                 runs += [self._runs[loaded] for loaded in self._modules.loaded_by(each)]
-                runs += self._of_import(each)[0]
+                runs += self._ambiguity(each)
             if self.effects.is_effect(statement):
                 runs.append(self.values[statement] if self.program.scans[statement].docstring else self.code[statement])
             for part, node in self.parts.get(statement, {}).items():
@@ -167,7 +167,7 @@ class Graph:
     def _link_statement(self, statement: Statement) -> None:
         program, edges = self.program, self.edges[self.code[statement]]
         for each in statement.imports:
-            edges += self._of_import(each)[1]
+            edges += self._library(each)
             if self.effects.is_imported_for_effect(statement, each) and each.loads[0] != "__future__":
                 edges += self._reach(statement, Reach.FILES, each.loads[0])
         if statement.is_import:
@@ -177,7 +177,7 @@ class Graph:
             edges += [self._called[s] for s in (*found.imports, *(target for target, _ in found.values))]
         for each in statement.syntax.nested_imports:
             edges += [self.entries[loaded] for loaded in self._modules.loaded_by(each)]
-            edges += [node for facts in self._of_import(each) for node in facts]
+            edges += self._ambiguity(each) + self._library(each)
         if statement in program.tasks:
             edges.append(self.entries[statement.module])
         edges += [self.values[each] for each in program.members.get(statement, ())]
@@ -188,16 +188,13 @@ class Graph:
             is_read = part is not Part.SETTINGS
             self.edges[self.parts[statement][part]] += [n for n in linked if is_read or n.kind is not Kind.REACH]
 
-    def _link_import(self, each: Import) -> tuple[list[Node], list[Node]]:
-        """The facts for whatever runs it, and for whatever uses it."""
-        running, using = [], []
-        if len(self._modules.roots(each)) > 1:
-            running.append(self._node(Kind.AMBIGUOUS, ""))
-        if name := self._modules.unresolved(each):
-            running.append(self._node(Kind.UNRESOLVED, name))
-            if not self._modules.loaded_by(each) and each.base is None:
-                using.append(self._node(Kind.LIBRARY, each.loads[0]))
-        return running, using
+    def _ambiguity(self, each: Import) -> list[Node]:
+        return [self._node(Kind.AMBIGUOUS, "")] if len(self._modules.roots(each)) > 1 else []
+
+    def _library(self, each: Import) -> list[Node]:
+        if each.base is not None or each.loads[0] in sys.stdlib_module_names or self._modules.loaded_by(each):
+            return []
+        return [self._node(Kind.LIBRARY, each.loads[0])]
 
     def _link_uses(self, statement: Statement, uses: Uses, mentions: list[tuple[Mention, Found]]) -> list[Node]:
         edges, reaches = self._quoted(statement, uses), dict(uses.reaches)
@@ -216,7 +213,7 @@ class Graph:
             package = module.partition(".")[0]
             if package in self._modules.named:
                 reaches.setdefault(Reach.EVERYTHING, "importlib.util.find_spec")
-            edges += [self._node(Kind.LIBRARY, package), self._node(Kind.UNRESOLVED, module)]
+            edges.append(self._node(Kind.LIBRARY, package))
         if Reach.LIBRARY in reaches:  # It may look for the subclasses of what it is given.
             given = (each for mention, found in mentions if mention.use is Use.PASSED for each, _ in found.values)
             edges += [self._family(each) for each in given if each in self.program.subclasses]
@@ -250,7 +247,7 @@ class Graph:
         if reach is Reach.LIBRARY:
             nodes.append(self._named_code)
         elif reach in (Reach.EVERYTHING, Reach.SCRIPTS):
-            nodes += [self._node(Kind.LIBRARY, ANY_LIBRARY), self._all_unresolved]
+            nodes.append(self._node(Kind.LIBRARY, ANY_LIBRARY))
         return nodes
 
     def _reaches(self, statement: Statement, mention: Mention, found: Found) -> Iterator[tuple[Reach, str]]:
@@ -361,11 +358,6 @@ class Graph:
     @cached_property
     def _named_code(self) -> Node:
         return self._group("named", self.program.named_code())
-
-    @cached_property
-    def _all_unresolved(self) -> Node:
-        imports = {each for s in self.program.statements for each in (*s.imports, *s.syntax.nested_imports)}
-        return self._node(Kind.GROUP, "imports", edges=[node for each in imports for node in self._of_import(each)[0]])
 
     def _picklable(self) -> Iterator[Statement]:
         """What a pickle can name: any function or class, except entry points and tasks that are only called."""

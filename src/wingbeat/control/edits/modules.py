@@ -124,15 +124,6 @@ class Modules:
         """What a full name refers to, whether or not its module is imported."""
         return self.follow(Import("", chain, chain))
 
-    def unresolved(self, each: Import) -> str:
-        """The full name of what it imports, unless the bundle or the standard library has that."""
-        if each.base is None and each.loads[0] in sys.stdlib_module_names:
-            return ""
-        found = self.follow(Import(each.name, each.loads, each.loads, each.base))
-        if found.values or found.modules:
-            return ""
-        return ".".join((*(each.base or ()), *each.loads))
-
     def follow(self, each: Import, attributes: Chain = ()) -> Found:
         if (found := self._followed.get((each, attributes))) is None:
             found = self._followed[each, attributes] = Found()

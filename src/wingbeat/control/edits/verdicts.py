@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -50,8 +51,6 @@ class Imports:
 
     libraries: frozenset[str] | None = None
     """The top-level modules that its code uses, tries to import or looks for. None if it can import any."""
-    unresolved: frozenset[str] = frozenset()
-    """The imports that it runs, such as `shop.rules.RATE`. Any prefix of a name may be the module."""
 
 
 @dataclass(frozen=True)
@@ -79,3 +78,23 @@ class Edits:
     def imports_of(self, module: str, name: str) -> Imports:
         task = self.tasks.get((module, name))
         return task.imports if task else Imports()
+
+
+def encode(edits: Edits) -> str:
+    """One line of JSON, in which tasks with equal results share them."""
+    groups: dict[str, dict[str, list[str]]] = {}
+    for (module, name), task in edits.tasks.items():
+        libraries = None if task.imports.libraries is None else sorted(task.imports.libraries)
+        result = json.dumps([[vars(each) for each in task.verdicts], libraries])
+        groups.setdefault(result, {}).setdefault(module, []).append(name)
+    return json.dumps([vars(edits.otherwise), [[*json.loads(result), names] for result, names in groups.items()]])
+
+
+def decode(line: bytes) -> Edits:
+    otherwise, groups = json.loads(line)
+    tasks = {}
+    for verdicts, libraries, modules in groups:
+        imports = Imports(None if libraries is None else frozenset(libraries))
+        task = TaskEdits(tuple(Verdict(**each) for each in verdicts), imports)
+        tasks.update({(module, name): task for module, names in modules.items() for name in names})
+    return Edits(Verdict(**otherwise), tasks)
